@@ -1,4 +1,4 @@
-//! Passes the compiler's version to the benchmarks, and generates their services.
+//! Exposes the compiler version to the benchmarks and generates their gRPC services.
 
 use std::{env, process::Command};
 

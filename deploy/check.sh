@@ -1,27 +1,29 @@
 #!/usr/bin/env bash
-# Checks the chart, the manifests made from it and the scripts. Writes nothing in the tree. What it needs is fetched once,
-# into a cache outside of it. A line for each step; ends with 1 at the first thing that is wrong.
+# Lints and tests the Helm chart, the manifests generated from it, and the scripts in this directory. Prints one line
+# per step and exits with status 1 on the first failure.
+#
+# The working tree is never modified. Dependencies are downloaded on the first run and cached (see lib.sh).
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 export PYTHONDONTWRITEBYTECODE=1
 
-# The oldest, a middle and the newest Kubernetes whose schemas the manifests must fit.
+# Kubernetes versions to validate the manifests against: the oldest, the newest, and one in between.
 versions=(1.32.0 1.34.0 1.37.0)
-# Findings of checkov that are meant:
-#   CKV_K8S_11   no limit on CPU: it would slow down a node that has work, and the cluster would take it for dead
-#   CKV_K8S_21   the namespace is the user's to choose
-#   CKV_K8S_35   variables from Secrets: only what a user adds, for modules
-#   CKV_K8S_15, CKV_K8S_43   images are pulled when they are absent, by tag or digest as the user says
-#   CKV2_K8S_6   the job and the test have no NetworkPolicy: they listen on nothing
-#   CKV_K8S_8, CKV_K8S_9   probes of what runs once: the job and the test
+# Checkov checks that we skip on purpose:
+#   CKV_K8S_11              A CPU limit would throttle a busy node until its peers consider it dead.
+#   CKV_K8S_21              The user chooses the namespace.
+#   CKV_K8S_35              Secrets are only exposed as environment variables if the user configures them.
+#   CKV_K8S_15, CKV_K8S_43  The user chooses the pull policy and whether to pin images by digest.
+#   CKV2_K8S_6              Job and test pods do not listen on any port, so they need no NetworkPolicy.
+#   CKV_K8S_8, CKV_K8S_9    Job and test pods run to completion, so they need no probes.
 skipped=CKV_K8S_11,CKV_K8S_15,CKV_K8S_21,CKV_K8S_35,CKV_K8S_43,CKV2_K8S_6
-skipped_once=CKV_K8S_8,CKV_K8S_9
+skipped_for_jobs=CKV_K8S_8,CKV_K8S_9
 
 step() { printf '%-52s' "$1"; started=$EPOCHREALTIME; }
 ok() { printf ' ok %4.1f s  %s\n' "$(awk "BEGIN { print $EPOCHREALTIME - $started }")" "${1:-}"; }
-try() { # try COMMAND...: shows what it said only if it fails
-  local said
-  said=$("$@" 2>&1) || { printf ' FAILED\n%s\n' "$said"; exit 1; }
+try() { # try COMMAND...: runs a command, and prints its output only if it fails
+  local output
+  output=$("$@" 2>&1) || { printf ' FAILED\n%s\n' "$output"; exit 1; }
 }
 
 need_python
@@ -30,15 +32,20 @@ chart=$deploy/helm/outpost
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-step "scripts parse"
+step "shell scripts"
 for script in "$deploy"/*.sh; do try bash -n "$script"; done
-if command -v shellcheck >/dev/null; then try shellcheck -x -P "$deploy" "$deploy"/*.sh; ok; else ok "without shellcheck, which is not here"; fi
+if command -v shellcheck >/dev/null; then
+  try shellcheck -x -P "$deploy" "$deploy"/*.sh
+  ok
+else
+  ok "syntax check only (shellcheck not found)"
+fi
 
 step "helm lint --strict"
 for values in "$chart"/ci/*-values.yaml; do try "$HELM" lint --strict --quiet -f "$values" "$chart"; done
 ok
 
-step "helm template, every value file, three versions"
+step "helm template"
 mkdir "$work/rendered"
 count=0
 for values in "$chart"/ci/*-values.yaml; do
@@ -49,60 +56,65 @@ for values in "$chart"/ci/*-values.yaml; do
     count=$((count + 1))
   done
 done
-ok "$count renderings"
+ok "$count combinations"
 
-step "schemas of Kubernetes"
-mkdir "$work/plain"
+step "Kubernetes schema validation"
+mkdir "$work/builtin"
 "$CHECKS_PYTHON" - "$work" <<'P'
 import pathlib, sys, yaml
 
-# What is Kubernetes' own: of the Prometheus operator's kinds and of the Gateway API, its schemas know nothing.
+# Filter out custom resources (Prometheus Operator and Gateway API), which the Kubernetes schemas do not cover.
 work = pathlib.Path(sys.argv[1])
 for file in (work / "rendered").glob("*.yaml"):
-    foreign = ("monitoring.coreos.com/", "gateway.networking.k8s.io/")
-    known = [each for each in yaml.safe_load_all(file.read_text()) if each and not each["apiVersion"].startswith(foreign)]
-    (work / "plain" / file.name).write_text(yaml.safe_dump_all(known))
+    custom = ("monitoring.coreos.com/", "gateway.networking.k8s.io/")
+    builtin = [doc for doc in yaml.safe_load_all(file.read_text()) if doc and not doc["apiVersion"].startswith(custom)]
+    (work / "builtin" / file.name).write_text(yaml.safe_dump_all(builtin))
 P
 for version in "${versions[@]}"; do
-  try "$CHECKS_PYTHON" -m kubernetes_validate --strict --quiet -k "$version" "$work"/plain/*-"$version".yaml \
+  try "$CHECKS_PYTHON" -m kubernetes_validate --strict --quiet -k "$version" "$work"/builtin/*-"$version".yaml \
     "$deploy/kubernetes/outpost.yaml" "$deploy/kubernetes/placement/placement.yaml"
 done
 ok "${versions[*]}"
 
-step "our own rules"
+step "manifest rules"
 try "$CHECKS_PYTHON" "$deploy/check/rules.py" manifests "$work"/rendered/*.yaml "$deploy/kubernetes/outpost.yaml" \
   "$deploy/kubernetes/placement/placement.yaml"
 ok
 
-step "values that must be refused"
-try "$CHECKS_PYTHON" "$deploy/check/rules.py" refused "$HELM" "$chart" "$deploy/check/refused"
+step "invalid values are rejected"
+try "$CHECKS_PYTHON" "$deploy/check/rules.py" invalid-values "$HELM" "$chart" "$deploy/check/invalid-values"
 ok
 
-step "what a change of values may change"
+step "value changes affect only the expected resources"
 try "$CHECKS_PYTHON" "$deploy/check/rules.py" changes "$HELM" "$chart"
 ok
 
-step "values.yaml, its schema and the README name the same"
+step "values.yaml, schema and README are in sync"
 try "$CHECKS_PYTHON" "$deploy/check/values.py" "$chart"
 ok
 
-step "alerts"
-if command -v promtool >/dev/null; then try promtool test rules "$deploy/check/alerts.test.yaml"; ok; else ok "without promtool, which is not here"; fi
+step "alerting rules"
+if command -v promtool >/dev/null; then
+  try promtool test rules "$deploy/check/alerts.test.yaml"
+  ok
+else
+  ok "skipped (promtool not found)"
+fi
 
 step "yamllint"
-try "$CHECKS_PYTHON" -m yamllint --strict -c "$deploy/check/yamllint.yaml" "$chart/Chart.yaml" "$chart/values.yaml" "$chart/ci" "$chart/files" \
-  "$deploy/check/alerts.test.yaml" \
-  "$deploy/check/refused" "$deploy/kubernetes"
+try "$CHECKS_PYTHON" -m yamllint --strict -c "$deploy/check/yamllint.yaml" \
+  "$chart/Chart.yaml" "$chart/values.yaml" "$chart/ci" "$chart/files" \
+  "$deploy/check/alerts.test.yaml" "$deploy/check/invalid-values" "$deploy/kubernetes"
 ok
 
-step "kubernetes/ is what the chart renders"
+step "generated manifests are up to date"
 try env HELM="$HELM" "$deploy/render.sh" --check
 if command -v kubectl >/dev/null; then
   try kubectl kustomize "$deploy/kubernetes"
   try kubectl kustomize "$deploy/kubernetes/placement"
   ok
 else
-  ok "without kubectl kustomize, which is not here"
+  ok "kustomize check skipped (kubectl not found)"
 fi
 
 step "helm package"
@@ -110,25 +122,26 @@ try "$HELM" package "$chart" -d "$work"
 ok
 
 step "checkov"
-mkdir "$work/nodes" "$work/once"
+mkdir "$work/nodes" "$work/jobs"
 newest=${versions[-1]}
 for values in csi secret ipv6; do cp "$work/rendered/$values-$newest.yaml" "$work/nodes"; done
 "$CHECKS_PYTHON" - "$work" <<'P'
 import pathlib, sys, yaml
 
-# Pods that run once are judged by themselves: they need no probes.
+# Split off the pods that run to completion, so that they can be scanned without the probe checks.
 work = pathlib.Path(sys.argv[1])
 for file in sorted((work / "nodes").glob("*.yaml")):
-    once, rest = [], []
+    jobs, rest = [], []
     for manifest in filter(None, yaml.safe_load_all(file.read_text())):
-        (once if manifest["kind"] in ("Job", "Pod") else rest).append(manifest)
+        (jobs if manifest["kind"] in ("Job", "Pod") else rest).append(manifest)
     file.write_text(yaml.safe_dump_all(rest))
-    if once:
-        (work / "once" / file.name).write_text(yaml.safe_dump_all(once))
+    if jobs:
+        (work / "jobs" / file.name).write_text(yaml.safe_dump_all(jobs))
 P
 checkov=$(dirname "$CHECKS_PYTHON")/checkov
 try "$checkov" -d "$work/nodes" --framework kubernetes --compact --quiet --skip-download --skip-check "$skipped"
-try "$checkov" -d "$work/once" --framework kubernetes --compact --quiet --skip-download --skip-check "$skipped,$skipped_once"
+try "$checkov" -d "$work/jobs" --framework kubernetes --compact --quiet --skip-download \
+  --skip-check "$skipped,$skipped_for_jobs"
 ok
 
-printf 'deploy: all is well\n'
+printf 'deploy: all checks passed\n'

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# base2histogram 0.2.4: the first histogram of a process takes 25 MiB, and they are never freed.
+# base2histogram 0.2.4: the first histogram in a process allocates 25 MiB that is never freed.
 #
-# The crate builds the tables of all sixteen widths, whichever one is asked for. openraft 0.10 makes a histogram for each Raft
-# node, also without its feature `runtime-stats`. So that is in the memory of each program with openraft.
-# Seen: the first histogram adds 25 MiB of resident memory, and the second one nothing.
+# The crate builds lookup tables for all sixteen widths, regardless of which one is requested. openraft 0.10 creates a
+# histogram for each Raft node even without the `runtime-stats` feature, so every program that uses openraft pays this cost.
+# Observed: the first histogram adds 25 MiB of resident memory and the second adds nothing.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -26,7 +26,7 @@ fn resident_mib() -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10
 }
 
-/// Returns the MiB that one more histogram takes.
+/// Returns the memory used by one additional histogram, in MiB.
 fn cost() -> u64 {
     let before = resident_mib();
     let mut histogram = Histogram::<()>::new();
@@ -37,8 +37,8 @@ fn cost() -> u64 {
 fn main() {
     let first = cost();
     let second = cost();
-    println!("the first histogram takes {first} MiB, and the second one {second} MiB");
-    assert!(first >= 20 && second <= 1, "the behaviour has changed");
+    println!("the first histogram uses {first} MiB and the second uses {second} MiB");
+    assert!(first >= 20 && second <= 1, "the behavior has changed");
 }
 R
 cargo run --quiet

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# grpcio 1.86.1 (gRPC C-core): a server with compression gzips its answer, although the request accepts only `identity`.
+# grpcio 1.86.1 (gRPC C-core): a server with compression enabled gzips responses even if the client accepts only `identity`.
 #
-# It does the same if the request has no `grpc-accept-encoding`. gRPC's document on compression says that a server sends such an
-# answer plain. So whoever calls servers of others must be able to decompress, whatever it has asked for.
+# The same happens if the request has no `grpc-accept-encoding` header. According to the gRPC compression spec, such
+# responses should be sent uncompressed. Clients of third-party servers must therefore be able to decompress responses,
+# regardless of the encodings they requested.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -30,7 +31,7 @@ server.start()
 
 
 def is_compressed(*headers):
-    """Returns the flag in the prefix of the answer."""
+    """Returns the compressed flag from the response's message prefix."""
     connection = h2.connection.H2Connection()
     connection.initiate_connection()
     head = [(":method", "POST"), (":scheme", "http"), (":authority", "a"), (":path", "/a.B/C"), ("te", "trailers")]

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# grpcio 1.85.1 (gRPC C-core): a call whose metadata is larger than 8 KiB and smaller than 16 KiB is refused by chance.
+# grpcio 1.85.1 (gRPC C-core): calls with between 8 KiB and 16 KiB of metadata are rejected at random.
 #
-# The two numbers are a soft and a hard limit. Between them the server draws lots for each call, and the larger the metadata, the more
-# calls it refuses, with RESOURCE_EXHAUSTED. So a token that has grown to 12 KiB works in a test, and fails for some users.
-# Set both `grpc.max_metadata_size` and `grpc.absolute_max_metadata_size`, and keep metadata below the first.
+# These sizes are the soft and hard limits. Between them, the server rejects calls with RESOURCE_EXHAUSTED with a
+# probability that increases with the metadata size. A token that has grown to 12 KiB can therefore pass a test but fail
+# for some users. Set both `grpc.max_metadata_size` and `grpc.absolute_max_metadata_size`, and stay below the former.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -30,7 +30,7 @@ server.start()
 
 
 def served(kib):
-    """How many of 300 equal calls with so much metadata are served, and how the others end."""
+    """Makes 300 identical calls with `kib` KiB of metadata. Returns the number served and the error codes."""
     good, codes = 0, set()
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
         call = channel.unary_unary("/echo.Echo/Echo")
@@ -47,7 +47,7 @@ found = {kib: served(kib) for kib in (6, 12, 20)}
 server.stop(None)
 for kib, (good, codes) in found.items():
     print(f"grpcio {grpc.__version__}, {kib} KiB of metadata: {good} of {CALLS} calls served {' '.join(codes)}")
-assert found[6] == (CALLS, []), "small metadata is served"
-assert 0 < found[12][0] < CALLS, "12 KiB are served by chance"
-assert found[20][0] == 0, "large metadata is refused"
+assert found[6] == (CALLS, []), "small metadata should always be accepted"
+assert 0 < found[12][0] < CALLS, "12 KiB of metadata should be rejected at random"
+assert found[20][0] == 0, "large metadata should always be rejected"
 P

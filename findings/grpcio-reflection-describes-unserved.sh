@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# grpcio-reflection 1.86.0: a server in Python describes a service that it does not serve, and was not told to list.
+# grpcio-reflection 1.86.0: a Python server describes services that it neither serves nor was configured to list.
 #
-# `enable_server_reflection` takes the names of the services, but uses them only for `list_services`. `file_containing_symbol` answers
-# from all files that the process has imported, such as those of its client stubs. So a found symbol does not mean "served".
-# Ask `list_services` first.
+# `enable_server_reflection` takes a list of service names but uses it only for `list_services`. `file_containing_symbol`
+# searches every file that the process has imported, including those of client stubs, so finding a symbol doesn't mean
+# that the service is served. Call `list_services` first.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -32,6 +32,6 @@ server.stop(None)
 
 is_listed = HEALTH in [service.name for service in listed.list_services_response.service]
 seen = (is_listed, described.WhichOneof("message_response"), called.name)
-print(f"grpcio {grpc.__version__}, {HEALTH}: listed {seen[0]}, by its symbol {seen[1]}, a call {seen[2]}")
+print(f"grpcio {grpc.__version__}, {HEALTH}: listed: {seen[0]}, symbol lookup: {seen[1]}, call status: {seen[2]}")
 assert seen == (False, "file_descriptor_response", "UNIMPLEMENTED")
 P

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# hyper 1.12.0, HTTP/2: if a client gives an upload up with RST_STREAM(NO_ERROR), the server reads a body that ends without an error.
+# hyper 1.12.0, HTTP/2: if a client aborts an upload with RST_STREAM(NO_ERROR), the request body ends without an error.
 #
-# A handler that collects the body takes a part for the whole. Ask `Body::is_end_stream` after the last frame: only that tells.
-# Seen: END_STREAM gave an end and `true`; CANCEL gave an error; NO_ERROR gave an end and `false`.
+# A handler that collects the body mistakes the partial upload for a complete one. The only way to detect this is to
+# check `Body::is_end_stream` after the last frame.
+# Observed: END_STREAM gave EOF and `true`, CANCEL gave an error, and NO_ERROR gave EOF and `false`.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -41,7 +42,7 @@ async fn main() {
     let (mut client, connection) = h2::client::handshake(near).await.unwrap();
     tokio::spawn(connection);
 
-    let cases = [(None, "an end", true), (Some(Reason::CANCEL), "an error", false), (Some(Reason::NO_ERROR), "an end", false)];
+    let cases = [(None, "EOF", true), (Some(Reason::CANCEL), "an error", false), (Some(Reason::NO_ERROR), "EOF", false)];
     for (reset, expected, is_whole) in cases {
         let (_answer, mut upload) = client.send_request(Request::post("http://shop/").body(()).unwrap(), false).unwrap();
         upload.send_data("the first half".into(), false).unwrap();
@@ -51,8 +52,8 @@ async fn main() {
             Some(reason) => upload.send_reset(reason),
             None => upload.send_data("the second half".into(), true).unwrap(),
         }
-        let seen = if (&mut body).collect().await.is_ok() { "an end" } else { "an error" };
-        println!("hyper 1.12.0, reset {reset:?}: the body has {seen}, and is_end_stream() is {}", body.is_end_stream());
+        let seen = if (&mut body).collect().await.is_ok() { "EOF" } else { "an error" };
+        println!("hyper 1.12.0, reset {reset:?}: the body ended with {seen}, and is_end_stream() is {}", body.is_end_stream());
         assert_eq!((seen, body.is_end_stream()), (expected, is_whole));
     }
 }

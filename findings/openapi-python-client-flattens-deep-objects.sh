@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# openapi-python-client 0.29.1: a query parameter of the style `deepObject` loses its name, without a warning.
+# openapi-python-client 0.29.1: the name of a `deepObject` query parameter is silently dropped.
 #
-# The client sends `?color=red`, where OpenAPI means `?labels[color]=red`. A server ignores that, or takes it for another parameter.
-# So a filter by labels is dropped. Leave such parameters out of a document that this generator is to read.
+# The client sends `?color=red` where OpenAPI specifies `?labels[color]=red`. The server either ignores this or mistakes
+# it for a different parameter, so the label filter is lost. Omit such parameters from documents meant for this generator.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -36,6 +36,6 @@ def note(request):
 
 client = Client("http://books", httpx_args={"transport": httpx.MockTransport(note)})
 search.sync_detailed(client=client, labels=SearchLabels.from_dict({"color": "red"}))
-print(f"openapi-python-client 0.29.1 has sent the query `{queries[0]}`")
+print(f"openapi-python-client 0.29.1 sent the query `{queries[0]}`")
 assert queries == ["color=red"]
 P

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# openraft 0.10.0-alpha.37 accepts openraft-rt 0.10.2, and does not compile with it.
+# openraft 0.10.0-alpha.37 allows openraft-rt 0.10.2 but fails to compile with it.
 #
-# An exact requirement on openraft does not bind its parts. So a project that built before gets an error with a new lock file.
-# Bind openraft-rt and openraft-rt-tokio too.
-# Seen: error E0308 in openraft's `raft_core.rs`, where `peek` now returns a future. With the parts at alpha.37 it compiles.
+# Pinning openraft to an exact version doesn't pin its subcrates, so a project that used to build breaks when its lock
+# file is regenerated. Pin openraft-rt and openraft-rt-tokio as well.
+# Observed: error E0308 in openraft's `raft_core.rs`, because `peek` now returns a future. It compiles with the subcrates
+# at alpha.37.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -32,4 +33,4 @@ if check_with 0.10.2 2>errors; then
 fi
 grep -m 1 -A 4 -F 'error[E0308]' errors | grep -F 'peek()'
 check_with 0.10.0-alpha.37
-echo "with openraft-rt 0.10.0-alpha.37 it compiles"
+echo "openraft compiles with openraft-rt 0.10.0-alpha.37"

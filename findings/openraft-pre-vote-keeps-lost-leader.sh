@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# openraft 0.10.0-alpha.37: with pre-vote, a follower that is cut off keeps naming its old leader, and stays a follower.
+# openraft 0.10.0-alpha.37: with pre-vote enabled, a partitioned follower stays a follower and keeps reporting its old leader.
 #
-# A readiness check that asks `current_leader` noticed a partition without pre-vote, and notices none with it. Keep the time of
-# the last message from a leader yourself.
-# Seen, 30 election timeouts after the cut: without pre-vote no leader and Candidate; with it the old leader and Follower.
+# A readiness check based on `current_leader` detects a partition without pre-vote, but not with it. Track the time of
+# the last message from the leader yourself.
+# Observed 30 election timeouts after the partition: without pre-vote, the node is a Candidate with no leader; with
+# pre-vote, it is a Follower of the old leader.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -39,7 +40,7 @@ use openraft_memstore::{MemStateMachine, TypeConfig as C, new_mem_store};
 type Raft = openraft::Raft<C, Arc<MemStateMachine>>;
 type Data = std::io::Cursor<Vec<u8>>;
 
-/// The members that can be reached. Without any, all members are cut off.
+/// The reachable members. If this is empty, all members are partitioned from each other.
 #[derive(Clone, Default)]
 struct Network(Arc<Mutex<BTreeMap<u64, Raft>>>);
 struct Link(Network, u64);
@@ -47,7 +48,7 @@ struct Link(Network, u64);
 impl Link {
     fn peer(&self) -> Result<Raft, RPCError<C>> {
         let peer = self.0.0.lock().unwrap().get(&self.1).cloned();
-        peer.ok_or_else(|| Unreachable::new(&std::io::Error::other("cut off")).into())
+        peer.ok_or_else(|| Unreachable::new(&std::io::Error::other("partitioned")).into())
     }
 }
 
@@ -70,7 +71,7 @@ impl RaftNetworkV2<C> for Link {
     async fn full_snapshot(
         &mut self, _: VoteOf<C>, _: SnapshotOf<C, Data>, _: impl Future<Output = ReplicationClosed> + Send + 'static, _: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        unreachable!("the log is short")
+        unreachable!("the log is too short to need a snapshot")
     }
 }
 
@@ -86,7 +87,7 @@ async fn main() {
         }
         network.0.lock().unwrap().clone_from(&members);
         members[&1].initialize(BTreeSet::from([1, 2, 3])).await.unwrap();
-        members[&3].wait(Some(Duration::from_secs(10))).applied_index(Some(1), "it follows").await.unwrap();
+        members[&3].wait(Some(Duration::from_secs(10))).applied_index(Some(1), "follower catches up").await.unwrap();
 
         network.0.lock().unwrap().clear();
         tokio::time::sleep(Duration::from_millis(30 * config.election_timeout_max)).await;

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# opentelemetry-otlp 0.33.1 over gRPC: with the feature `tls-roots`, an https endpoint still trusts none of the system's roots.
+# opentelemetry-otlp 0.33.1 over gRPC: HTTPS endpoints don't trust the system's root CAs, even with the `tls-roots` feature.
 #
-# The exporter builds without a word, and each export fails. OTEL_EXPORTER_OTLP_CERTIFICATE does not help.
-# Seen: the default sent nothing; with `.with_tls_config(ClientTlsConfig::new().with_enabled_roots())`, the export succeeded.
+# The exporter builds without a warning, but every export fails. Setting OTEL_EXPORTER_OTLP_CERTIFICATE doesn't help.
+# Observed: the default exporter sent nothing. With `.with_tls_config(ClientTlsConfig::new().with_enabled_roots())`, the
+# export succeeded.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -47,7 +48,7 @@ async fn main() {
     let plain = || SpanExporter::builder().with_tonic().with_endpoint(&url);
     for (has_roots, exporter) in [(false, plain()), (true, plain().with_tls_config(ClientTlsConfig::new().with_enabled_roots()))] {
         let sent = exporter.build().unwrap().export(Vec::new()).await;
-        println!("opentelemetry-otlp 0.33.1, roots enabled by hand: {has_roots}: {sent:?}");
+        println!("opentelemetry-otlp 0.33.1, roots enabled explicitly: {has_roots}: {sent:?}");
         assert_eq!(sent.is_ok(), has_roots);
     }
 }

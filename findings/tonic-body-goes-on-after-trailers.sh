@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# tonic 0.14.11: if a server refuses an answer for its size, the body gives the error's trailers, and then still the refused bytes.
+# tonic 0.14.11: when a server rejects an oversized response, the body yields the error trailers followed by the rejected bytes.
 #
-# hyper stops at the trailers. A layer that calls `collect` on the body does not, and gets data beside the error. Stop at the trailers.
-# Seen: trailers with status 11, then one frame of data with all of the message.
+# hyper stops reading at the trailers, but a layer that calls `collect` on the body doesn't, so it receives the data along
+# with the error. Stop reading at the trailers.
+# Observed: trailers with status 11, followed by one data frame containing the entire message.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,4 +1,4 @@
-//! Generates the Rust types of the cluster's own services. Needs no `protoc`.
+//! Generates Rust types for Outpost's internal gRPC services. Uses `protox`, so `protoc` is not required.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .build_client(has_grpc)
         .build_server(has_grpc)
+        // These messages carry payloads, so decode them as `Bytes` to avoid a copy.
         .bytes(".outpost.cluster.v1.TransferResponse")
         .bytes(".outpost.cluster.v1.MuxCall")
         .bytes(".outpost.cluster.v1.MuxHead")

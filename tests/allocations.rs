@@ -1,5 +1,5 @@
-//! A handle's call of a local module allocates what the call of the trait allocates, and nothing more. Only the sample of
-//! calls that are timed allocates (INV-10).
+//! Checks that calling a local module through a handle allocates no more than calling the trait directly, except for
+//! calls that are sampled for timing (INV-10).
 
 use std::{alloc::System, sync::Arc};
 
@@ -28,10 +28,12 @@ fn ask() -> Request<Ask> {
     Request::new(Ask { payload: vec![0; 100], ..Ask::default() })
 }
 
-/// Allocations and bytes of a thousand calls. Each is over at its first poll, so that no other task can run. Threads of the
-/// node's own can, such as the one that watches its clocks, and are counted too: the least of several counts is the calls'.
+/// Returns the number of allocations and bytes allocated by 1,000 calls.
+///
+/// Each call completes on its first poll, so no other task can run in between. The node's background threads can still
+/// allocate, so we measure several times and take the minimum.
 fn allocated<F: Future<Output = Result<Response<Answer>, Status>>>(call: impl Fn() -> F) -> (usize, usize) {
-    let run = || call().now_or_never().expect("an echo does not wait").expect("an echo does not fail");
+    let run = || call().now_or_never().expect("echo completes on the first poll").expect("echo never fails");
     run();
     let counted = (0..150).map(|_| {
         let region = Region::new(ALLOCATOR);
@@ -41,12 +43,12 @@ fn allocated<F: Future<Output = Result<Response<Answer>, Status>>>(call: impl Fn
         let change = region.change();
         (change.allocations + change.reallocations, change.bytes_allocated)
     });
-    counted.min().expect("there are some")
+    counted.min().expect("the range is not empty")
 }
 
 #[test]
 fn local_call_allocates_no_more_than_a_trait_call() {
-    // One thread, which runs only when it is told to: no task allocates during the count.
+    // A current-thread runtime only runs tasks inside `block_on`, so no task allocates during the measurement.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let factory = || async { Ok::<_, BoxError>(RelayServer::new(Echo)) };
     let app = App::new("echo", "1").module("echo", factory);
@@ -55,10 +57,11 @@ fn local_call_allocates_no_more_than_a_trait_call() {
     let plain: Arc<dyn Relay> = Arc::new(Echo);
 
     let _context = runtime.enter();
-    // While the clock stands, the sample thins out as it does at full speed. Then most runs of a thousand calls have none of it.
+    // With the clock paused, the sampling rate drops as it would under full load, so most batches contain no sampled
+    // call.
     tokio::time::pause();
     let plain = allocated(|| plain.unary(ask()));
     let local = allocated(|| handle.unary(ask()));
-    assert_eq!(plain.0, 2000, "the payload, and the future that tonic's trait boxes");
-    assert_eq!(local, plain, "(allocations, bytes) of 1,000 calls by a handle and of the trait");
+    assert_eq!(plain.0, 2000, "expected one allocation for the payload and one for the boxed future");
+    assert_eq!(local, plain, "(allocations, bytes) should be equal for handle calls and trait calls");
 }

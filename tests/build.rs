@@ -11,7 +11,7 @@ fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/delivery/v1/delivery.proto"])?;
     outpost_build::compile(&["proto/awkward/type/v1/awkward.proto"])?;
     outpost_build::configure().include("proto").handle_suffix("Port").compile(&["names.proto"])?;
-    // Settings of tonic's and prost's hold for handles too.
+    // Checks that tonic and prost options also apply to the generated handles.
     outpost_build::configure()
         .include("proto")
         .tonic(|tonic| tonic.bytes(".").use_arc_self(true).generate_default_stubs(true))

@@ -1,4 +1,4 @@
-//! Measures events and one-way calls on both engines, with synchronous commits.
+//! Benchmarks events and one-way calls on SQLite and PostgreSQL, with synchronous commits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use wallets::v1::{DepositRequest, TransferRequest, WalletHandle};
 use crate::{
     plan::Plan,
     report::{Cell, Report, hundredths, whole},
-    rounds::{middle, progress, ratio},
+    rounds::{median_of, progress, ratio},
     served,
     store::Engine,
 };
@@ -34,18 +34,18 @@ const WALLETS: usize = 1000;
 const BACKLOG: usize = 1_000_000;
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("events", "events and one-way calls");
-    let dir = tempfile::tempdir().expect("a folder");
+    report.section("events", "events and one-way calls");
+    let dir = tempfile::tempdir().expect("failed to create temporary directory");
     runtime(2).block_on(async {
-        let server = Postgres::with("").await.expect("PostgreSQL is installed");
+        let server = Postgres::with("").await.expect("failed to start PostgreSQL");
         for engine in [Engine::Sqlite(dir.path()), Engine::Postgres(&server)] {
             let mut rows = writes(&engine, plan).await;
             rows.push(latency(&engine).await);
             rows.push(transfers(&engine, plan).await);
             let (row, mib) = backlog(&engine).await;
             rows.push(row);
-            report.table(engine.name(), &["work", "figure", "beside", "its figure", "ratio"], rows);
-            report.say(&format!("The backlog has added {mib:.0} MiB to its node."));
+            report.table(engine.name(), &["workload", "result", "baseline", "baseline result", "vs. baseline"], rows);
+            report.note(&format!("The backlog increased the node's RSS by {mib:.0} MiB."));
         }
     });
 }
@@ -65,12 +65,12 @@ fn batch(key: usize, notes: u32) -> Batch {
     Batch { key: key.to_string(), notes, padding: 100, ..Batch::default() }
 }
 
-/// Returns the calls a second, up to the moment at which all that they have sent is delivered.
+/// Returns the throughput in calls per second, including the time needed to deliver everything that the calls sent.
 async fn delivered_rate(cluster: &TestCluster, load: impl Future<Output = u32>) -> f64 {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let calls = load.await;
     cluster.wait_idle().await;
-    f64::from(calls) / began.elapsed().as_secs_f64()
+    f64::from(calls) / started_at.elapsed().as_secs_f64()
 }
 
 async fn writes(engine: &Engine<'_>, plan: &Plan) -> Vec<Vec<Cell>> {
@@ -83,7 +83,7 @@ async fn writes(engine: &Engine<'_>, plan: &Plan) -> Vec<Vec<Cell>> {
         let sources = sources.clone();
         let write = move |_| {
             let sources = sources.clone();
-            async move { drop(sources.publish(batch(rand::random_range(0..KEYS), notes)).await.expect("a write")) }
+            async move { drop(sources.publish(batch(rand::random_range(0..KEYS), notes)).await.expect("write failed")) }
         };
         drive(callers, plan.time, write).await
     };
@@ -104,19 +104,20 @@ async fn writes(engine: &Engine<'_>, plan: &Plan) -> Vec<Vec<Cell>> {
         desk.latch.shut(false);
         cluster.wait_idle().await;
     }
-    let row = |work: &str, own: &[f64], other: &[f64], cell: fn(f64) -> Cell| {
-        let [metric, others] = [own, other].map(|rounds| cell(middle(rounds, |it| *it)));
-        vec![work.into(), metric, "without an event".into(), others, hundredths(ratio(own, other, |it| *it))]
+    let row = |workload: &str, own: &[f64], other: &[f64], cell: fn(f64) -> Cell| {
+        let [metric, others] = [own, other].map(|rounds| cell(median_of(rounds, |it| *it)));
+        vec![workload.into(), metric, "no event".into(), others, hundredths(ratio(own, other, |it| *it))]
     };
     vec![
-        row("one caller: writes a second, each with an event that is delivered", &rounds[1], &rounds[0], whole),
-        row("its commits for each write", &rounds[3], &rounds[2], hundredths),
-        row("256 callers: the same writes a second", &rounds[5], &rounds[4], whole),
-        row("256 callers, while the subscriber hangs", &rounds[6], &rounds[4], whole),
+        row("1 client, one delivered event per write (writes/s)", &rounds[1], &rounds[0], whole),
+        row("1 client, commits per write", &rounds[3], &rounds[2], hundredths),
+        row("256 clients, one delivered event per write (writes/s)", &rounds[5], &rounds[4], whole),
+        row("256 clients, subscriber stalled (writes/s)", &rounds[6], &rounds[4], whole),
     ]
 }
 
-/// The publisher's caller is in its process. So its answer stands for the commit.
+/// Measures the latency from commit to delivery. The caller runs in the same process as the publisher, so the time of
+/// the response approximates the time of the commit.
 async fn latency(engine: &Engine<'_>) -> Vec<Cell> {
     const SAMPLES: usize = 300;
     const PAUSE: Duration = Duration::from_millis(5);
@@ -129,20 +130,21 @@ async fn latency(engine: &Engine<'_>) -> Vec<Cell> {
     let mut events = Vec::new();
     let mut calls = Vec::new();
     for key in 0..SAMPLES {
-        sources.publish(batch(key, 1)).await.expect("a write");
+        sources.publish(batch(key, 1)).await.expect("write failed");
         let committed = Instant::now();
-        let arrived = arrivals.wait_for(|all| all.len() > 2 * key).await.expect("the desk is there")[2 * key].at;
+        let arrived =
+            arrivals.wait_for(|all| all.len() > 2 * key).await.expect("the sender outlives the benchmark")[2 * key].at;
         events.push((arrived - committed).as_secs_f64() * 1e6);
         sleep(PAUSE).await;
         let sent = Instant::now();
-        journal.on_note(Note { padding: vec![0; 100], ..Note::default() }).await.expect("a call");
+        journal.on_note(Note { padding: vec![0; 100], ..Note::default() }).await.expect("call failed");
         calls.push(sent.elapsed().as_secs_f64() * 1e6);
         sleep(PAUSE).await;
     }
     let event = median(events);
     let call = median(calls);
-    let work = "p50 µs from a commit to a subscriber on another node";
-    vec![work.into(), whole(event), "a plain call".into(), whole(call), hundredths(event / call)]
+    let workload = "latency from commit to remote subscriber, p50 (µs)";
+    vec![workload.into(), whole(event), "remote call".into(), whole(call), hundredths(event / call)]
 }
 
 async fn transfers(engine: &Engine<'_>, plan: &Plan) -> Vec<Cell> {
@@ -156,8 +158,8 @@ async fn transfers(engine: &Engine<'_>, plan: &Plan) -> Vec<Cell> {
             let [owner, to] = [(); 2].map(|()| rand::random_range(0..WALLETS).to_string());
             async move {
                 match transfers {
-                    true => wallets.transfer(TransferRequest { owner, to, cents: 1 }).await.expect("a transfer"),
-                    false => wallets.deposit(DepositRequest { owner, cents: 1 }).await.expect("a deposit"),
+                    true => wallets.transfer(TransferRequest { owner, to, cents: 1 }).await.expect("transfer failed"),
+                    false => wallets.deposit(DepositRequest { owner, cents: 1 }).await.expect("deposit failed"),
                 };
             }
         };
@@ -170,21 +172,23 @@ async fn transfers(engine: &Engine<'_>, plan: &Plan) -> Vec<Cell> {
         deposits.push(load(false).await.rate);
         paid.push(delivered_rate(&cluster, async { load(true).await.calls }).await);
     }
-    let [own, other] = [&paid, &deposits].map(|rounds| whole(middle(rounds, |it| *it)));
-    let work = "transfers a second between 1,000 wallets, until they are paid";
-    vec![work.into(), own, "deposits".into(), other, hundredths(ratio(&paid, &deposits, |it| *it))]
+    let [own, other] = [&paid, &deposits].map(|rounds| whole(median_of(rounds, |it| *it)));
+    let workload = "completed transfers between 1,000 wallets (transfers/s)";
+    vec![workload.into(), own, "deposits".into(), other, hundredths(ratio(&paid, &deposits, |it| *it))]
 }
 
-/// Runs a node of the publisher and its subscriber. `url` is that of its store.
+/// Runs a node that hosts both the publisher and the subscriber, using the store at `url`.
 pub(crate) fn serve(url: &str) {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temporary directory");
     let sources =
         ConfigSources::on_free_ports().set("store.url", url).set("node.data_dir", &dir.path().to_string_lossy());
-    let node = async { served::announce(program(&Arc::default()).start(&sources).await.expect("it starts")).await };
+    let node =
+        async { served::announce(program(&Arc::default()).start(&sources).await.expect("failed to start node")).await };
     runtime(2).block_on(node);
 }
 
-/// Writes a backlog, and lets it drain. Returns the rates, and the most MiB that it has added to its node.
+/// Builds up a backlog and then drains it. Returns a table row with both rates, and the peak growth of the node's RSS
+/// in MiB.
 async fn backlog(engine: &Engine<'_>) -> (Vec<Cell>, f64) {
     let (node, addresses) = Process::serving(&format!("events {}", engine.new_store().await), None);
     let channel = connect(addresses[0]).await;
@@ -196,7 +200,7 @@ async fn backlog(engine: &Engine<'_>) -> (Vec<Cell>, f64) {
         let caller = async |first: usize| {
             for change in (first..changes).step_by(CALLERS) {
                 let batch = batch(change % KEYS, notes);
-                SourceClient::new(channel.clone()).publish(batch).await.expect("a write");
+                SourceClient::new(channel.clone()).publish(batch).await.expect("write failed");
             }
         };
         join_all((0..CALLERS).map(caller)).await;
@@ -204,17 +208,17 @@ async fn backlog(engine: &Engine<'_>) -> (Vec<Cell>, f64) {
     until("the node", async || hold(true).await).await;
     write(KEYS, 0).await;
     let before_kib = node.resident_kib();
-    let began = Instant::now();
+    let started_at = Instant::now();
     write(BACKLOG, 1).await;
-    let written = BACKLOG as f64 / began.elapsed().as_secs_f64();
-    let began = Instant::now();
+    let written = BACKLOG as f64 / started_at.elapsed().as_secs_f64();
+    let started_at = Instant::now();
     let mut peak_kib = node.resident_kib();
-    while hold(false).await.expect("the journal") < BACKLOG {
+    while hold(false).await.expect("failed to query the journal") < BACKLOG {
         peak_kib = peak_kib.max(node.resident_kib());
         sleep(Duration::from_millis(50)).await;
     }
-    let drained = BACKLOG as f64 / began.elapsed().as_secs_f64();
-    let work = "events a second that leave a backlog of a million";
-    let row = vec![work.into(), whole(drained), "written".into(), whole(written), hundredths(drained / written)];
+    let drained = BACKLOG as f64 / started_at.elapsed().as_secs_f64();
+    let workload = "draining a backlog of 1M events (events/s)";
+    let row = vec![workload.into(), whole(drained), "publishing".into(), whole(written), hundredths(drained / written)];
     (row, peak_kib.saturating_sub(before_kib) as f64 / 1024.0)
 }

@@ -1,4 +1,4 @@
-//! Measures the cost of idle nodes.
+//! Measures the CPU and memory usage of idle nodes.
 
 use std::time::Duration;
 
@@ -15,23 +15,22 @@ const VOTERS: usize = 3;
 const TIME: Duration = Duration::from_secs(20);
 
 pub(crate) fn run(report: &mut Report) {
-    report.part("idle", "nodes that have nothing to do");
+    report.section("idle", "resource usage of idle nodes");
     runtime(1).block_on(measure(report));
 }
 
 async fn measure(report: &mut Report) {
     let nodes = Nodes::start(NODES, VOTERS, &[]).await;
     let first = nodes.node("node-1");
-    let view =
-        first.until("all nodes, and those that vote", |view| ready(view) == NODES && view.voters.len() == VOTERS).await;
-    // The work that follows a start ends before the measurement.
+    let view = first.until("all nodes and voters", |view| ready(view) == NODES && view.voters.len() == VOTERS).await;
+    // Let startup activity settle before measuring.
     sleep(Duration::from_secs(2)).await;
     let cpu = || nodes.all().map(|(_, node)| node.process.cpu()).collect::<Vec<_>>();
     let before = cpu();
-    let began = Instant::now();
+    let started_at = Instant::now();
     sleep(TIME).await;
     let after = cpu();
-    let elapsed = began.elapsed();
+    let elapsed = started_at.elapsed();
     let used = after.iter().zip(&before).map(|(after, before)| 100.0 * (*after - *before).div_duration_f64(elapsed));
     let costs: Vec<(String, f64, f64)> = nodes
         .all()
@@ -53,6 +52,6 @@ async fn measure(report: &mut Report) {
         })
     });
     let columns =
-        ["role", "nodes", "CPU, % of a core, least", "median", "most", "resident MiB, least", "median MiB", "most MiB"];
+        ["role", "nodes", "CPU min (% of a core)", "CPU median", "CPU max", "RSS min (MiB)", "RSS median", "RSS max"];
     report.table(&format!("{NODES} processes, {} s", TIME.as_secs()), &columns, rows.collect());
 }

@@ -1,4 +1,4 @@
-//! Measures what a module that computes costs its neighbour, and what a node still answers when it is overloaded.
+//! Measures how a CPU-bound module affects other modules on its node, and the goodput of an overloaded node.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -6,7 +6,7 @@ use cpu_time::ThreadTime;
 use futures_util::future::join;
 use outpost::{App, BoxError, Budget, ConfigSources, Module};
 use outpost_tests::{
-    Obedient,
+    ScriptedService,
     measure::{Process, connect, drive, drive_at, runtime},
     v1::{
         Answer, Ask,
@@ -22,32 +22,32 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 use crate::{
     plan::Plan,
     report::{Cell, Report, hundredths, whole},
-    rounds::{middle, progress},
+    rounds::{median_of, progress},
     served,
 };
 
-/// The work of a call in the overload, and its deadline.
+/// CPU time per call in the overload benchmark.
 const WORK: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_millis(500);
-/// The work of a call beside the neighbour.
+/// CPU time per call in the noisy neighbor benchmark.
 const LONG_WORK: Duration = Duration::from_millis(50);
 
-/// A service that computes for `count` microseconds of CPU time.
+/// A service that busy-loops for `count` microseconds of CPU time.
 struct Spinner;
 
 #[tonic::async_trait]
 impl Relay for Spinner {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
-        let began = ThreadTime::now();
+        let started_at = ThreadTime::now();
         let work = Duration::from_micros(request.get_ref().count.into());
-        while began.elapsed() < work {
+        while started_at.elapsed() < work {
             std::hint::black_box((0..10_000_u64).map(std::hint::black_box).sum::<u64>());
         }
         Ok(Response::new(Answer::default()))
     }
 }
 
-/// Runs a node. `setup` has words such as `workers=1 threads=2`.
+/// Runs a node. `setup` is a space-separated list of options, such as `workers=1 threads=2`.
 pub(crate) fn serve(setup: &str) {
     let mut budget = Budget::new();
     let spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) }).public();
@@ -55,16 +55,17 @@ pub(crate) fn serve(setup: &str) {
     let mut workers = 1;
     for (key, value) in setup.split(' ').filter_map(|word| word.split_once('=')) {
         match key {
-            "workers" => workers = value.parse().expect("a number"),
-            "threads" => budget = budget.threads(value.parse().expect("a number")),
-            "concurrency" => budget = budget.concurrency(value.parse().expect("a number")),
+            "workers" => workers = value.parse().expect("invalid number"),
+            "threads" => budget = budget.threads(value.parse().expect("invalid number")),
+            "concurrency" => budget = budget.concurrency(value.parse().expect("invalid number")),
             setting => sources = sources.set(setting, value),
         }
     }
-    let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
+    let neighbor = || async { Ok::<_, BoxError>(KindsServer::new(ScriptedService::default())) };
     let app =
-        App::new("isolation", "1.0.0").add(spinner.budget(budget)).add(Module::new("neighbour", neighbour).public());
-    runtime(workers).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
+        App::new("isolation", "1.0.0").add(spinner.budget(budget)).add(Module::new("neighbour", neighbor).public());
+    runtime(workers)
+        .block_on(async { served::announce(app.start(&sources).await.expect("failed to start node")).await });
 }
 
 async fn start(setup: &str, connections: usize) -> (Process, Vec<Channel>) {
@@ -80,25 +81,25 @@ async fn spin(channel: Channel, work: Duration, deadline: Option<Duration>) -> R
     RelayClient::new(channel).unary(request).await.map(drop).map_err(|status| status.code())
 }
 
-/// Keeps `calls` calls in the spinner, and returns their rate.
+/// Keeps `calls` calls to the spinner in flight and returns the throughput.
 async fn saturate(channel: &Channel, calls: usize, work: Duration, time: Duration) -> f64 {
     let channel = channel.clone();
     let call = move |_| {
         let response = spin(channel.clone(), work, None);
-        async { response.await.expect("it answers") }
+        async { response.await.expect("call failed") }
     };
     drive(calls, time, call).await.rate
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("isolation", "a module that computes, and a node under twice its load");
+    report.section("isolation", "noisy neighbors and overload");
     runtime(1).block_on(async {
-        neighbour(plan, report).await;
+        neighbor(plan, report).await;
         overload(plan, report).await;
     });
 }
 
-async fn neighbour(plan: &Plan, report: &mut Report) {
+async fn neighbor(plan: &Plan, report: &mut Report) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut rows = Vec::new();
     for threads in BTreeSet::from([0, cores - 1, cores]) {
@@ -107,7 +108,7 @@ async fn neighbour(plan: &Plan, report: &mut Report) {
             let client = KindsClient::new(channels[0].clone());
             let call = move |_| {
                 let mut client = client.clone();
-                async move { drop(client.unary(Ask::default()).await.expect("it answers")) }
+                async move { drop(client.unary(Ask::default()).await.expect("call failed")) }
             };
             drive_at(1000.0, 16, plan.time, call).await
         };
@@ -118,14 +119,20 @@ async fn neighbour(plan: &Plan, report: &mut Report) {
         }
         rows.push(vec![
             Cell::from(format!("threads = {threads}").as_str()),
-            whole(middle(&rounds, |(alone, _)| alone.p99)),
-            whole(middle(&rounds, |(_, (beside, _))| beside.p99)),
-            hundredths(middle(&rounds, |(alone, (beside, _))| beside.p99 / alone.p99)),
-            hundredths(middle(&rounds, |(_, (_, rate))| rate * LONG_WORK.as_secs_f64())),
+            whole(median_of(&rounds, |(alone, _)| alone.p99)),
+            whole(median_of(&rounds, |(_, (contended, _))| contended.p99)),
+            hundredths(median_of(&rounds, |(alone, (contended, _))| contended.p99 / alone.p99)),
+            hundredths(median_of(&rounds, |(_, (_, rate))| rate * LONG_WORK.as_secs_f64())),
         ]);
     }
-    let columns = ["the module that computes", "p99 us alone", "beside it", "times as long", "cores that it gets"];
-    report.table("1,000 small calls a second, beside a module that computes on all its threads", &columns, rows);
+    let columns = [
+        "budget of the CPU-bound module",
+        "p99 alone (µs)",
+        "p99 with neighbor (µs)",
+        "vs. alone",
+        "cores used by neighbor",
+    ];
+    report.table("1,000 small req/s next to a CPU-bound module that saturates its threads", &columns, rows);
 }
 
 async fn overload(plan: &Plan, report: &mut Report) {
@@ -136,11 +143,11 @@ async fn overload(plan: &Plan, report: &mut Report) {
     {
         let (_node, channels) = start(setup, plan.connections).await;
         let best = saturate(&channels[0], 16, WORK, plan.time * 2).await;
-        // Clients do not wait for each other, as the clients of a real overload.
-        let began = Instant::now();
+        // The load is open-loop: as in a real overload, new calls arrive without waiting for earlier ones.
+        let started_at = Instant::now();
         let mut calls = JoinSet::new();
         for (number, channel) in (0..(2.0 * best * time.as_secs_f64()) as u32).zip(channels.iter().cycle()) {
-            let due = began + Duration::from_secs_f64(f64::from(number) / (2.0 * best));
+            let due = started_at + Duration::from_secs_f64(f64::from(number) / (2.0 * best));
             tokio::time::sleep_until(due).await;
             let response = tokio::time::timeout_at(due + DEADLINE, spin(channel.clone(), WORK, Some(DEADLINE)));
             calls.spawn(async move { (response.await.unwrap_or(Err(Code::DeadlineExceeded)), due.elapsed()) });
@@ -148,21 +155,21 @@ async fn overload(plan: &Plan, report: &mut Report) {
         let ends = calls.join_all().await;
         let took = |end| ends.iter().filter(|it| it.0 == end).map(|it| it.1.as_secs_f64() * 1e3).collect::<Vec<_>>();
         let responded = took(Ok(()));
-        let refused = took(Err(Code::ResourceExhausted));
+        let rejected = took(Err(Code::ResourceExhausted));
         rows.push(vec![
             Cell::from(setup),
             whole(best),
-            hundredths(responded.len() as f64 / began.elapsed().as_secs_f64() / best),
-            hundredths(1.0 - (responded.len() + refused.len()) as f64 / ends.len() as f64),
-            if refused.is_empty() { Cell::from("-") } else { whole(middle(&refused, |took| *took)) },
+            hundredths(responded.len() as f64 / started_at.elapsed().as_secs_f64() / best),
+            hundredths(1.0 - (responded.len() + rejected.len()) as f64 / ends.len() as f64),
+            if rejected.is_empty() { Cell::from("-") } else { whole(median_of(&rejected, |took| *took)) },
         ]);
     }
     let columns = [
-        "node with one worker",
-        "best calls/s",
-        "share of that in time",
-        "share of calls timed out",
-        "p50 ms to a refusal",
+        "configuration (one worker thread)",
+        "capacity (req/s)",
+        "goodput vs. capacity",
+        "fraction timed out",
+        "time to rejection, p50 (ms)",
     ];
-    report.table(&format!("twice the best rate: calls of {WORK:?} with a deadline of {DEADLINE:?}"), &columns, rows);
+    report.table(&format!("2x overload, {WORK:?} of CPU per request, {DEADLINE:?} deadline"), &columns, rows);
 }

@@ -1,4 +1,5 @@
-//! Compares JSON at the ingress with axum and serde. Both servers have one thread, and price the same basket.
+//! Compares the JSON ingress with axum and serde. Both servers are single-threaded and compute the total of the same
+//! shopping basket.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -12,7 +13,7 @@ use crate::{
     http_client::Client,
     plan::Plan,
     report::{Report, hundredths, tenths, whole},
-    rounds::{Sample, middle, progress, ratio, turns},
+    rounds::{Sample, median_of, progress, ratio, rotation},
     served,
     targets::Target,
 };
@@ -23,12 +24,12 @@ mod basket {
 }
 
 const PATH: &str = "/basket.Baskets/Price";
-const SERVERS: [&str; 2] = ["axum", "outpost"];
+const SERVERS: [&str; 2] = ["axum", "Outpost"];
 const CONNECTIONS: usize = 32;
-/// The lines of a basket of about 200 bytes, and of one of about 20 KB.
+/// Number of line items needed for a body of about 200 B and about 20 KB, respectively.
 const LINES: [u32; 2] = [2, 230];
-/// The aim for the rate of each, beside axum.
-const AIMS: [f64; 2] = [0.9, 1.0];
+/// Target throughput relative to axum for each body size.
+const TARGETS: [f64; 2] = [0.9, 1.0];
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -78,31 +79,33 @@ impl basket::baskets_server::Baskets for Pricing {
 
 pub(crate) fn serve(server: &str) {
     runtime(1).block_on(async {
-        if server == "outpost" {
+        if server == "Outpost" {
             let pricing = async || Ok::<_, BoxError>(basket::baskets_server::BasketsServer::new(Pricing));
             let node = App::new("baskets", "1")
                 .add(Module::new("baskets", pricing).public())
                 .start(&ConfigSources::on_free_ports())
                 .await;
-            return served::announce(node.expect("it starts")).await;
+            return served::announce(node.expect("failed to start node")).await;
         }
         let price = async |axum::Json(basket): axum::Json<Basket>| axum::Json(basket.priced());
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        println!("{}", listener.local_addr().expect("it is bound"));
-        axum::serve(listener, axum::Router::new().route(PATH, axum::routing::post(price))).await.expect("it serves");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("failed to bind listener");
+        println!("{}", listener.local_addr().expect("failed to get local address"));
+        axum::serve(listener, axum::Router::new().route(PATH, axum::routing::post(price)))
+            .await
+            .expect("server exited with an error");
     });
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("json", "JSON over HTTP/1.1 to a local module, beside axum with serde");
+    report.section("json", "JSON over HTTP/1.1 to a local module vs. axum with serde");
     let servers = SERVERS.map(|server| Process::serving(&format!("json {server}"), None));
     let mut rows = Vec::new();
-    for (lines, aim) in LINES.into_iter().zip(AIMS) {
-        let json = serde_json::to_string(&Basket::of(lines)).expect("a basket is JSON");
+    for (lines, threshold) in LINES.into_iter().zip(TARGETS) {
+        let json = serde_json::to_string(&Basket::of(lines)).expect("failed to serialize basket");
         let mut rounds = [const { Vec::new() }; SERVERS.len()];
         for round in 0..plan.rounds {
             progress("json", round, plan.rounds);
-            for turn in turns(SERVERS.len(), round) {
+            for turn in rotation(SERVERS.len(), round) {
                 let (process, addresses) = &servers[turn];
                 rounds[turn].push(runtime(1).block_on(measure(process, addresses, &json, lines, plan)));
             }
@@ -110,13 +113,19 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         for (server, own) in SERVERS.iter().zip(&rounds) {
             let rate = |it: &Sample| it.loaded.rate;
             let cpu = |it: &Sample| it.server;
-            let stats = [whole(middle(own, rate)), hundredths(ratio(own, &rounds[0], rate)), tenths(middle(own, cpu))];
+            let stats =
+                [whole(median_of(own, rate)), hundredths(ratio(own, &rounds[0], rate)), tenths(median_of(own, cpu))];
             rows.push([whole(json.len() as f64), (*server).into()].into_iter().chain(stats).collect());
         }
         let rate = ratio(&rounds[1], &rounds[0], |it| it.loaded.rate);
-        report.target(Target::at_least(&format!("JSON of {} bytes", json.len()), "rate, beside axum", rate, aim));
+        report.target(Target::at_least(
+            &format!("JSON ingress, {} B", json.len()),
+            "throughput vs. axum",
+            rate,
+            threshold,
+        ));
     }
-    let columns = ["bytes", "server", "requests/s", "times axum", "the server's CPU us a request"];
+    let columns = ["body size (B)", "server", "req/s", "vs. axum", "CPU per request (µs)"];
     report.table(&format!("{CONNECTIONS} connections"), &columns, rows);
 }
 
@@ -125,14 +134,15 @@ async fn measure(process: &Process, addresses: &[SocketAddr], json: &str, lines:
     for _ in 0..CONNECTIONS {
         let mut client =
             Client::connect(addresses[0], &format!("POST {PATH}"), "content-type: application/json\r\n", json).await;
-        let response: Basket = serde_json::from_slice(client.ask().await.expect("an answer")).expect("a basket");
+        let response: Basket =
+            serde_json::from_slice(client.ask().await.expect("call failed")).expect("invalid JSON in response");
         assert_eq!(response, Basket::of(lines).priced());
         clients.push(Arc::new(Mutex::new(client)));
     }
     let post = move |which: usize| {
         let client = Arc::clone(&clients[which]);
         async move {
-            client.lock().await.ask().await.expect("an answer");
+            client.lock().await.ask().await.expect("call failed");
         }
     };
     Sample::of(process.0.id(), drive(CONNECTIONS, plan.time, post)).await

@@ -1,4 +1,4 @@
-//! Measures what clients notice of a move.
+//! Measures the impact of moving a module on its clients.
 
 use std::time::Duration;
 
@@ -6,23 +6,22 @@ use outpost_tests::measure::{connect, runtime};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    clients::{Clients, Manner, failures, longest_gap, longest_ms, median_ms, shown},
+    clients::{ClientConfig, Clients, failures, format_failures, longest_gap, longest_ms, median_ms},
     nodes::Nodes,
     report::{Cell, Report, hundredths, tenths, whole},
 };
 
 const MOVES: usize = 50;
 const CLIENTS: usize = 16;
-/// The time after a move in which late effects still count, and the pause between moves.
+/// Time after a move during which stalls are still attributed to it.
 const AFTER: Duration = Duration::from_millis(250);
 
 pub(crate) fn run(report: &mut Report) {
-    report.part("move", "a module moves while it is called");
+    report.section("move", "moving a stateless module under load");
     runtime(2).block_on(async {
-        for (title, pause) in [
-            ("clients that call without a pause, so that the machine is busy", Duration::ZERO),
-            ("clients that pause for 2 ms between calls", Duration::from_millis(2)),
-        ] {
+        for (title, pause) in
+            [("clients at full load", Duration::ZERO), ("clients with 2 ms between calls", Duration::from_millis(2))]
+        {
             measure(title, pause, report).await;
         }
     });
@@ -35,7 +34,8 @@ async fn measure(title: &str, pause: Duration, report: &mut Report) {
         channels.push(connect(node.ingress).await);
     }
     let first = nodes.node("node-1");
-    let clients = Clients::start(&channels, Manner { clients: CLIENTS, pause, deadline: Duration::from_secs(10) });
+    let clients =
+        Clients::start(&channels, ClientConfig { clients: CLIENTS, pause, deadline: Duration::from_secs(10) });
     sleep(Duration::from_secs(1)).await;
     clients.take();
     let mut took = Vec::new();
@@ -49,7 +49,7 @@ async fn measure(title: &str, pause: Duration, report: &mut Report) {
         sleep(AFTER).await;
         let from = before;
         let until = Instant::now();
-        // An equally long period without a move, for comparison.
+        // Measure an equally long period without a move as the baseline.
         sleep(until - from).await;
         let end = Instant::now();
         moved.push((from, until));
@@ -63,19 +63,19 @@ async fn measure(title: &str, pause: Duration, report: &mut Report) {
     };
     let moved = gaps(&moved);
     let quiet = gaps(&quiet);
-    let rows = [("a move", &moved), ("no move, as long", &quiet)].map(|(name, gaps)| {
+    let rows = [("during a move", &moved), ("baseline (no move)", &quiet)].map(|(name, gaps)| {
         let ratio = median_ms(gaps) / median_ms(&quiet);
         vec![Cell::from(name), tenths(median_ms(gaps)), tenths(longest_ms(gaps)), hundredths(ratio)]
     });
-    let columns = ["in this time", "longest gap of any client, median ms", "the longest, ms", "ratio of medians"];
+    let columns = ["period", "longest stall, median (ms)", "longest stall, max (ms)", "median vs. baseline"];
     report.table(&format!("{MOVES} moves, {CLIENTS} {title}"), &columns, rows.to_vec());
     let failed = failures(&calls);
     let rows = vec![vec![
         whole(calls.len() as f64),
-        Cell::from(shown(&failed)),
+        Cell::from(format_failures(&failed)),
         tenths(median_ms(&took)),
         tenths(longest_ms(&took)),
     ]];
-    let columns = ["calls", "failed", "request to serving there, median ms", "the longest, ms"];
-    report.table("The same moves", &columns, rows);
+    let columns = ["requests", "errors", "move duration, median (ms)", "move duration, max (ms)"];
+    report.table("Errors and move duration", &columns, rows);
 }

@@ -1,34 +1,36 @@
-//! The values that all parts of the benchmark share.
+//! Options and constants shared by all benchmarks.
 
 use std::time::Duration;
 
-/// The path of the application that all nodes run.
+/// Path to the binary that the node processes run.
 pub(crate) const ECHO: &str = env!("CARGO_BIN_EXE_echo");
 
-/// The module of that application.
+/// Name of the module under test.
 pub(crate) const MODULE: &str = "echo";
 
-/// The options of the command line.
+/// Parsed command-line options.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) rounds: usize,
     pub(crate) time: Duration,
     pub(crate) connections: usize,
-    /// The number of consecutive moves of a module with state.
+    /// Number of times to move a stateful module.
     pub(crate) moves: usize,
-    /// The loads of the part `remote`: the payload in bytes, and the number of calls in flight.
+    /// Workloads for the `remote` benchmark.
     pub(crate) loads: Vec<Workload>,
-    /// Whether gossip is encrypted in the part `many`.
-    pub(crate) sealed: bool,
-    /// The modules of the part `many`, and the time for which it keeps its cluster.
+    /// Whether the `scale` benchmark encrypts gossip.
+    pub(crate) encrypt_gossip: bool,
+    /// Number of modules in the `scale` benchmark.
     pub(crate) modules: usize,
+    /// How long the `scale` benchmark keeps its cluster running after it has finished measuring.
     pub(crate) hold: Duration,
-    /// The number of nodes of the part `many` that start at the same time, and their further settings.
-    pub(crate) at_once: usize,
+    /// Number of nodes that the `scale` benchmark starts concurrently.
+    pub(crate) start_concurrency: usize,
+    /// Setting overrides for the nodes in the `scale` benchmark.
     pub(crate) settings: Vec<(String, String)>,
 }
 
-/// The calls of one round: the size of each message, and how many are in flight.
+/// A payload size and a number of concurrent calls.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Workload {
     pub(crate) bytes: usize,

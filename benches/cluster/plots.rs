@@ -1,5 +1,4 @@
-//! Draws ratios as bar charts: one picture for each part that compares ways, with one group of bars for each of its
-//! tables.
+//! Renders results as bar charts, with one chart per benchmark and one group of bars per table.
 
 use std::{collections::BTreeMap, error::Error, path::Path};
 
@@ -10,7 +9,7 @@ use crate::{report::Report, targets::Target};
 
 const WIDTH: u32 = 960;
 const HEIGHT: u32 = 420;
-const COLOURS: [RGBColor; 7] = [
+const COLORS: [RGBColor; 7] = [
     RGBColor(160, 160, 160),
     RGBColor(31, 119, 180),
     RGBColor(255, 127, 14),
@@ -20,20 +19,27 @@ const COLOURS: [RGBColor; 7] = [
     RGBColor(140, 86, 75),
 ];
 
-/// The results of a part: the ratio in each table, by way in the order of the rows.
+/// Column pairs that select a table for plotting: the column that labels each bar, and the column that holds its value.
+const PLOTTED: [(&str, &str); 3] = [
+    ("path", "throughput vs. direct"),
+    ("transport", "throughput vs. tonic"),
+    ("deployment", "efficiency vs. microservices"),
+];
+
+/// Data for one chart: the table titles, and a series of ratios for each row label.
 #[derive(Debug, Default)]
-struct Part {
+struct ChartData {
     tables: Vec<String>,
-    ways: Vec<(String, Vec<f64>)>,
+    series: Vec<(String, Vec<f64>)>,
 }
 
-/// Draws `PART.svg` into a folder for each part whose rows have a `ratio`, and `targets.svg`.
+/// Writes `targets.svg` to `dir`, plus `BENCHMARK.svg` for each benchmark that has columns listed in [`PLOTTED`].
 ///
 /// # Errors
-/// A folder that can't be written to.
+/// Returns an error if `dir` is not writable.
 pub(crate) fn draw(report: &Report, dir: &Path) -> Result<(), Box<dyn Error>> {
-    let mut parts: BTreeMap<&str, Part> = BTreeMap::new();
-    for table in report.found() {
+    let mut parts: BTreeMap<&str, ChartData> = BTreeMap::new();
+    for table in report.results() {
         let (Some(part), Some(title), Some(rows)) =
             (table["part"].as_str(), table["table"].as_str(), table["rows"].as_array())
         else {
@@ -45,10 +51,10 @@ pub(crate) fn draw(report: &Report, dir: &Path) -> Result<(), Box<dyn Error>> {
         }
         let part = parts.entry(part).or_default();
         part.tables.push(title.to_owned());
-        for (way, ratio) in ratios {
-            match part.ways.iter_mut().find(|(known, _)| known == way) {
+        for (label, ratio) in ratios {
+            match part.series.iter_mut().find(|(known, _)| known == label) {
                 Some((_, of)) => of.push(ratio),
-                None => part.ways.push((way.to_owned(), vec![ratio])),
+                None => part.series.push((label.to_owned(), vec![ratio])),
             }
         }
     }
@@ -61,49 +67,50 @@ pub(crate) fn draw(report: &Report, dir: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Draws a bar for each comparison, from the peer's figure to ours, and a stroke at its aim. Right is better in each row.
+/// Draws a bar from the baseline to the measured ratio for each target, with a tick at the target value. The axis is
+/// logarithmic and oriented so that right is always better.
 fn targets(all: &[Target], path: &Path) -> Result<(), Box<dyn Error>> {
     const ROW: i32 = 20;
-    /// The place of the ratio 1, and the width of a factor of two.
+    /// X coordinate of a ratio of 1, in pixels.
     const ONE: f64 = 700.0;
+    /// Width of a factor of two, in pixels.
     const DOUBLE: f64 = 110.0;
     let bottom = ROW * (all.len() as i32 + 1);
     let area = SVGBackend::new(path, (WIDTH, (bottom + 2 * ROW).cast_unsigned())).into_drawing_area();
     area.fill(&WHITE)?;
     let font = ("sans-serif", 16).into_font();
     for (row, target) in (1..).zip(all) {
-        let sign = if target.more_is_better { 1.0 } else { -1.0 };
+        let sign = if target.higher_is_better { 1.0 } else { -1.0 };
         let place = |ratio: f64| (ONE + DOUBLE * (sign * ratio.log2()).clamp(-2.0, 2.0)) as i32;
         let top = row * ROW;
-        let colour = if target.is_met() { COLOURS[1] } else { COLOURS[2] };
+        let color = if target.is_met() { COLORS[1] } else { COLORS[2] };
         let ends = [place(1.0), place(target.measured)];
         let corners = [(ends[0].min(ends[1]), top), (ends[0].max(ends[1]), top + ROW - 6)];
-        area.draw(&Rectangle::new(corners, colour.filled()))?;
+        area.draw(&Rectangle::new(corners, color.filled()))?;
         area.draw(&PathElement::new(
-            [(place(target.aim), top - 2), (place(target.aim), top + ROW - 4)],
+            [(place(target.threshold), top - 2), (place(target.threshold), top + ROW - 4)],
             BLACK.stroke_width(2),
         ))?;
-        area.draw(&Text::new(format!("{}: {}", target.work, target.metric), (12, top), font.clone()))?;
+        area.draw(&Text::new(format!("{}: {}", target.workload, target.metric), (12, top), font.clone()))?;
         area.draw(&Text::new(format!("{:.2}", target.measured), (WIDTH as i32 - 36, top), font.clone()))?;
     }
-    area.draw(&PathElement::new([(ONE as i32, ROW - 4), (ONE as i32, bottom)], COLOURS[0]))?;
-    let legend =
-        "Bars to the right are better than the peer. A stroke is the aim. Blue has met it, and orange has not.";
+    area.draw(&PathElement::new([(ONE as i32, ROW - 4), (ONE as i32, bottom)], COLORS[0]))?;
+    let legend = "Bars to the right are better than the baseline. Ticks mark the targets. Blue: target met. Orange: target \
+         missed.";
     area.draw(&Text::new(legend, (12, bottom + ROW / 2), font))?;
     area.present()?;
     Ok(())
 }
 
-/// Returns the way that a row describes, and its ratio.
+/// Returns the label and ratio of a row, or `None` if the row is not plotted.
 fn ratio(row: &Value) -> Option<(&str, f64)> {
-    let way = row.get("way").or_else(|| row.get("shop"))?;
-    Some((way.as_str()?, row.get("ratio")?.as_f64()?))
+    PLOTTED.iter().find_map(|&(label, value)| Some((row.get(label)?.as_str()?, row.get(value)?.as_f64()?)))
 }
 
-fn bars(part: &Part, path: &Path) -> Result<(), Box<dyn Error>> {
+fn bars(part: &ChartData, path: &Path) -> Result<(), Box<dyn Error>> {
     let area = SVGBackend::new(path, (WIDTH, HEIGHT)).into_drawing_area();
     area.fill(&WHITE)?;
-    let highest = part.ways.iter().flat_map(|(_, ratios)| ratios).copied().fold(1.0, f64::max) * 1.1;
+    let highest = part.series.iter().flat_map(|(_, ratios)| ratios).copied().fold(1.0, f64::max) * 1.1;
     let groups = part.tables.len() as f64;
     let mut chart = ChartBuilder::on(&area)
         .margin(12)
@@ -116,19 +123,19 @@ fn bars(part: &Part, path: &Path) -> Result<(), Box<dyn Error>> {
         .disable_x_mesh()
         .x_labels(part.tables.len() * 2 + 1)
         .x_label_formatter(&title)
-        .y_desc("ratio to the first")
+        .y_desc("relative to baseline (higher is better)")
         .draw()?;
-    let width = 0.8 / part.ways.len() as f64;
-    for (number, (way, ratios)) in part.ways.iter().enumerate() {
-        let colour = COLOURS[number % COLOURS.len()];
+    let width = 0.8 / part.series.len() as f64;
+    for (number, (label, ratios)) in part.series.iter().enumerate() {
+        let color = COLORS[number % COLORS.len()];
         let bars = ratios.iter().enumerate().map(|(group, ratio)| {
             let left = group as f64 + 0.1 + number as f64 * width;
-            Rectangle::new([(left, 0.0), (left + width * 0.92, *ratio)], colour.filled())
+            Rectangle::new([(left, 0.0), (left + width * 0.92, *ratio)], color.filled())
         });
         chart
             .draw_series(bars)?
-            .label(way.clone())
-            .legend(move |(x, y)| Rectangle::new([(x, y - 5), (x + 10, y + 5)], colour.filled()));
+            .label(label.clone())
+            .legend(move |(x, y)| Rectangle::new([(x, y - 5), (x + 10, y + 5)], color.filled()));
     }
     chart
         .configure_series_labels()

@@ -1,4 +1,4 @@
-//! Starts nginx and haproxy from the PATH, as proxies between a client and a node.
+//! Runs nginx and haproxy as reverse proxies in front of a node.
 
 use std::{
     env, fs,
@@ -18,43 +18,44 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// A proxy program.
+/// A supported reverse proxy.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Kind {
+pub(crate) struct ProxyKind {
     pub(crate) name: &'static str,
-    /// The name of its Debian package.
+    /// Name of the Debian package that provides the proxy.
     pub(crate) package: &'static str,
-    /// Renders the configuration. The parameters are the listen address, the node's address, the number of threads or
-    /// workers, the folder and the certificates.
+    /// Renders the config file from the listen address, upstream address, number of threads or workers, working
+    /// directory and TLS files.
     configuration: fn(SocketAddr, SocketAddr, usize, &Path, Option<&Tls>) -> String,
-    /// The arguments before the path of the configuration file.
+    /// Command-line arguments that precede the config file path.
     arguments: &'static [&'static str],
 }
 
-/// nginx with `grpc_pass` and persistent connections. The configuration lifts the limits on calls per connection, which
-/// would make nginx reconnect again and again.
-pub(crate) const NGINX: Kind =
-    Kind { name: "nginx", package: "nginx-light", configuration: nginx, arguments: &["-e", "stderr", "-c"] };
+/// nginx with `grpc_pass` and keep-alive. The per-connection request limits are raised because nginx would otherwise
+/// reconnect constantly.
+pub(crate) const NGINX: ProxyKind =
+    ProxyKind { name: "nginx", package: "nginx-light", configuration: nginx, arguments: &["-e", "stderr", "-c"] };
 
-/// haproxy with HTTP/2 on both sides. Calls of all clients share the open connections.
-pub(crate) const HAPROXY: Kind =
-    Kind { name: "haproxy", package: "haproxy", configuration: haproxy, arguments: &["-db", "-f"] };
+/// haproxy with HTTP/2 on both sides. Upstream connections are shared between clients.
+pub(crate) const HAPROXY: ProxyKind =
+    ProxyKind { name: "haproxy", package: "haproxy", configuration: haproxy, arguments: &["-db", "-f"] };
 
-/// The proxy's certificate for clients, and the authorities that it trusts for nodes.
+/// The proxy's server certificate and the CA that it uses to verify nodes.
 #[derive(Debug)]
 pub(crate) struct Tls {
     files: Files,
-    /// A file with both certificate and key.
+    /// PEM file containing both the certificate and the private key.
     both: PathBuf,
-    authorities: PathBuf,
+    ca: PathBuf,
 }
 
 impl Tls {
     pub(crate) fn of(authority: &Authority) -> Self {
         let files = authority.server_files();
-        let [certificate, key] = [&files.certificate, &files.key].map(|path| fs::read_to_string(path).expect("a file"));
+        let [certificate, key] =
+            [&files.certificate, &files.key].map(|path| fs::read_to_string(path).expect("failed to read PEM file"));
         let both = authority.write("proxy-both.pem", &(certificate + &key));
-        Self { files, both, authorities: authority.write("proxy-authorities.pem", authority.pem()) }
+        Self { files, both, ca: authority.write("proxy-authorities.pem", authority.pem()) }
     }
 }
 
@@ -66,9 +67,9 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy in front of a node, with its own folder and `threads` threads or workers.
+    /// Starts a proxy in front of the node at `to`, using `threads` threads or worker processes.
     pub(crate) async fn start(
-        kind: Kind,
+        kind: ProxyKind,
         program: &Path,
         dir: &Path,
         threads: usize,
@@ -77,31 +78,34 @@ impl Proxy {
     ) -> Self {
         let address = outpost_tests::ports::reserve();
         let dir = dir.join(format!("{}-{threads}", kind.name));
-        fs::create_dir(&dir).expect("a folder");
+        fs::create_dir(&dir).expect("failed to create directory");
         let file = dir.join("configuration");
-        fs::write(&file, (kind.configuration)(address, to, threads, &dir, tls)).expect("a file");
+        fs::write(&file, (kind.configuration)(address, to, threads, &dir, tls)).expect("failed to write file");
         let mut command = Command::new(program);
         command.args(kind.arguments).arg(file);
         let process = Process::start(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
-        let began = Instant::now();
+        let started_at = Instant::now();
         while TcpStream::connect(address).await.is_err() {
-            assert!(began.elapsed() < Duration::from_secs(10), "{command:?} does not serve: run it to see why");
+            assert!(
+                started_at.elapsed() < Duration::from_secs(10),
+                "{command:?} did not start listening; run it manually to see the error"
+            );
             sleep(Duration::from_millis(20)).await;
         }
         Self { process, address }
     }
 
-    /// Returns the ids of the process and its children.
+    /// Returns the PIDs of the proxy and its child processes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         let own = self.process.0.id();
-        let processes = fs::read_dir("/proc").expect("a Linux system");
+        let processes = fs::read_dir("/proc").expect("failed to read /proc");
         let others = processes.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
         others.filter(|pid| *pid == own || parent(*pid) == Some(own)).collect()
     }
 }
 
 impl Drop for Proxy {
-    /// Sends SIGTERM: the children of a killed proxy would go on.
+    /// Stops the proxy with SIGTERM, because SIGKILL would leave its workers running.
     fn drop(&mut self) {
         let _ = kill_process(Pid::from_child(&self.process.0), Signal::TERM);
         let _ = self.process.0.wait();
@@ -113,7 +117,7 @@ fn parent(pid: u32) -> Option<u32> {
     stat.rsplit(')').next()?.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Finds a program on the PATH or in the folders for system programs.
+/// Searches for an executable in `PATH` and the `sbin` directories.
 pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let dirs = env::split_paths(&path).chain(["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from));
@@ -123,14 +127,14 @@ pub(crate) fn program(name: &str) -> Option<PathBuf> {
 fn nginx(address: SocketAddr, to: SocketAddr, workers: usize, dir: &Path, tls: Option<&Tls>) -> String {
     let here = dir.display();
     let (ssl, certificates, scheme) = match tls {
-        Some(Tls { files: Files { certificate, key }, authorities, .. }) => {
+        Some(Tls { files: Files { certificate, key }, ca, .. }) => {
             let certificate = certificate.display();
             let key = key.display();
-            let authorities = authorities.display();
+            let ca = ca.display();
             let own = format!("ssl_certificate {certificate}; ssl_certificate_key {key}; ssl_protocols TLSv1.3;");
             let node = format!(
                 "grpc_ssl_protocols TLSv1.3; grpc_ssl_verify on; grpc_ssl_name localhost;
-    grpc_ssl_trusted_certificate {authorities};"
+    grpc_ssl_trusted_certificate {ca};"
             );
             (" ssl", format!("{own}\n    {node}"), "grpcs")
         }
@@ -170,11 +174,11 @@ http {{
 
 fn haproxy(address: SocketAddr, to: SocketAddr, threads: usize, _: &Path, tls: Option<&Tls>) -> String {
     let (clients, node) = match tls {
-        Some(Tls { both, authorities, .. }) => (
+        Some(Tls { both, ca, .. }) => (
             format!("ssl crt {} alpn h2", both.display()),
             format!(
                 "ssl ca-file {} verify required verifyhost localhost sni str(localhost) alpn h2 proto h2",
-                authorities.display()
+                ca.display()
             ),
         ),
         None => ("proto h2".to_owned(), "proto h2".to_owned()),

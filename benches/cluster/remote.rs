@@ -1,14 +1,14 @@
-//! Compares a call from one node to a module on another with stock tonic, tarpc and plain TCP.
+//! Compares node-to-node calls with tonic, tarpc and raw TCP.
 //!
 //! ```text
-//! this process                             a process of its own
+//! this process                             child process
 //! handle ─▶ node ═════════ link ═════════▶ node ─▶ module
-//! stock tonic client ─── one connection ─▶ stock tonic server      1.00
+//! tonic client ───────── one connection ─▶ tonic server (baseline)
 //! tarpc client ───────── one connection ─▶ tarpc server
-//! messages of TCP ─ one for each call ───▶ echo server
+//! raw TCP ───── one connection per call ─▶ echo server
 //! ```
 //!
-//! Each round measures all ways again with TLS.
+//! Each round also measures every transport with TLS.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -22,7 +22,7 @@ use outpost::{ConfigSources, Node};
 use outpost_identity::mutual;
 use outpost_tests::{
     authority::{Authority, Files},
-    measure::{Echo, Loaded, Process, ask, drive, echo_app, load, runtime},
+    measure::{Echo, LoadStats, Process, ask, drive, echo_app, load, runtime},
     v1::{RelayHandle, relay_server::RelayServer},
 };
 use serde_bytes::ByteBuf;
@@ -47,12 +47,12 @@ use crate::{
     nodes::{Nodes, is_served_by, module},
     plan::{Plan, Workload},
     report::{Cell, Report, hundredths, tenths, whole},
-    rounds::{Part, Sample, middle, progress, ratio, turns},
+    rounds::{Metric, Sample, median_of, progress, ratio, rotation},
     served,
     targets::Target,
 };
 
-/// The payload in bytes and the number of calls in flight, for each load.
+/// Default workloads, as payload size and number of calls in flight.
 pub(crate) const LOADS: [Workload; 7] = [
     Workload::new(100, 1),
     Workload::new(100, 16),
@@ -63,36 +63,36 @@ pub(crate) const LOADS: [Workload; 7] = [
     Workload::new(1 << 20, 4),
 ];
 
-/// The size from which a message counts as large, in bytes.
+/// Payload size at or above which the targets for large messages apply, in bytes.
 const LARGE: usize = 64 << 10;
 
-/// The largest message that a server accepts, in bytes.
+/// Maximum message size that the servers accept, in bytes.
 const LARGEST: usize = 16 << 20;
 
-/// The index of the way that others are compared with.
+/// Index of the baseline transport in the results.
 const TONIC: usize = 0;
 const LINK: usize = 1;
 const TARPC: usize = 2;
 const TCP: usize = 3;
 
-/// The load before the measurement.
+/// Workload used to warm up the connections.
 const WARM_UP: Workload = Workload::new(100, 16);
 
 #[tarpc::service]
-pub(crate) trait Echoes {
+pub(crate) trait EchoRpc {
     async fn echo(payload: ByteBuf) -> ByteBuf;
 }
 
 #[derive(Clone)]
-struct Echoing;
+struct TarpcEcho;
 
-impl Echoes for Echoing {
+impl EchoRpc for TarpcEcho {
     async fn echo(self, _: context::Context, payload: ByteBuf) -> ByteBuf {
         payload
     }
 }
 
-/// Length-delimited messages on a connection with or without TLS.
+/// A length-delimited message stream over TCP or TLS.
 type Messages = Framed<Either<TcpStream, TlsStream<TcpStream>>, LengthDelimitedCodec>;
 
 fn messages(stream: Either<TcpStream, TlsStream<TcpStream>>) -> Messages {
@@ -100,30 +100,31 @@ fn messages(stream: Either<TcpStream, TlsStream<TcpStream>>) -> Messages {
 }
 
 async fn accepted(listener: &TcpListener, tls: Option<&TlsAcceptor>) -> Messages {
-    let (stream, _) = listener.accept().await.expect("a connection");
-    stream.set_nodelay(true).expect("a connection of TCP");
+    let (stream, _) = listener.accept().await.expect("failed to accept connection");
+    stream.set_nodelay(true).expect("failed to set `TCP_NODELAY`");
     messages(match tls {
-        Some(tls) => Either::Right(tls.accept(stream).await.expect("a handshake").into()),
+        Some(tls) => Either::Right(tls.accept(stream).await.expect("TLS handshake failed").into()),
         None => Either::Left(stream),
     })
 }
 
 async fn connected(address: SocketAddr, authority: Option<&Authority>) -> Messages {
-    let stream = TcpStream::connect(address).await.expect("it listens");
-    stream.set_nodelay(true).expect("a connection of TCP");
+    let stream = TcpStream::connect(address).await.expect("failed to connect");
+    stream.set_nodelay(true).expect("failed to set `TCP_NODELAY`");
     let Some(authority) = authority else { return messages(Either::Left(stream)) };
-    let connector = TlsConnector::from(mutual::without_certificate(authority.pem().as_bytes()).expect("an authority"));
-    let name = ServerName::try_from("localhost").expect("a name");
-    messages(Either::Right(connector.connect(name, stream).await.expect("a handshake").into()))
+    let connector =
+        TlsConnector::from(mutual::without_certificate(authority.pem().as_bytes()).expect("invalid CA certificate"));
+    let name = ServerName::try_from("localhost").expect("invalid server name");
+    messages(Either::Right(connector.connect(name, stream).await.expect("TLS handshake failed").into()))
 }
 
-/// Runs a baseline server, with TLS if there is a certificate. Prints its address on standard output.
+/// Runs a baseline server and prints its address to stdout. Uses TLS if a certificate is given.
 pub(crate) fn serve(kind: &str, files: Option<Files>) {
     runtime(2).block_on(async {
         match kind {
             "tonic" => serve_tonic(files).await,
             "tarpc" => serve_messages(files, serve_tarpc).await,
-            _ => serve_messages(files, give_back).await,
+            _ => serve_messages(files, serve_echo).await,
         }
     });
 }
@@ -132,7 +133,7 @@ async fn serve_tonic(files: Option<Files>) {
     let mut server = Server::builder();
     if let Some(files) = files {
         let tls = ServerTlsConfig::new().identity(files.identity());
-        server = server.tls_config(tls).expect("a certificate and its key");
+        server = server.tls_config(tls).expect("invalid TLS certificate or key");
     }
     let relay = RelayServer::new(Echo::default()).max_decoding_message_size(LARGEST);
     served::listen(server.add_service(relay)).await;
@@ -143,8 +144,8 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let tls = files.map(|files| TlsAcceptor::from(files.server()));
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
-    println!("{}", listener.local_addr().expect("it is bound"));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("failed to bind listener");
+    println!("{}", listener.local_addr().expect("failed to get local address"));
     let mut connections = JoinSet::new();
     loop {
         connections.spawn(each(accepted(&listener, tls.as_ref()).await));
@@ -153,36 +154,36 @@ where
 
 async fn serve_tarpc(connection: Messages) {
     let transport = serde_transport::new(connection, Bincode::default());
-    let calls = BaseChannel::with_defaults(transport).execute(Echoing.serve());
-    // Each call runs in a task of its own, as tarpc's documentation recommends.
+    let calls = BaseChannel::with_defaults(transport).execute(TarpcEcho.serve());
+    // Spawn a task per call, as the tarpc documentation recommends.
     calls.for_each_concurrent(None, |call| async { drop(JoinSet::from_iter([call]).join_next().await) }).await;
 }
 
-async fn give_back(connection: Messages) {
+async fn serve_echo(connection: Messages) {
     let (responses, messages) = connection.split();
-    // The connection ends with the client.
+    // An error here only means that the client disconnected.
     let _ = messages.map_ok(bytes::BytesMut::freeze).forward(responses).await;
 }
 
-/// The client of a way.
+/// A client for one of the transports being compared.
 #[derive(Clone)]
-pub(crate) enum Way {
+pub(crate) enum Transport {
     Link(RelayHandle),
     Tonic(Channel),
-    Tarpc(EchoesClient),
-    /// A connection for each call in flight. Calls do not share connections.
+    Tarpc(EchoRpcClient),
+    /// Raw TCP without multiplexing, using one connection per in-flight call.
     Tcp(Arc<[Mutex<Messages>]>),
 }
 
-impl Way {
-    /// Makes calls for `time` with `in_flight` concurrent calls.
-    pub(crate) async fn load(&self, Workload { bytes, in_flight }: Workload, time: Duration) -> Loaded {
+impl Transport {
+    /// Keeps `in_flight` calls in flight for the given duration.
+    pub(crate) async fn load(&self, Workload { bytes, in_flight }: Workload, time: Duration) -> LoadStats {
         match self.clone() {
             Self::Tonic(channel) => load(&[channel], in_flight, bytes, time).await,
             Self::Link(handle) => {
                 let call = move |_| {
                     let handle = handle.clone();
-                    async move { drop(handle.unary(ask(bytes)).await.expect("an answer")) }
+                    async move { drop(handle.unary(ask(bytes)).await.expect("call failed")) }
                 };
                 drive(in_flight, time, call).await
             }
@@ -190,7 +191,7 @@ impl Way {
                 let call = move |_| {
                     let client = client.clone();
                     let payload = ByteBuf::from(vec![7; bytes]);
-                    async move { drop(client.echo(context::current(), payload).await.expect("an answer")) }
+                    async move { drop(client.echo(context::current(), payload).await.expect("call failed")) }
                 };
                 drive(in_flight, time, call).await
             }
@@ -199,8 +200,14 @@ impl Way {
                     let connections = Arc::clone(&connections);
                     async move {
                         let mut connection = connections[which].lock().await;
-                        connection.send(Bytes::from(vec![7; bytes])).await.expect("it listens");
-                        drop(connection.next().await.expect("an answer").expect("a message"));
+                        connection.send(Bytes::from(vec![7; bytes])).await.expect("failed to send message");
+                        drop(
+                            connection
+                                .next()
+                                .await
+                                .expect("connection closed by the server")
+                                .expect("failed to read message"),
+                        );
                     }
                 };
                 drive(in_flight, time, call).await
@@ -209,32 +216,32 @@ impl Way {
     }
 }
 
-async fn tarpc_client(address: SocketAddr, authority: Option<&Authority>) -> EchoesClient {
+async fn tarpc_client(address: SocketAddr, authority: Option<&Authority>) -> EchoRpcClient {
     let transport = serde_transport::new(connected(address, authority).await, Bincode::default());
-    EchoesClient::new(client::Config::default(), transport).spawn()
+    EchoRpcClient::new(client::Config::default(), transport).spawn()
 }
 
-/// The servers of all ways, and their clients in this process.
-pub(crate) struct Sides {
+/// A server process and a connected client for each transport.
+pub(crate) struct Testbed {
     pub(crate) tonic: Channel,
     pub(crate) handle: RelayHandle,
-    pub(crate) tarpc: EchoesClient,
+    pub(crate) tarpc: EchoRpcClient,
     tonic_at: SocketAddr,
     tarpc_at: SocketAddr,
     tcp_at: SocketAddr,
     authority: Option<Arc<Authority>>,
     caller: Node,
     pub(crate) nodes: Nodes,
-    /// The servers of tonic, tarpc and TCP.
+    /// Server processes for tonic, tarpc and raw TCP.
     servers: [Process; 3],
 }
 
-impl Sides {
-    /// Starts the servers. If there is an authority, all connections use TLS: both nodes present certificates, clients
-    /// of the baselines present none.
+impl Testbed {
+    /// Starts the servers. If a CA is given, the nodes use mutual TLS and the baselines use TLS without client
+    /// certificates.
     pub(crate) async fn start(authority: Option<Arc<Authority>>) -> Self {
         let settings = ["log.filter=info", "cluster.max_rebalance_moves=0"];
-        let nodes = Nodes::trusting(authority.clone(), 1, 0, &settings).await;
+        let nodes = Nodes::start_with_ca(authority.clone(), 1, 0, &settings).await;
         let host = nodes.node("node-1");
         let sources = ConfigSources::on_free_ports()
             .set("node.name", "caller")
@@ -242,9 +249,9 @@ impl Sides {
             .set("cluster.seeds", &format!("[\"{}\"]", host.cluster));
         let trust = nodes.trust("caller");
         let sources = trust.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
-        let caller = echo_app(Echo::default()).start(&sources).await.expect("the node starts");
+        let caller = echo_app(Echo::default()).start(&sources).await.expect("failed to start node");
         let on_host = |view: &_| module(view).is_some_and(|module| is_served_by(module, "node-1"));
-        host.until("the module on its host", on_host).await;
+        host.until("the module to start on node-1", on_host).await;
 
         let files = authority.as_ref().map(|authority| authority.server_files());
         let start = |kind: &str| Process::serving(&format!("remote {kind}"), files.as_ref());
@@ -255,7 +262,7 @@ impl Sides {
         Self {
             tonic: nodes.connect(tonic_at).await,
             tonic_at,
-            handle: caller.handle().expect("the program has it"),
+            handle: caller.handle().expect("failed to get module handle"),
             tarpc: tarpc_client(tarpc_at, authority.as_deref()).await,
             tarpc_at,
             tcp_at,
@@ -266,28 +273,33 @@ impl Sides {
         }
     }
 
-    /// Returns the ways in the order of the constants above, for `in_flight` concurrent calls.
-    async fn ways(&self, in_flight: usize, loads: usize) -> [Measured; 4] {
+    /// Returns the transports in the order of the index constants above, sized for `in_flight` concurrent calls.
+    async fn transports(&self, in_flight: usize, loads: usize) -> [TransportResults; 4] {
         let connections =
             (0..in_flight).map(|_| async { Mutex::new(connected(self.tcp_at, self.authority.as_deref()).await) });
         let connections = join_all(connections).await.into();
         let [tonic, tarpc, tcp] = self.servers.each_ref().map(|server| server.0.id());
         [
-            ("stock tonic, one connection", Way::Tonic(self.tonic.clone()), tonic),
-            ("a handle, over a link", Way::Link(self.handle.clone()), self.nodes.node("node-1").pid()),
-            ("tarpc", Way::Tarpc(self.tarpc.clone()), tarpc),
-            ("TCP, a connection for each call in flight", Way::Tcp(connections), tcp),
+            ("tonic, single connection", Transport::Tonic(self.tonic.clone()), tonic),
+            ("Outpost", Transport::Link(self.handle.clone()), self.nodes.node("node-1").pid()),
+            ("tarpc", Transport::Tarpc(self.tarpc.clone()), tarpc),
+            ("raw TCP, no multiplexing", Transport::Tcp(connections), tcp),
         ]
-        .map(|(name, way, server)| Measured { name, way, server, samples: vec![Vec::new(); loads] })
+        .map(|(name, transport, server)| TransportResults {
+            name,
+            transport,
+            server,
+            samples: vec![Vec::new(); loads],
+        })
     }
 
-    /// Opens another connection to the stock tonic server.
-    pub(crate) async fn tonic_again(&self) -> Channel {
+    /// Opens an additional connection to the tonic server.
+    pub(crate) async fn new_tonic_channel(&self) -> Channel {
         self.nodes.connect(self.tonic_at).await
     }
 
-    /// Opens another connection to the tarpc server.
-    pub(crate) async fn tarpc_again(&self) -> EchoesClient {
+    /// Opens an additional connection to the tarpc server.
+    pub(crate) async fn new_tarpc_client(&self) -> EchoRpcClient {
         tarpc_client(self.tarpc_at, self.authority.as_deref()).await
     }
 
@@ -296,110 +308,113 @@ impl Sides {
     }
 }
 
-struct Measured {
+struct TransportResults {
     name: &'static str,
-    way: Way,
+    transport: Transport,
     server: u32,
-    /// The samples of each round, by load.
+    /// Samples for each workload, one per round.
     samples: Vec<Vec<Sample>>,
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("remote", "a call from one node to a module on another");
+    report.section("remote", "node-to-node calls");
     runtime(2).block_on(measure(plan, report));
 }
 
 async fn measure(plan: &Plan, report: &mut Report) {
-    let sides = [Sides::start(None).await, Sides::start(Some(Arc::new(Authority::new()))).await];
+    let testbeds = [Testbed::start(None).await, Testbed::start(Some(Arc::new(Authority::new()))).await];
     let max = plan.loads.iter().chain([&WARM_UP]).map(|load| load.in_flight).max().unwrap_or_default();
     let mut all = Vec::new();
-    for side in &sides {
-        all.extend(side.ways(max, plan.loads.len()).await);
+    for testbed in &testbeds {
+        all.extend(testbed.transports(max, plan.loads.len()).await);
     }
     for measured in &all {
-        measured.way.load(WARM_UP, Duration::from_millis(500)).await;
+        measured.transport.load(WARM_UP, Duration::from_millis(500)).await;
     }
     for round in 0..plan.rounds {
         progress("remote", round, plan.rounds);
         for (which, &load) in plan.loads.iter().enumerate() {
-            for index in turns(all.len(), round) {
-                let sample = Sample::of(all[index].server, all[index].way.load(load, plan.time)).await;
+            for index in rotation(all.len(), round) {
+                let sample = Sample::of(all[index].server, all[index].transport.load(load, plan.time)).await;
                 all[index].samples[which].push(sample);
             }
         }
     }
-    let (plain, by_tls) = all.split_at(all.len() / 2);
+    let (plain, with_tls) = all.split_at(all.len() / 2);
     for (which, &load) in plan.loads.iter().enumerate() {
         table(plain, None, which, load, report);
     }
-    report.part("remote-tls", "the same by TLS");
+    report.section("remote-tls", "node-to-node calls over TLS");
     for (which, &load) in plan.loads.iter().enumerate() {
-        table(by_tls, Some(plain), which, load, report);
+        table(with_tls, Some(plain), which, load, report);
     }
-    for side in sides {
-        side.stop().await;
+    for testbed in testbeds {
+        testbed.stop().await;
     }
 }
 
-/// Reports the table of one load. `plain` has the results without TLS, if `all` has those with TLS.
+/// Reports the table for one workload. When `all` holds TLS results, `plain` holds the corresponding plaintext results.
 fn table(
-    all: &[Measured],
-    plain: Option<&[Measured]>,
+    all: &[TransportResults],
+    plain: Option<&[TransportResults]>,
     which: usize,
     Workload { bytes, in_flight }: Workload,
     report: &mut Report,
 ) {
-    let middle = |measured: &Measured, part: Part| middle(&measured.samples[which], part);
-    let against =
-        |this: &Measured, other: &Measured, part: Part| ratio(&this.samples[which], &other.samples[which], part);
-    let ratio = |measured: &Measured, part: Part| against(measured, &all[TONIC], part);
-    let rate: Part = |sample| sample.loaded.rate;
-    let p50: Part = |sample| sample.loaded.p50;
+    let median_of = |measured: &TransportResults, metric: Metric| median_of(&measured.samples[which], metric);
+    let against = |this: &TransportResults, other: &TransportResults, metric: Metric| {
+        ratio(&this.samples[which], &other.samples[which], metric)
+    };
+    let ratio = |measured: &TransportResults, metric: Metric| against(measured, &all[TONIC], metric);
+    let rate: Metric = |sample| sample.loaded.rate;
+    let p50: Metric = |sample| sample.loaded.p50;
     let rows = all.iter().enumerate().map(|(index, measured)| {
         vec![
             Cell::from(measured.name),
-            whole(middle(measured, rate)),
+            whole(median_of(measured, rate)),
             hundredths(ratio(measured, rate)),
-            whole(middle(measured, p50)),
-            whole(middle(measured, |sample| sample.loaded.p99)),
-            whole(middle(measured, |sample| sample.loaded.p999)),
+            whole(median_of(measured, p50)),
+            whole(median_of(measured, |sample| sample.loaded.p99)),
+            whole(median_of(measured, |sample| sample.loaded.p999)),
             hundredths(ratio(measured, p50)),
-            tenths(middle(measured, |sample| sample.client)),
-            tenths(middle(measured, |sample| sample.server)),
+            tenths(median_of(measured, |sample| sample.client)),
+            tenths(median_of(measured, |sample| sample.server)),
             hundredths(ratio(measured, Sample::both)),
-            whole(middle(measured, |sample| sample.resident)),
+            whole(median_of(measured, |sample| sample.resident)),
             plain.map(|plain| hundredths(against(measured, &plain[index], rate))).into(),
         ]
     });
+    // `plots::PLOTTED` refers to the first and third columns by name.
     let columns = [
-        "way",
-        "calls/s",
-        "ratio",
-        "p50 us",
-        "p99 us",
-        "p99.9 us",
-        "p50 ratio",
-        "client CPU us/call",
-        "server CPU us/call",
-        "CPU ratio",
-        "server MiB",
-        "of the rate without TLS",
+        "transport",
+        "req/s",
+        "throughput vs. tonic",
+        "p50 (µs)",
+        "p99 (µs)",
+        "p99.9 (µs)",
+        "p50 vs. tonic",
+        "client CPU per request (µs)",
+        "server CPU per request (µs)",
+        "total CPU vs. tonic",
+        "server RSS (MiB)",
+        "throughput vs. plaintext",
     ];
-    report.table(&format!("{bytes} bytes, {in_flight} in flight"), &columns, rows.collect());
-    let work = format!("between nodes, {bytes} bytes x {in_flight}{}", if plain.is_some() { ", TLS" } else { "" });
-    let beside_tarpc = |part| against(&all[LINK], &all[TARPC], part);
+    report.table(&format!("{bytes} B, {in_flight} in flight"), &columns, rows.collect());
+    let workload =
+        format!("node-to-node, {bytes} B, {in_flight} in flight{}", if plain.is_some() { ", TLS" } else { "" });
+    let vs_tarpc = |metric| against(&all[LINK], &all[TARPC], metric);
     if bytes >= LARGE {
-        report.target(Target::at_least(&work, "rate, beside tarpc", beside_tarpc(rate), 1.0));
-        report.target(Target::at_most(&work, "CPU, beside tarpc", beside_tarpc(Sample::both), 1.0));
+        report.target(Target::at_least(&workload, "throughput vs. tarpc", vs_tarpc(rate), 1.0));
+        report.target(Target::at_most(&workload, "CPU per request vs. tarpc", vs_tarpc(Sample::both), 1.0));
     } else if bytes == 100 && in_flight == 64 && plain.is_none() {
-        report.target(Target::at_least(&work, "rate, beside tarpc", beside_tarpc(rate), 2.0));
+        report.target(Target::at_least(&workload, "throughput vs. tarpc", vs_tarpc(rate), 2.0));
     }
     for other in [TARPC, TCP] {
-        let [calls, latency, cpu] = [rate, p50, Sample::both].map(|part| against(&all[LINK], &all[other], part));
+        let [calls, latency, cpu] = [rate, p50, Sample::both].map(|metric| against(&all[LINK], &all[other], metric));
         let this = all[LINK].name;
         let other = all[other].name;
-        report.say(&format!(
-            "{this}: {calls:.2} times the calls a second, {latency:.2} times the p50 and {cpu:.2} times the CPU of {other}."
+        report.note(&format!(
+            "{this} vs. {other}: {calls:.2}x throughput, {latency:.2}x p50 latency, {cpu:.2}x CPU per request."
         ));
     }
 }

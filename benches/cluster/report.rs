@@ -1,4 +1,4 @@
-//! Prints tables for people, and keeps them for programs.
+//! Prints results as Markdown and collects them for the JSON report and plots.
 
 use std::{fmt, path::Path};
 
@@ -6,21 +6,21 @@ use serde_json::{Map, Value, json};
 
 use crate::targets::Target;
 
-/// The results of the benchmark so far.
+/// The results collected so far.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     part: String,
-    found: Vec<Value>,
+    results: Vec<Value>,
     targets: Vec<Target>,
 }
 
-/// The content of one table cell.
+/// A table cell.
 #[derive(Debug, Clone)]
 pub(crate) enum Cell {
     Text(String),
-    /// A number, and the digits that are shown after the point.
+    /// A number and how many decimal places to display.
     Number(f64, usize),
-    /// A cell that does not apply.
+    /// A value that is not applicable.
     Nothing,
 }
 
@@ -53,7 +53,7 @@ impl From<Option<Cell>> for Cell {
     }
 }
 
-/// Returns a cell that shows no digits after the point.
+/// Returns a cell that displays `number` without decimal places.
 pub(crate) fn whole(number: f64) -> Cell {
     Cell::Number(number, 0)
 }
@@ -67,8 +67,8 @@ pub(crate) fn hundredths(number: f64) -> Cell {
 }
 
 impl Report {
-    /// Begins a part of the report. Later tables belong to this part.
-    pub(crate) fn part(&mut self, part: &str, title: &str) {
+    /// Starts a new section of the report. Subsequent tables are added to this section.
+    pub(crate) fn section(&mut self, part: &str, title: &str) {
         part.clone_into(&mut self.part);
         println!("\n## `{part}`: {title}");
     }
@@ -83,16 +83,16 @@ impl Report {
             Value::Object(cells.collect::<Map<_, _>>())
         });
         let rows: Vec<Value> = rows.collect();
-        self.found.push(json!({"part": self.part, "table": title, "rows": rows}));
+        self.results.push(json!({"part": self.part, "table": title, "rows": rows}));
     }
 
-    /// Adds a sentence beside the tables.
-    pub(crate) fn say(&mut self, text: &str) {
+    /// Adds a note to the current section.
+    pub(crate) fn note(&mut self, text: &str) {
         println!("\n{text}");
-        self.found.push(json!({"part": self.part, "says": text}));
+        self.results.push(json!({"part": self.part, "note": text}));
     }
 
-    /// Notes a comparison for the table at the end.
+    /// Records a target for the summary table at the end of the run.
     pub(crate) fn target(&mut self, target: Target) {
         self.targets.push(target);
     }
@@ -101,24 +101,25 @@ impl Report {
         &self.targets
     }
 
-    /// Returns all results.
-    pub(crate) fn found(&self) -> &[Value] {
-        &self.found
+    /// Returns all tables and notes as JSON values.
+    pub(crate) fn results(&self) -> &[Value] {
+        &self.results
     }
 
     /// Writes all results to a JSON file.
-    pub(crate) fn write(&self, path: &Path, facts: &[(String, String)]) {
-        let machine: Map<String, Value> = facts.iter().map(|(key, fact)| (key.clone(), json!(fact))).collect();
-        let text = serde_json::to_string_pretty(&json!({"machine": machine, "found": self.found}));
-        let written = std::fs::write(path, text.expect("there is nothing in it that JSON lacks"));
-        written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    pub(crate) fn write(&self, path: &Path, machine_info: &[(String, String)]) {
+        let machine: Map<String, Value> =
+            machine_info.iter().map(|(key, detail)| (key.clone(), json!(detail))).collect();
+        let text = serde_json::to_string_pretty(&json!({"machine": machine, "results": self.results}));
+        let written = std::fs::write(path, text.expect("serializing a `Value` cannot fail"));
+        written.unwrap_or_else(|error| panic!("failed to write `{}`: {error}", path.display()));
     }
 }
 
 fn value(cell: Cell) -> Value {
     match cell {
         Cell::Text(text) => json!(text),
-        Cell::Number(number, _) => json!(number), // JSON has no NaN: it becomes null
+        Cell::Number(number, _) => json!(number), // NaN is not valid JSON and is written as `null`.
         Cell::Nothing => Value::Null,
     }
 }

@@ -1,8 +1,8 @@
-//! Measures what clients notice of a rolling restart of all nodes, and how soon new nodes get calls.
+//! Measures the impact of a rolling restart on clients, and how quickly new nodes receive traffic after a scale-out.
 //!
-//! Clients connect through the equivalent of a Kubernetes Service: each new connection goes to a node that is ready,
-//! and a node that stops gets no new connections. The clients are stock tonic clients that call at a fixed rate. The
-//! latency of a late call counts from the time when it was due.
+//! Clients connect through a simulated Kubernetes Service, which routes each new connection to a ready node and skips
+//! nodes that are shutting down. They are plain tonic clients that send requests at a fixed rate. To avoid coordinated
+//! omission, latency is measured from the time at which a request was scheduled.
 
 use std::{
     net::SocketAddr,
@@ -30,24 +30,24 @@ use tonic::{
 };
 
 use crate::{
-    clients::{Call, failures, kind, median_ms, shown},
+    clients::{Call, failures, format_failures, kind, median_ms},
     nodes::{Node, Nodes, ready},
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
 };
 
-/// The size of the cluster that is restarted.
+/// Number of nodes in the rolling restart.
 const NODES: usize = 5;
-/// The call rate of all clients together.
-const CALLS_A_SECOND: u32 = 2000;
+/// Combined request rate of all clients.
+const CALLS_PER_SECOND: u32 = 2000;
 const CLIENTS: u32 = 16;
-/// The length of the periods before and after the restart, for comparison.
+/// Length of the baseline periods before and after the restart.
 const STEADY: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(10);
 const LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("rollout", "all nodes are restarted one after the other, and three join three, under load");
+    report.section("rollout", "rolling restart and scale-out under load");
     runtime(2).block_on(async {
         for everywhere in [false, true] {
             restart(everywhere, report).await;
@@ -56,7 +56,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     });
 }
 
-/// The addresses of nodes that are ready.
+/// A round-robin load balancer over the ingress addresses of the ready nodes.
 #[derive(Debug, Clone, Default)]
 struct Service {
     ready: Arc<Mutex<Vec<SocketAddr>>>,
@@ -72,7 +72,7 @@ impl Service {
         self.lock().retain(|address| *address != node.ingress);
     }
 
-    /// Returns the node for the next connection.
+    /// Picks the address for the next connection.
     fn next(&self) -> Option<SocketAddr> {
         let ready = self.lock();
         ready.get(self.turn.fetch_add(1, Ordering::Relaxed) % ready.len().max(1)).copied()
@@ -97,24 +97,24 @@ impl Service {
     }
 }
 
-/// Clients that call at a fixed rate, whatever the outcome of the calls.
-struct Load {
+/// An open-loop load generator, which sends requests at a fixed rate regardless of their outcome.
+struct LoadGenerator {
     calls: Arc<Mutex<Vec<Call>>>,
     _tasks: JoinSet<()>,
 }
 
-impl Load {
+impl LoadGenerator {
     fn start(service: &Service) -> Self {
         let calls: Arc<Mutex<Vec<Call>>> = Arc::default();
         let mut tasks = JoinSet::new();
-        let period = Duration::from_secs(1) * CLIENTS / CALLS_A_SECOND;
-        let began = Instant::now();
+        let period = Duration::from_secs(1) * CLIENTS / CALLS_PER_SECOND;
+        let started_at = Instant::now();
         for client in 0..CLIENTS {
             let service = service.clone();
             let calls = Arc::clone(&calls);
             tasks.spawn(async move {
                 let relay = RelayClient::new(service.channel());
-                let mut ticks = interval_at(began + period * client / CLIENTS, period);
+                let mut ticks = interval_at(started_at + period * client / CLIENTS, period);
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
                 let mut calling = JoinSet::new();
                 loop {
@@ -141,7 +141,7 @@ impl Load {
         std::mem::take(&mut *self.calls.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the calls of the next [`STEADY`] period.
+    /// Runs for [`STEADY`] and returns the calls that completed during that time.
     async fn steady(&self) -> Vec<Call> {
         self.take();
         sleep(STEADY).await;
@@ -149,7 +149,7 @@ impl Load {
     }
 }
 
-/// Returns a quantile of the calls' latencies, in milliseconds.
+/// Returns the given latency quantile, in milliseconds.
 fn at(calls: &[Call], quantile_of: f64) -> f64 {
     quantile(calls.iter().map(|call| (call.ended - call.sent).as_secs_f64() * 1e3), quantile_of)
 }
@@ -167,18 +167,18 @@ async fn restart(everywhere: bool, report: &mut Report) {
     for (_, node) in nodes.all() {
         service.add(node);
     }
-    let load = Load::start(&service);
+    let load = LoadGenerator::start(&service);
     let before = load.steady().await;
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut served = Vec::new();
-    // The order of a StatefulSet: the last node first, and the next one when all are ready.
+    // Like a StatefulSet, restart in reverse order and wait for all nodes to be ready before continuing.
     for number in (1..=NODES).rev() {
         let name = format!("node-{number}");
         let node = nodes.take_node(&name);
         service.remove(&node);
         node.signal(Signal::TERM);
         let status = node.ended().await;
-        assert!(status.success(), "{name}: {status}");
+        assert!(status.success(), "{name} did not exit cleanly: {status}");
         let own = data(&nodes, &name);
         nodes.add(&name, &own).await;
         let node = nodes.node(&name);
@@ -187,13 +187,13 @@ async fn restart(everywhere: bool, report: &mut Report) {
         let whole = |view: &_| ready(view) == NODES;
         node.until("all nodes", whole).await;
         if everywhere {
-            nodes.all_host().await;
+            nodes.wait_for_all_replicas().await;
         }
     }
-    let took = began.elapsed();
+    let took = started_at.elapsed();
     let during = load.take();
     let after = load.steady().await;
-    let rows = [("before", &before), ("meanwhile", &during), ("after", &after)].map(|(when, calls)| {
+    let rows = [("before", &before), ("during", &during), ("after", &after)].map(|(when, calls)| {
         vec![
             Cell::from(when),
             whole(calls.len() as f64),
@@ -201,26 +201,26 @@ async fn restart(everywhere: bool, report: &mut Report) {
             tenths(at(calls, 0.99)),
             tenths(at(calls, 0.999)),
             hundredths(at(calls, 0.99) / at(&before, 0.99)),
-            Cell::from(shown(&failures(calls))),
+            Cell::from(format_failures(&failures(calls))),
         ]
     });
     let module = if everywhere { "on every node" } else { "on one node" };
     report.table(
         &format!(
-            "{NODES} nodes restarted in {:.1} s at {CALLS_A_SECOND} calls a second; the module {module}",
+            "Rolling restart of {NODES} nodes in {:.1} s at {CALLS_PER_SECOND} req/s, module {module}",
             took.as_secs_f64()
         ),
-        &["when", "calls", "p50 ms", "p99 ms", "p99.9 ms", "p99 to before", "failed"],
+        &["period", "requests", "p50 (ms)", "p99 (ms)", "p99.9 (ms)", "p99 vs. before", "errors"],
         rows.to_vec(),
     );
-    report.say(&format!(
-        "A node serves {:.0} ms after the start of its process (median), the slowest {:.0} ms.",
+    report.note(&format!(
+        "Time from process start to serving: median {:.0} ms, max {:.0} ms.",
         median_ms(&served),
         served.iter().map(Duration::as_secs_f64).fold(0.0, f64::max) * 1e3
     ));
 }
 
-/// Measures a cluster that grows from three nodes to six.
+/// Measures scaling out from three nodes to six.
 async fn scale(plan: &Plan, report: &mut Report) {
     let mut called = Vec::new();
     let mut failed = Vec::new();
@@ -231,34 +231,34 @@ async fn scale(plan: &Plan, report: &mut Report) {
         for (_, node) in nodes.all() {
             service.add(node);
         }
-        let load = Load::start(&service);
+        let load = LoadGenerator::start(&service);
         load.steady().await;
-        let began = Instant::now();
-        let begin = async |name: &str| {
-            let node = nodes.begin(name, &[]).await;
+        let started_at = Instant::now();
+        let spawn_node = async |name: &str| {
+            let node = nodes.spawn_node(name, &[]).await;
             service.add(&node);
             node
         };
-        let (four, five, six) = tokio::join!(begin("node-4"), begin("node-5"), begin("node-6"));
-        // Clients keep their connections, so only new clients reach the new nodes.
-        let more = Load::start(&service);
+        let (four, five, six) = tokio::join!(spawn_node("node-4"), spawn_node("node-5"), spawn_node("node-6"));
+        // Existing clients keep their connections, so only new clients reach the new nodes.
+        let more = LoadGenerator::start(&service);
         let mut calls = Vec::new();
         for node in [&four, &five, &six] {
             while !calls.iter().any(|call: &Call| call.response == Ok(node.number())) {
-                assert!(began.elapsed() < LIMIT, "a node was not called");
+                assert!(started_at.elapsed() < LIMIT, "timed out waiting for a new node to receive a call");
                 sleep(Duration::from_millis(5)).await;
                 calls.append(&mut more.take());
                 calls.append(&mut load.take());
             }
         }
-        called.push(began.elapsed());
+        called.push(started_at.elapsed());
         failed.extend(calls.into_iter().filter(|call| call.response.is_err()));
     }
-    report.say(&format!(
-        "From three nodes to six, {} times: the last of the three new ones has answered a call {:.0} ms after their start \
-         (median); failed meanwhile: {}.",
+    report.note(&format!(
+        "Scaling from three nodes to six ({} rounds): all new nodes had served a request after {:.0} ms (median). \
+         Errors: {}.",
         plan.rounds,
         median_ms(&called),
-        shown(&failures(&failed))
+        format_failures(&failures(&failed))
     ));
 }

@@ -1,4 +1,4 @@
-//! Helpers for processes that run one server of the benchmark (see `Process::serving`).
+//! Helpers for the child processes that `Process::serving` spawns to run a server.
 
 use std::{future::pending, net::Ipv4Addr};
 
@@ -6,17 +6,17 @@ use outpost::Node;
 use tokio::net::TcpListener;
 use tonic::transport::server::{Router, TcpIncoming};
 
-/// Keeps a node running. Prints the addresses of its ingress, its cluster listener and its admin API.
+/// Prints the node's ingress, cluster and admin addresses, then runs until the process is killed.
 pub(crate) async fn announce(node: Node) {
-    let admin = node.admin_address().expect("it is on");
+    let admin = node.admin_address().expect("the admin API should be enabled");
     println!("{} {} {admin}", node.ingress_address(), node.cluster_address());
     pending::<()>().await;
 }
 
-/// Serves as tonic's own examples do. Prints the address.
+/// Prints the listen address and runs a plain tonic server, set up as in the tonic examples.
 pub(crate) async fn listen(services: Router) {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    println!("{}", listener.local_addr().expect("it is bound"));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("failed to bind listener");
+    println!("{}", listener.local_addr().expect("failed to get local address"));
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    services.serve_with_incoming(incoming).await.expect("it serves");
+    services.serve_with_incoming(incoming).await.expect("server exited with an error");
 }

@@ -1,14 +1,14 @@
-//! Compares the shop in three forms at equal load: one process, three nodes, and one microservice for each module that
-//! takes part in an order.
+//! Compares three deployments of the `shop` example under the same load: a single process, a three-node cluster, and
+//! one microservice per module involved in an order.
 //!
 //! ```text
-//! clients ─▶ one process: modules that call each other
-//! clients ─▶ three nodes, on which the cluster has placed the modules
-//! clients ─▶ cart, checkout ─▶ catalog, shipping, pricing, payment, orders: a stock tonic server each
+//! clients ─▶ one process, in which modules call each other directly
+//! clients ─▶ three nodes, with automatic module placement
+//! clients ─▶ cart, checkout ─▶ catalog, shipping, pricing, payment, orders (one tonic server each)
 //! ```
 //!
-//! The microservices use the same services as the modules, but without a node. Their handles use stock tonic channels
-//! instead of calling modules. In each form, the store of orders and charges is in memory, so that no disk decides.
+//! The microservices run the same service code as the modules, but without a node, and their handles wrap plain tonic
+//! channels. Orders and charges are stored in memory in all deployments so that disk speed doesn't affect the results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +19,10 @@ use std::{
 
 use outpost::{
     App, Config, ConfigSources, Context, DurableMap, EntityState, Handle, Module, ModuleName, Node, State,
-    testing::Nothing,
+    testing::NoServices,
 };
 use outpost_proto::admin::v1::{Cluster, ClusterModule, admin_client::AdminClient};
-use outpost_tests::measure::{Loaded, Process, connect, cpu_of, drive_at, runtime};
+use outpost_tests::measure::{LoadStats, Process, connect, cpu_of, drive_at, runtime};
 use shop::v1::{
     Address, Card, CartAddRequest, PlaceOrderRequest, cart_client::CartClient, checkout_client::CheckoutClient,
 };
@@ -37,29 +37,29 @@ use crate::{
     nodes::{ready, until},
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
-    rounds::{middle, progress, ratio, turns},
+    rounds::{median_of, progress, ratio, rotation},
     served,
 };
 
-/// The number of buyers. Each orders again as soon as the last order has arrived.
+/// Number of buyers. Each buyer places a new order as soon as the previous one completes.
 const BUYERS: usize = 32;
-/// The orders a second at equal load. All forms of the shop can sustain this rate.
+/// Orders per second in the fixed-rate run. Every deployment can sustain this rate.
 const EQUAL_LOAD: f64 = 200.0;
 const IN_MEMORY: &str = "sqlite::memory:";
-/// The time that a new cluster gets to spread its modules.
-const SPREADING: Duration = Duration::from_secs(10);
+/// Time allowed for a new cluster to rebalance its modules.
+const REBALANCE_TIME: Duration = Duration::from_secs(10);
 
-/// Runs the shop or one of its services, and prints the addresses.
+/// Runs the shop or one of its services and prints the listen addresses.
 ///
-/// `what` is `node NAME SEED STORE`, where the first node has the seed `-`; or `service NAME`, followed by `NAME=ADDRESS` for
-/// each service that it calls.
+/// `what` is either `node NAME SEED STORE`, with `-` as the seed of the first node, or `service NAME` followed by a
+/// `NAME=ADDRESS` pair for each dependency.
 pub(crate) fn serve(what: &str) {
     let words: Vec<String> = what.split(' ').map(ToOwned::to_owned).collect();
     runtime(2).block_on(async move {
         match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
             ["node", name, seed, store] => node(name, seed, store).await,
             ["service", name, others @ ..] => service(name, others).await,
-            _ => panic!("`{what}` is nothing to serve"),
+            _ => panic!("invalid value `{what}` for `--serve`"),
         }
     });
 }
@@ -70,25 +70,30 @@ async fn node(name: &str, seed: &str, store: &str) {
     if seed != "-" {
         sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));
     }
-    served::announce(shop::app().start(&sources).await.expect("the shop starts")).await;
+    served::announce(shop::app().start(&sources).await.expect("failed to start node")).await;
 }
 
 async fn service(name: &str, others: &[&str]) {
     let others: BTreeMap<&str, &str> =
-        others.iter().map(|other| other.split_once('=').expect("NAME=ADDRESS")).collect();
+        others.iter().map(|other| other.split_once('=').expect("expected NAME=ADDRESS")).collect();
     let channel = async |name: &str| connect(others[name]).await;
-    let context = || Context::detached(ModuleName::parse(name).expect("a module's name"));
+    let context = || Context::detached(ModuleName::parse(name).expect("invalid module name"));
     match name {
-        "catalog" => listen(shop::catalog::new().await.expect("it is built")).await,
-        "pricing" => listen(shop::pricing::new(Config::new(Default::default())).await.expect("it is built")).await,
+        "catalog" => listen(shop::catalog::new().await.expect("failed to build service")).await,
+        "pricing" => {
+            listen(shop::pricing::new(Config::new(Default::default())).await.expect("failed to build service")).await
+        }
         "shipping" => {
             let config = Config::new(Default::default());
             let state = State::new(Default::default());
-            listen(shop::shipping::new(context(), config, state).await.expect("it is built")).await;
+            listen(shop::shipping::new(context(), config, state).await.expect("failed to build service")).await;
         }
         "payment" => {
             let (_node, charges) = durable_map().await;
-            listen(shop::payment::new(Config::new(Default::default()), charges).await.expect("it is built")).await;
+            listen(
+                shop::payment::new(Config::new(Default::default()), charges).await.expect("failed to build service"),
+            )
+            .await;
         }
         "orders" => {
             let (_node, book) = durable_map().await;
@@ -98,13 +103,13 @@ async fn service(name: &str, others: &[&str]) {
                 outpost::Topic::detached(),
                 outpost::Broadcast::detached(),
             );
-            listen(orders.await.expect("it is built")).await;
+            listen(orders.await.expect("failed to build service")).await;
         }
         "cart" => {
             let config = Config::new(Default::default());
             let state = State::new(Default::default());
             let catalog = Handle::over(channel("catalog").await);
-            listen(shop::cart::new(config, state, catalog).await.expect("it is built")).await;
+            listen(shop::cart::new(config, state, catalog).await.expect("failed to build service")).await;
         }
         "checkout" => {
             let checkout = shop::checkout::new(
@@ -116,27 +121,31 @@ async fn service(name: &str, others: &[&str]) {
                 Handle::over(channel("payment").await),
                 Handle::over(channel("orders").await),
             );
-            listen(checkout.await.expect("it is built")).await;
+            listen(checkout.await.expect("failed to build service")).await;
         }
-        _ => panic!("`{name}` is no service of an order"),
+        _ => panic!("unknown service `{name}`"),
     }
 }
 
-/// Returns a map for a microservice, and the node that keeps it. No call passes that node.
+/// Creates a durable map for a microservice, along with the node that backs it. Requests are not routed through this
+/// node.
 async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
     let (give, mut take) = mpsc::channel(1);
     let factory = move |map: DurableMap<T>| {
-        let given = give.try_send(map).map(|()| Nothing).map_err(|_| "the factory has run twice");
+        let given = give.try_send(map).map(|()| NoServices).map_err(|_| "the factory was called twice");
         std::future::ready(given)
     };
     let sources = ConfigSources::on_free_ports().set("store.url", IN_MEMORY);
-    let node =
-        App::new("store", "1").add(Module::new("store", factory).public()).start(&sources).await.expect("it starts");
-    all_served(node.admin_address().expect("it is on"), 1).await;
-    (node, take.recv().await.expect("the factory has run"))
+    let node = App::new("store", "1")
+        .add(Module::new("store", factory).public())
+        .start(&sources)
+        .await
+        .expect("failed to start node");
+    all_served(node.admin_address().expect("the admin API should be enabled"), 1).await;
+    (node, take.recv().await.expect("the factory should have run"))
 }
 
-/// Serves a service as tonic's own examples do.
+/// Runs `service` on a plain tonic server.
 async fn listen<S>(service: S)
 where
     S: tower::Service<http::Request<Body>, Response = http::Response<Body>, Error = std::convert::Infallible>
@@ -150,14 +159,14 @@ where
     served::listen(Server::builder().add_service(service)).await;
 }
 
-/// A running shop.
+/// A running deployment of the shop.
 struct Shop {
     name: &'static str,
     processes: Vec<Process>,
-    /// The buyers, each with its connections.
+    /// Connected clients.
     buyers: Vec<Buyer>,
-    /// The samples at full speed, and at equal load.
-    samples: [Vec<Sample>; 2],
+    /// Samples at full load and at the fixed rate, respectively.
+    samples: [Vec<ShopSample>; 2],
 }
 
 #[derive(Clone)]
@@ -168,19 +177,19 @@ struct Buyer {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Sample {
-    loaded: Loaded,
-    /// Orders per second of CPU time of all servers.
-    a_cpu_second: f64,
-    /// The resident memory of all servers together, in MiB.
+struct ShopSample {
+    loaded: LoadStats,
+    /// Orders per CPU second, summed over all server processes.
+    per_cpu_second: f64,
+    /// Combined RSS of all server processes, in MiB.
     resident: f64,
 }
 
 impl Shop {
-    /// Connects the buyers. `ways` has pairs of addresses, of cart and checkout; each buyer uses one pair.
-    async fn new(name: &'static str, processes: Vec<Process>, ways: &[(SocketAddr, SocketAddr)]) -> Self {
+    /// Connects the buyers, distributing them round-robin over the given pairs of cart and checkout addresses.
+    async fn new(name: &'static str, processes: Vec<Process>, endpoints: &[(SocketAddr, SocketAddr)]) -> Self {
         let mut channels = Vec::new();
-        for (cart, checkout) in ways {
+        for (cart, checkout) in endpoints {
             channels.push((connect(cart).await, connect(checkout).await));
         }
         let buyer = |number: usize| {
@@ -211,8 +220,8 @@ impl Shop {
             ingresses.push(its[0]);
         }
         all_served(addresses[2], 3).await;
-        let ways: Vec<_> = ingresses.into_iter().map(|ingress| (ingress, ingress)).collect();
-        Self::new("three nodes", processes, &ways).await
+        let endpoints: Vec<_> = ingresses.into_iter().map(|ingress| (ingress, ingress)).collect();
+        Self::new("three nodes", processes, &endpoints).await
     }
 
     async fn microservices() -> Self {
@@ -231,12 +240,12 @@ impl Shop {
             let (process, addresses) = Process::serving(&format!("service {name}{}", others.concat()), None);
             started.insert(name, (process, addresses[0]));
         }
-        let way = (started["cart"].1, started["checkout"].1);
+        let endpoints = (started["cart"].1, started["checkout"].1);
         let processes = started.into_values().map(|(process, _)| process).collect();
-        Self::new("seven microservices (stock tonic)", processes, &[way]).await
+        Self::new("seven microservices (tonic)", processes, &[endpoints]).await
     }
 
-    async fn sample(&mut self, rate: f64, time: Duration) -> Sample {
+    async fn sample(&mut self, rate: f64, time: Duration) -> ShopSample {
         let pids: Vec<u32> = self.processes.iter().map(|process| process.0.id()).collect();
         let cpu = || pids.iter().map(|pid| cpu_of(*pid)).sum::<Duration>();
         let before = cpu();
@@ -244,16 +253,16 @@ impl Shop {
         let loaded = drive_at(rate, BUYERS, time, move |which| buyers[which].clone().buy()).await;
         let spent = (cpu() - before).as_secs_f64();
         let resident = self.processes.iter().map(|process| process.resident_kib() as f64 / 1024.0).sum();
-        Sample { loaded, a_cpu_second: f64::from(loaded.calls) / spent, resident }
+        ShopSample { loaded, per_cpu_second: f64::from(loaded.calls) / spent, resident }
     }
 }
 
 impl Buyer {
-    /// Puts two products into the cart and orders them. These 3 calls cause 11 calls between modules.
+    /// Adds two products to the cart and places an order. These 3 requests result in 11 calls between modules.
     async fn buy(mut self) {
         for product_id in ["mug", "kettle"] {
             let request = CartAddRequest { user_id: self.name.clone(), product_id: product_id.into(), quantity: 1 };
-            self.cart.add(request).await.expect("it is added");
+            self.cart.add(request).await.expect("failed to add to cart");
         }
         let order = PlaceOrderRequest {
             user_id: self.name.clone(),
@@ -268,30 +277,30 @@ impl Buyer {
             card: Some(Card { number: "4111 1111 1111 1111".into(), expiry_month: 12, expiry_year: 2099 }),
             idempotency_key: None,
         };
-        self.checkout.place_order(order).await.expect("it is ordered");
+        self.checkout.place_order(order).await.expect("failed to place order");
     }
 }
 
-/// Waits until the cluster has `nodes` nodes, each node hosts modules, and all modules are served.
+/// Waits until the cluster has `nodes` nodes, every node hosts a module, and all modules are serving.
 async fn all_served(admin: SocketAddr, nodes: usize) {
     let admin = AdminClient::new(connect(admin).await);
     let all = |view: &Cluster| {
         let hosts: BTreeSet<&str> =
             view.modules.iter().flat_map(|module| &module.hosts).map(|host| host.node.as_str()).collect();
-        // A module that should have two hosts is degraded on a single node.
+        // A module with two replicas is reported as degraded on a single node.
         let is_served = |module: &ClusterModule| matches!(&*module.state, "serving" | "degraded");
         let served = view.modules.iter().all(|module| is_served(module) && module.active_move.is_none());
         ready(view) == nodes && hosts.len() == nodes && served
     };
-    until(&admin, "the shop on all of its nodes", all).await;
-    // The cluster spreads modules a few at a time.
-    sleep(SPREADING).await;
-    until(&admin, "the shop on all of its nodes", all).await;
+    until(&admin, "the shop to be serving on all nodes", all).await;
+    // Rebalancing moves only a few modules at a time, so give it time to finish.
+    sleep(REBALANCE_TIME).await;
+    until(&admin, "the shop to be serving on all nodes", all).await;
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    let dir = tempfile::tempdir_in("/dev/shm").expect("a folder in memory");
-    report.part("shop", "the shop three ways");
+    let dir = tempfile::tempdir_in("/dev/shm").expect("failed to create temporary directory in /dev/shm");
+    report.section("shop", "one process vs. three nodes vs. microservices");
     runtime(1).block_on(async {
         let mut shops = [Shop::microservices().await, Shop::one_process().await, Shop::three_nodes(dir.path()).await];
         for shop in &mut shops {
@@ -300,46 +309,47 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         for round in 0..plan.rounds {
             progress("shop", round, plan.rounds);
             for (which, rate) in [f64::INFINITY, EQUAL_LOAD].into_iter().enumerate() {
-                for index in turns(shops.len(), round) {
+                for index in rotation(shops.len(), round) {
                     let sample = shops[index].sample(rate, plan.time).await;
                     shops[index].samples[which].push(sample);
                 }
             }
         }
-        let equal = format!("{EQUAL_LOAD} orders a second");
-        for (which, load) in [&format!("{BUYERS} buyers without a pause"), &equal].into_iter().enumerate() {
+        let equal = format!("Fixed load ({EQUAL_LOAD} orders/s)");
+        for (which, load) in [&format!("Full load ({BUYERS} clients)"), &equal].into_iter().enumerate() {
             table(&shops, which, load, report);
         }
     });
 }
 
-/// Selects one number of a sample.
-type Part = fn(&Sample) -> f64;
+/// Extracts a metric from a sample.
+type ShopMetric = fn(&ShopSample) -> f64;
 
 fn table(shops: &[Shop], which: usize, load: &str, report: &mut Report) {
-    let middle = |shop: &Shop, part: Part| middle(&shop.samples[which], part);
-    let ratio = |shop: &Shop, part: Part| ratio(&shop.samples[which], &shops[0].samples[which], part);
+    let median_of = |shop: &Shop, metric: ShopMetric| median_of(&shop.samples[which], metric);
+    let ratio = |shop: &Shop, metric: ShopMetric| ratio(&shop.samples[which], &shops[0].samples[which], metric);
     let rows = shops.iter().map(|shop| {
         vec![
             Cell::from(shop.name),
             whole(shop.processes.len() as f64),
-            whole(middle(shop, |sample| sample.loaded.rate)),
-            whole(middle(shop, |sample| sample.a_cpu_second)),
-            hundredths(ratio(shop, |sample| sample.a_cpu_second)),
-            tenths(middle(shop, |sample| sample.loaded.p50 / 1e3)),
-            tenths(middle(shop, |sample| sample.loaded.p99 / 1e3)),
-            whole(middle(shop, |sample| sample.resident)),
+            whole(median_of(shop, |sample| sample.loaded.rate)),
+            whole(median_of(shop, |sample| sample.per_cpu_second)),
+            hundredths(ratio(shop, |sample| sample.per_cpu_second)),
+            tenths(median_of(shop, |sample| sample.loaded.p50 / 1e3)),
+            tenths(median_of(shop, |sample| sample.loaded.p99 / 1e3)),
+            whole(median_of(shop, |sample| sample.resident)),
         ]
     });
+    // `plots::PLOTTED` refers to the first and fifth columns by name.
     let columns = [
-        "shop",
+        "deployment",
         "processes",
-        "orders a second",
-        "orders a CPU second of the servers",
-        "ratio",
-        "p50 of an order, ms",
-        "p99, ms",
-        "memory, MiB",
+        "orders/s",
+        "orders per CPU second",
+        "efficiency vs. microservices",
+        "p50 (ms)",
+        "p99 (ms)",
+        "RSS (MiB)",
     ];
     report.table(load, &columns, rows.collect());
 }

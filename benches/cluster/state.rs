@@ -1,4 +1,4 @@
-//! Measures what callers notice when a module moves with its state, and how long a drain takes.
+//! Measures the impact of moving a stateful module on its callers, and the time needed to drain a node.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -28,19 +28,19 @@ use crate::{
     report::{Cell, Report, hundredths, tenths, whole},
 };
 
-/// The number of clients. Together they make about 5,000 calls a second.
+/// Number of clients. Together they make about 5,000 calls per second.
 const CLIENTS: usize = 16;
 const PAUSE: Duration = Duration::from_millis(3);
-/// The pause between moves.
+/// Delay between moves.
 const QUIET: Duration = Duration::from_millis(150);
 const MIB: u64 = 1 << 20;
 
-/// The largest number of moves: the cluster keeps the events of no more.
+/// Maximum number of moves, limited by how many events the cluster retains.
 const MAX_MOVES: usize = 60;
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
     let moves = plan.moves.min(MAX_MOVES);
-    report.part("state", "a module moves with its state while it is called");
+    report.section("state", "moving a stateful module under load");
     runtime(2).block_on(async {
         let mut rows = Vec::new();
         let mut pauses = Vec::new();
@@ -62,49 +62,45 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
             ]);
         }
         let columns = [
-            "state, MiB",
-            "slowest call that met the closed gate, median ms",
-            "p99 of moves, ms",
-            "ratio of medians",
-            "slowest call of all while it moved, median ms",
-            "p99 of moves, ms",
-            "gates closed, median ms",
-            "slowest call without a move, median ms",
-            "calls, and what became of them",
-            "request to copied, median ms",
+            "state (MiB)",
+            "max latency during handover, median (ms)",
+            "max latency during handover, p99 (ms)",
+            "median vs. 1 MiB",
+            "max latency during move, median (ms)",
+            "max latency during move, p99 (ms)",
+            "pause reported by nodes, median (ms)",
+            "max latency without a move, median (ms)",
+            "requests and outcomes",
+            "copy time, median (ms)",
         ];
-        report.table(
-            &format!("{moves} moves, {CLIENTS} clients that pause for {PAUSE:?} between calls"),
-            &columns,
-            rows,
-        );
-        let Copies { moved, plain, kept } = copies(plan.moves.clamp(1, 9)).await;
+        report.table(&format!("{moves} moves, {CLIENTS} clients with {PAUSE:?} between calls"), &columns, rows);
+        let TransferTimes { moved, plain, kept } = copies(plan.moves.clamp(1, 9)).await;
         let row = |what: &str, took: f64| vec![Cell::from(what.to_owned()), whole(took), hundredths(plain / took)];
         report.table(
-            "256 MiB over loopback, with nobody calling",
-            &["way", "median ms", "speed, as a share of the plain copy's"],
+            "Transferring 256 MiB over loopback, no load",
+            &["method", "median (ms)", "throughput vs. raw TCP"],
             vec![
-                row("plain TCP copy, whose bytes are dropped", plain),
-                row("plain TCP copy, whose bytes are kept in new memory", kept),
-                row("a move: from the request until the target has a copy, both digests included", moved),
+                row("raw TCP, data discarded", plain),
+                row("raw TCP, data stored in newly allocated memory", kept),
+                row("module move, until the target has a copy (including both digests)", moved),
             ],
         );
     });
 }
 
-/// Medians of copy times, in milliseconds.
-struct Copies {
+/// Median transfer times, in milliseconds.
+struct TransferTimes {
     moved: f64,
     plain: f64,
     kept: f64,
 }
 
-/// Measures how fast a state travels, in turns with plain copies.
-async fn copies(rounds: usize) -> Copies {
+/// Measures state transfer time, interleaved with raw TCP transfers of the same size.
+async fn copies(rounds: usize) -> TransferTimes {
     let nodes = Nodes::start(3, 3, &["cluster.max_rebalance_moves=0"]).await;
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
-    store.fill(FillRequest { bytes: 256 * MIB }).await.expect("it is filled");
+    store.fill(FillRequest { bytes: 256 * MIB }).await.expect("failed to fill the store");
     let mut plain = Vec::new();
     let mut kept = Vec::new();
     for number in 0..rounds {
@@ -114,10 +110,10 @@ async fn copies(rounds: usize) -> Copies {
         sleep(QUIET).await;
     }
     let moved = quantile(copied(&events(&first.admin).await), 0.5);
-    Copies { moved, plain: quantile(plain, 0.5), kept: quantile(kept, 0.5) }
+    TransferTimes { moved, plain: quantile(plain, 0.5), kept: quantile(kept, 0.5) }
 }
 
-struct Measured {
+struct MoveResults {
     median_pause: f64,
     slow_pause: f64,
     median_slowest: f64,
@@ -128,15 +124,15 @@ struct Measured {
     calls: String,
 }
 
-/// A call: the time when it was sent, its duration, and its id if it was acknowledged.
-struct Done {
+/// A record of a completed call, including its error if it failed.
+struct CallRecord {
     sent: Instant,
     took: Duration,
     id: String,
     failed: Option<String>,
 }
 
-async fn client(name: usize, channel: Channel, until: Instant) -> Vec<Done> {
+async fn client(name: usize, channel: Channel, until: Instant) -> Vec<CallRecord> {
     let mut store = StoreClient::new(channel);
     let mut done = Vec::new();
     for number in 0.. {
@@ -146,21 +142,28 @@ async fn client(name: usize, channel: Channel, until: Instant) -> Vec<Done> {
         let id = format!("{name} {number}");
         let sent = Instant::now();
         let response = store.append(AppendRequest { id: id.clone(), take_ms: 0 }).await;
-        done.push(Done { sent, took: sent.elapsed(), id, failed: response.err().map(|status| status.to_string()) });
+        done.push(CallRecord {
+            sent,
+            took: sent.elapsed(),
+            id,
+            failed: response.err().map(|status| status.to_string()),
+        });
         sleep(PAUSE).await;
     }
     done
 }
 
-async fn measure(size: u64, moves: usize) -> Measured {
+async fn measure(size: u64, moves: usize) -> MoveResults {
     let nodes = Nodes::start(3, 3, &["cluster.max_rebalance_moves=0"]).await;
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
-    store.fill(FillRequest { bytes: size }).await.expect("it is filled");
+    store.fill(FillRequest { bytes: size }).await.expect("failed to fill the store");
     let resident = || nodes.all().map(|(_, node)| node.process.resident_kib()).max().unwrap_or_default() / 1024;
     let mut clients = JoinSet::new();
     let step = QUIET * 2 + if size > MIB { Duration::from_millis(1500) } else { Duration::from_millis(100) };
-    let end = Instant::now() + step * u32::try_from(moves).expect("a number of moves") + Duration::from_secs(2);
+    let end = Instant::now()
+        + step * u32::try_from(moves).expect("the number of moves fits in a `u32`")
+        + Duration::from_secs(2);
     for name in 0..CLIENTS {
         let address = nodes.node(&format!("node-{}", name % 3 + 1)).ingress;
         let channel = connect(address).await;
@@ -168,46 +171,47 @@ async fn measure(size: u64, moves: usize) -> Measured {
     }
     sleep(Duration::from_secs(1)).await;
     let before = resident();
-    let clock = Clock::now();
+    let clock = ClockAnchor::now();
     let mut times = Vec::new();
     for number in 0..moves {
         let quiet = Instant::now();
         sleep(QUIET).await;
-        let began = Instant::now();
+        let started_at = Instant::now();
         move_store(&first.admin, &format!("node-{}", (number + 1) % 3 + 1)).await;
         let ended = Instant::now();
-        // Late effects count too.
+        // Attribute stalls shortly after the move to the move as well.
         sleep(QUIET / 3).await;
-        times.push((quiet, began, ended + QUIET / 3));
+        times.push((quiet, started_at, ended + QUIET / 3));
     }
     let after = resident();
     let mut done = Vec::new();
     while let Some(client) = clients.join_next().await {
-        done.extend(client.expect("a client does not panic"));
+        done.extend(client.expect("client task panicked"));
     }
     let slowest = |from: Instant, to: Instant| {
         let within = done.iter().filter(|call| call.sent + call.took >= from && call.sent <= to);
         within.map(|call| call.took.as_secs_f64() * 1e3).fold(0.0, f64::max)
     };
-    let all: Vec<f64> = times.iter().map(|(_, began, ended)| slowest(*began, *ended)).collect();
-    let quiets: Vec<f64> = times.iter().map(|(quiet, began, _)| slowest(*quiet, *began)).collect();
-    let list = store.list(ListRequest {}).await.expect("the list").into_inner();
+    let all: Vec<f64> = times.iter().map(|(_, started_at, ended)| slowest(*started_at, *ended)).collect();
+    let quiets: Vec<f64> = times.iter().map(|(quiet, started_at, _)| slowest(*quiet, *started_at)).collect();
+    let list = store.list(ListRequest {}).await.expect("failed to list entries").into_inner();
     let there: std::collections::HashSet<&String> = list.ids.iter().collect();
     let failed: Vec<&String> = done.iter().filter_map(|call| call.failed.as_ref()).collect();
     let lost = done.iter().filter(|call| call.failed.is_none() && !there.contains(&call.id)).count();
     let events = events(&first.admin).await;
-    // The interval from when the source may close its gate until the target has reported that it serves.
+    // The handover lasts from the point at which the source may close its gate until the target reports that it is
+    // serving.
     let pauses: Vec<f64> =
         closed(&events).into_iter().map(|(from, to)| slowest(clock.instant(from), clock.instant(to + 1))).collect();
-    assert_eq!(pauses.len(), moves, "each move has its events");
+    assert_eq!(pauses.len(), moves, "expected a `moved` event for every move");
     let calls = format!(
-        "{}: {} failed{}, {lost} lost, {} twice; largest node {before} MiB before, {after} MiB after",
+        "{} requests: {} failed{}, {lost} lost, {} duplicated; max RSS {before} MiB before, {after} MiB after",
         done.len(),
         failed.len(),
         failed.first().map(|first| format!(" ({first})")).unwrap_or_default(),
         list.repeated.len()
     );
-    Measured {
+    MoveResults {
         median_pause: quantile(pauses.iter().copied(), 0.5),
         slow_pause: quantile(pauses, 0.99),
         median_slowest: quantile(all.iter().copied(), 0.5),
@@ -221,7 +225,7 @@ async fn measure(size: u64, moves: usize) -> Measured {
 
 async fn move_store(admin: &AdminClient<Channel>, to: &str) {
     let request = MoveRequest { module: "store".into(), node: to.into(), ..MoveRequest::default() };
-    // The leader refuses a move until it has seen the end of the previous one.
+    // The leader rejects a move until it has seen the previous one complete, so retry.
     while admin.clone().r#move(request.clone()).await.is_err() {
         sleep(Duration::from_millis(5)).await;
     }
@@ -237,9 +241,10 @@ async fn move_store(admin: &AdminClient<Channel>, to: &str) {
 }
 
 async fn events(admin: &AdminClient<Channel>) -> Vec<Event> {
-    let mut stream = admin.clone().events(EventsRequest::default()).await.expect("events").into_inner();
+    let mut stream =
+        admin.clone().events(EventsRequest::default()).await.expect("failed to read the event log").into_inner();
     let mut events = Vec::new();
-    while let Some(event) = stream.message().await.expect("events") {
+    while let Some(event) = stream.message().await.expect("failed to read the event log") {
         if event.module == "store" {
             events.push(event);
         }
@@ -247,10 +252,12 @@ async fn events(admin: &AdminClient<Channel>) -> Vec<Event> {
     events
 }
 
-/// Returns how long calls waited for each move by the nodes' own reports, in milliseconds.
+/// Returns how long calls were paused during each move according to the event log, in milliseconds.
 fn sealed(events: &[Event]) -> Vec<f64> {
     let waited = events.iter().filter_map(|event| {
         let (_, text) = event.text.split_once("calls waited for ")?;
+        // Other details may follow the duration.
+        let text = text.split([';', ':']).next()?;
         let (number, unit) = text.split_at(text.find(|c: char| c.is_alphabetic() || c == 'µ')?);
         let number: f64 = number.parse().ok()?;
         Some(match unit {
@@ -262,7 +269,7 @@ fn sealed(events: &[Event]) -> Vec<f64> {
     waited.collect()
 }
 
-/// Returns the intervals in which a move may have delayed calls, in milliseconds of the wall clock.
+/// Returns the intervals during which a move may have delayed calls, as Unix timestamps in milliseconds.
 fn closed(events: &[Event]) -> Vec<(u64, u64)> {
     let mut prepared = 0;
     let mut closed = Vec::new();
@@ -276,17 +283,20 @@ fn closed(events: &[Event]) -> Vec<(u64, u64)> {
     closed
 }
 
-/// A moment, on two clocks.
-struct Clock {
+/// A reference point for converting wall-clock timestamps to `Instant`s.
+struct ClockAnchor {
     wall_ms: u64,
     instant: Instant,
 }
 
-impl Clock {
-    #[expect(clippy::disallowed_methods, reason = "nodes date their events by it")]
+impl ClockAnchor {
+    #[expect(clippy::disallowed_methods, reason = "events are timestamped with the wall clock")]
     fn now() -> Self {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
-        Self { wall_ms: u64::try_from(wall.as_millis()).expect("a time"), instant: Instant::now() }
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH).expect("system time is before the Unix epoch");
+        Self {
+            wall_ms: u64::try_from(wall.as_millis()).expect("the timestamp fits in a `u64`"),
+            instant: Instant::now(),
+        }
     }
 
     fn instant(&self, wall_ms: u64) -> Instant {
@@ -294,7 +304,7 @@ impl Clock {
     }
 }
 
-/// Returns the time from the begin of each move until the target had its copy, in milliseconds.
+/// Returns the time from the start of each move until the target had a copy of the state, in milliseconds.
 fn copied(events: &[Event]) -> Vec<f64> {
     let mut started = 0;
     let mut took = Vec::new();
@@ -308,26 +318,26 @@ fn copied(events: &[Event]) -> Vec<f64> {
     took
 }
 
-/// Measures how long `bytes` bytes take over a TCP connection between two tasks.
+/// Measures the time needed to send `bytes` bytes between two tasks over TCP.
 async fn plain_copy(bytes: u64, keep: bool) -> Duration {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    let address: SocketAddr = listener.local_addr().expect("it is bound");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("failed to bind listener");
+    let address: SocketAddr = listener.local_addr().expect("failed to get local address");
     let mut copying = JoinSet::new();
     copying.spawn(async move {
-        let mut stream = TcpStream::connect(address).await.expect("it listens");
+        let mut stream = TcpStream::connect(address).await.expect("failed to connect");
         let chunk = vec![7; 256 << 10];
         for _ in 0..bytes / chunk.len() as u64 {
-            stream.write_all(&chunk).await.expect("it is read");
+            stream.write_all(&chunk).await.expect("write failed");
         }
     });
-    let (mut stream, _) = listener.accept().await.expect("it connects");
-    let began = Instant::now();
+    let (mut stream, _) = listener.accept().await.expect("failed to accept connection");
+    let started_at = Instant::now();
     let mut buffer = vec![0; 256 << 10];
     let mut all = Vec::new();
     loop {
-        let read = stream.read(&mut buffer).await.expect("it is written");
+        let read = stream.read(&mut buffer).await.expect("read failed");
         if read == 0 {
-            return began.elapsed();
+            return started_at.elapsed();
         }
         if keep {
             all.push(buffer[..read].to_vec());
@@ -336,11 +346,11 @@ async fn plain_copy(bytes: u64, keep: bool) -> Duration {
 }
 
 pub(crate) fn drain(plan: &Plan, report: &mut Report) {
-    report.part("drain", "a node gives away a hundred modules with state");
+    report.section("drain", "draining a node with 100 stateful modules");
     runtime(2).block_on(async {
         let mut took = Vec::new();
         let first = start("node-1", None).await;
-        let admin = AdminClient::new(connect(first.admin_address().expect("it is on")).await);
+        let admin = AdminClient::new(connect(first.admin_address().expect("the admin API should be enabled")).await);
         let all_on = |node: &'static str| {
             move |view: &Cluster| {
                 let on = |host: &outpost_proto::admin::v1::ModuleHost| host.node == node && host.state == "serving";
@@ -349,26 +359,26 @@ pub(crate) fn drain(plan: &Plan, report: &mut Report) {
                 served.count() == parts::PARTS && view.modules.iter().all(|module| module.state == "serving")
             }
         };
-        until(&admin, "all on the first node", all_on("node-1")).await;
+        until(&admin, "all modules to start on node-1", all_on("node-1")).await;
         let second = start("node-2", Some(first.cluster_address())).await;
         for round in 0..plan.rounds {
             let (from, to) = if round % 2 == 0 { ("node-1", "node-2") } else { ("node-2", "node-1") };
             let ready = |view: &Cluster| view.nodes.iter().filter(|node| node.state == "ready").count() == 2;
             until(&admin, "both nodes", ready).await;
-            let began = Instant::now();
+            let started_at = Instant::now();
             let request = DrainRequest { node: from.into(), ..DrainRequest::default() };
-            admin.clone().drain(request).await.expect("it is drained");
-            until(&admin, "all on the other node", all_on(to)).await;
-            took.push(began.elapsed().as_secs_f64() * 1e3);
+            admin.clone().drain(request).await.expect("failed to drain node");
+            until(&admin, "all modules to move to the other node", all_on(to)).await;
+            took.push(started_at.elapsed().as_secs_f64() * 1e3);
             let back = CordonRequest { node: from.into(), cordoned: false, ..CordonRequest::default() };
-            admin.clone().cordon(back).await.expect("it is back");
+            admin.clone().cordon(back).await.expect("failed to uncordon node");
         }
         let rows = vec![vec![
             whole(parts::PARTS as f64),
             tenths(quantile(took.iter().copied(), 0.5)),
             tenths(quantile(took.iter().copied(), 1.0)),
         ]];
-        report.table("From the request to all serving elsewhere", &["modules", "median ms", "longest, ms"], rows);
+        report.table("Drain duration", &["modules", "median (ms)", "max (ms)"], rows);
         second.stop().await;
         first.stop().await;
     });
@@ -382,5 +392,5 @@ async fn start(name: &str, seed: Option<SocketAddr>) -> outpost::Node {
         .set("cluster.max_rebalance_moves", "0")
         .set("cluster.gossip_interval", "100ms")
         .set("cluster.seeds", &format!("[{seeds}]"));
-    parts::app().start(&sources).await.expect("the node starts")
+    parts::app().start(&sources).await.expect("failed to start node")
 }

@@ -1,4 +1,5 @@
-//! Measures the example `wallets` on both engines, with synchronous commits: writes, take-overs, and sleeping reminders.
+//! Benchmarks the `wallets` example on SQLite and PostgreSQL with synchronous commits, covering writes, failover and
+//! pending reminders.
 
 mod peers;
 
@@ -11,7 +12,7 @@ use outpost_proto::admin::v1::{
 };
 use outpost_testkit::{nodes, until, view::module};
 use outpost_tests::{
-    measure::{Loaded, Process, connect, drive, runtime},
+    measure::{LoadStats, Process, connect, drive, runtime},
     postgres::Postgres,
     scrape::scrape,
 };
@@ -21,16 +22,16 @@ use wallets::v1::{DepositRequest, HoldRequest, WalletHandle, wallet_client::Wall
 use crate::{
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
-    rounds::{middle, progress, ratio},
+    rounds::{median_of, progress, ratio},
     served,
 };
-use peers::Peer;
+use peers::Baseline;
 
 const CALLERS: usize = 256;
 const KEYS: usize = 20_000;
-const SLEEPERS: usize = 1_000_000;
+const INACTIVE_ENTITIES: usize = 1_000_000;
 
-/// A database, and a fresh store in it for each use.
+/// A database engine in which fresh stores can be created.
 pub(crate) enum Engine<'a> {
     Sqlite(&'a Path),
     Postgres(&'a Postgres),
@@ -53,37 +54,37 @@ impl Engine<'_> {
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("store", "durable entities");
-    let dir = tempfile::tempdir().expect("a folder");
+    report.section("store", "durable entities");
+    let dir = tempfile::tempdir().expect("failed to create temporary directory");
     runtime(2).block_on(async {
-        let server = Postgres::with("").await.expect("PostgreSQL is installed");
+        let server = Postgres::with("").await.expect("failed to start PostgreSQL");
         let engines = [Engine::Sqlite(dir.path()), Engine::Postgres(&server)];
         for engine in &engines {
             writes(engine, plan, report).await;
         }
         let mut rows = Vec::new();
         for engine in &engines {
-            let (start, take_over) = activations(engine).await;
-            let (imported, restarted) = sleepers(engine, dir.path()).await;
-            rows.push(vec![engine.name().into(), whole(start), whole(take_over), whole(imported), whole(restarted)]);
+            let (start, failover) = activations(engine).await;
+            let (imported, restarted) = inactive_entities(engine, dir.path()).await;
+            rows.push(vec![engine.name().into(), whole(start), whole(failover), whole(imported), whole(restarted)]);
         }
         let columns = [
             "engine",
-            "ms from a node's start until 256 shards serve",
-            "ms from the first new owner until all serve",
-            "imported a second",
-            "MiB of the node after a restart",
+            "startup, 256 shards (ms)",
+            "failover, first to last shard (ms)",
+            "import (entities/s)",
+            "RSS after restart (MiB)",
         ];
-        report.table("Activations, and a million sleeping entities with a reminder each", &columns, rows);
+        report.table("Shard activation, and 1M inactive entities with one reminder each", &columns, rows);
     });
 }
 
-async fn deposits(wallets: &WalletHandle, callers: usize, keys: usize, time: Duration) -> Loaded {
+async fn deposits(wallets: &WalletHandle, callers: usize, keys: usize, time: Duration) -> LoadStats {
     let wallets = wallets.clone();
     let deposit = move |_| {
         let wallets = wallets.clone();
         let request = DepositRequest { owner: rand::random_range(0..keys).to_string(), cents: 1 };
-        async move { drop(wallets.deposit(request).await.expect("a deposit")) }
+        async move { drop(wallets.deposit(request).await.expect("deposit failed")) }
     };
     drive(callers, time, deposit).await
 }
@@ -97,8 +98,8 @@ async fn writes(engine: &Engine<'_>, plan: &Plan, report: &mut Report) {
             .await;
     }
     let peer = match engine {
-        Engine::Sqlite(dir) => Peer::sqlite(dir),
-        Engine::Postgres(server) => Peer::postgres(server).await,
+        Engine::Sqlite(dir) => Baseline::sqlite(dir),
+        Engine::Postgres(server) => Baseline::postgres(server).await,
     };
     let batches = async || {
         let metrics = scrape(cluster.node("n1")).await;
@@ -118,76 +119,80 @@ async fn writes(engine: &Engine<'_>, plan: &Plan, report: &mut Report) {
         rounds[4].push(deposits(&wallets, 64, 1, plan.time).await);
     }
     let names = [
-        "256 callers, a fenced transaction each, no node",
-        "256 callers, 20,000 keys",
-        "one commit of one row, no node",
-        "one caller",
-        "64 callers, one key",
+        "baseline: 256 clients, one fenced transaction per write",
+        "Outpost: 256 clients, 20,000 keys",
+        "baseline: 1 client, single-row commits",
+        "Outpost: 1 client",
+        "Outpost: 64 clients, 1 key",
     ];
-    let row = |(name, own): (&str, &Vec<Loaded>)| -> Vec<Cell> {
+    let row = |(name, own): (&str, &Vec<LoadStats>)| -> Vec<Cell> {
         let times = tenths(ratio(own, &rounds[0], |it| it.rate));
-        let ms = |part: fn(&Loaded) -> f64| hundredths(middle(own, part) / 1000.0);
-        vec![name.into(), whole(middle(own, |it| it.rate)), times, ms(|it| it.p50), ms(|it| it.p99)]
+        let ms = |part: fn(&LoadStats) -> f64| hundredths(median_of(own, part) / 1000.0);
+        vec![name.into(), whole(median_of(own, |it| it.rate)), times, ms(|it| it.p50), ms(|it| it.p99)]
     };
-    let columns = ["work", "writes a second", "times the first row", "p50 ms", "p99 ms"];
+    let columns = ["workload", "writes/s", "vs. first baseline", "p50 (ms)", "p99 (ms)"];
     report.table(engine.name(), &columns, names.into_iter().zip(&rounds).map(row).collect());
-    report.say(&format!("With 256 callers, a batch has {:.0} changes.", middle(&sizes, |size| *size)));
+    report
+        .note(&format!("With 256 clients, the average batch contains {:.0} writes.", median_of(&sizes, |size| *size)));
     if let Engine::Postgres(server) = engine {
         let sessions = server.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'outpost'").await;
-        report.say(&format!("The node has {} connections.", sessions.len()));
+        report.note(&format!("The node uses {} database connections.", sessions.len()));
     }
 }
 
-/// Returns the milliseconds until all shards serve: after a start of their node, and after the end of its lease.
+/// Returns the time until all shards are serving after a node restart and after a failover, in milliseconds.
 async fn activations(engine: &Engine<'_>) -> (f64, f64) {
-    fn when(fact: impl Fn(&ClusterModule) -> bool) -> impl Fn(&Cluster) -> Result<Instant, String> {
-        move |view| fact(module(view, "wallets")?).then(Instant::now).ok_or_else(String::new)
+    fn when(predicate: impl Fn(&ClusterModule) -> bool) -> impl Fn(&Cluster) -> Result<Instant, String> {
+        move |view| predicate(module(view, "wallets")?).then(Instant::now).ok_or_else(String::new)
     }
     let serves_on = |node| when(move |it| it.state == "serving" && it.shards_on(node).count() == 256);
     let mut cluster = nodes(1).set("store.url", &engine.new_store().await).start(wallets::app).await;
     cluster.wait_until("the shards", serves_on("n1")).await;
     cluster.stop("n1").await;
-    let began = Instant::now();
+    let started_at = Instant::now();
     cluster.restart("n1").await;
-    let start = cluster.wait_until("the shards", serves_on("n1")).await - began;
+    let start = cluster.wait_until("the shards", serves_on("n1")).await - started_at;
 
     cluster.add("n2").await;
     cluster.move_module("wallets", "n2").await;
     cluster.kill("n2");
     let first = cluster.wait_until("a new owner", when(|it| it.shards_on("n1").count() > 0)).await;
-    let take_over = cluster.wait_until("the shards", serves_on("n1")).await - first;
-    (start.as_secs_f64() * 1000.0, take_over.as_secs_f64() * 1000.0)
+    let failover = cluster.wait_until("the shards", serves_on("n1")).await - first;
+    (start.as_secs_f64() * 1000.0, failover.as_secs_f64() * 1000.0)
 }
 
-/// Runs a node of the wallets. `setup` is the URL of its store, and its data directory.
+/// Runs a node of the `wallets` example. `setup` has the form `STORE_URL DATA_DIR`.
 pub(crate) fn serve(setup: &str) {
-    let (url, data_dir) = setup.split_once(' ').expect("two words");
+    let (url, data_dir) = setup.split_once(' ').expect("expected two space-separated arguments");
     let sources = ConfigSources::on_free_ports().set("store.url", url).set("node.data_dir", data_dir);
-    runtime(2).block_on(async { served::announce(wallets::app().start(&sources).await.expect("it starts")).await });
+    runtime(2).block_on(async {
+        served::announce(wallets::app().start(&sources).await.expect("failed to start node")).await
+    });
 }
 
-/// Imports entities whose reminders are due tomorrow. Returns their rate, and the MiB of a node that starts with them.
-async fn sleepers(engine: &Engine<'_>, dir: &Path) -> (f64, f64) {
+/// Imports entities with a reminder that is due tomorrow. Returns the import rate, and the node's RSS in MiB after a
+/// restart.
+async fn inactive_entities(engine: &Engine<'_>, dir: &Path) -> (f64, f64) {
     let setup = format!("store {} {}", engine.new_store().await, dir.join(engine.name()).display());
     let (node, addresses) = Process::serving(&setup, None);
     let hold = HoldRequest { owner: "ada".to_owned(), hold: "mug".to_owned(), cents: 0, seconds: 86_400 };
-    WalletClient::new(connect(addresses[0]).await).hold(hold).await.expect("a hold");
+    WalletClient::new(connect(addresses[0]).await).hold(hold).await.expect("failed to place hold");
     let mut admin = AdminClient::new(connect(addresses[2]).await);
     let module = "wallets".to_owned();
     let page = admin.entities(EntitiesRequest { module: module.clone(), limit: 1, ..EntitiesRequest::default() }).await;
-    let model = page.expect("a page").into_inner().entities.remove(0);
-    let began = Instant::now();
-    for first in (0..SLEEPERS).step_by(1000) {
+    let model = page.expect("failed to list entities").into_inner().entities.remove(0);
+    let started_at = Instant::now();
+    for first in (0..INACTIVE_ENTITIES).step_by(1000) {
         let entities = (first..first + 1000).map(|key| StoredEntity { key: key.to_string().into(), ..model.clone() });
         let request = PutEntitiesRequest { module: module.clone(), entities: entities.collect(), ..Default::default() };
-        // At first, some shards do not serve yet.
+        // Retry, because some shards may not be serving yet.
         until("an import", async || admin.clone().put_entities(request.clone()).await.map_err(|it| it.to_string()))
             .await;
     }
-    let rate = SLEEPERS as f64 / began.elapsed().as_secs_f64();
+    let rate = INACTIVE_ENTITIES as f64 / started_at.elapsed().as_secs_f64();
     drop(node);
     let (node, _) = Process::serving(&setup, None);
-    // By then each shard has asked the store for its reminders.
+    // Give every shard time to query the store for its reminders.
     sleep(Duration::from_secs(5)).await;
     (rate, node.resident_kib() as f64 / 1024.0)
 }

@@ -1,9 +1,9 @@
-//! Compares the four kinds of calls from a handle on one node to a module on another with stock tonic.
+//! Compares unary and streaming calls between nodes with tonic.
 //!
 //! ```text
-//! this process                             a process of its own
+//! this process                             child process
 //! handle ─▶ node ═════════ link ═════════▶ node ─▶ module
-//! stock tonic client ─── one connection ─▶ stock tonic server      1.00
+//! tonic client ───────── one connection ─▶ tonic server (baseline)
 //! ```
 
 use std::time::Duration;
@@ -27,59 +27,59 @@ use tonic::{
 use crate::{
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
-    rounds::{Sample, middle, progress, ratio, turns},
+    rounds::{Sample, median_of, progress, ratio, rotation},
     served,
 };
 
 #[derive(Debug, Clone, Copy)]
-enum Kind {
+enum StreamKind {
     Unary,
     Client,
     Server,
     Both,
 }
 
-const KINDS: [(Kind, &str); 4] = [
-    (Kind::Unary, "unary"),
-    (Kind::Client, "client streaming"),
-    (Kind::Server, "server streaming"),
-    (Kind::Both, "bidirectional"),
+const KINDS: [(StreamKind, &str); 4] = [
+    (StreamKind::Unary, "unary"),
+    (StreamKind::Client, "client streaming"),
+    (StreamKind::Server, "server streaming"),
+    (StreamKind::Both, "bidirectional"),
 ];
 
-/// The load of a comparison.
-struct Shape {
+/// A workload for streaming and unary calls.
+struct StreamWorkload {
     title: &'static str,
     bytes: usize,
-    /// The messages in each direction that streams. Other directions have one message.
+    /// Number of messages in each streaming direction.
     messages: u32,
     calls: usize,
     unary_calls: usize,
 }
 
-const SHAPES: [Shape; 4] = [
-    Shape {
-        title: "100 bytes: 8 streams of 1000 messages at a time, and 64 unary calls",
+const WORKLOADS: [StreamWorkload; 4] = [
+    StreamWorkload {
+        title: "100 B, 8 concurrent streams of 1,000 messages (unary: 64 in flight)",
         bytes: 100,
         messages: 1000,
         calls: 8,
         unary_calls: 64,
     },
-    Shape {
-        title: "64 KiB: 4 streams of 50 messages at a time, and 16 unary calls",
+    StreamWorkload {
+        title: "64 KiB, 4 concurrent streams of 50 messages (unary: 16 in flight)",
         bytes: 64 << 10,
         messages: 50,
         calls: 4,
         unary_calls: 16,
     },
-    Shape {
-        title: "100 bytes: a stream of 8 messages at a time, and a unary call",
+    StreamWorkload {
+        title: "100 B, 1 stream of 8 messages (unary: 1 in flight)",
         bytes: 100,
         messages: 8,
         calls: 1,
         unary_calls: 1,
     },
-    Shape {
-        title: "64 KiB: a stream of 8 messages at a time, and a unary call",
+    StreamWorkload {
+        title: "64 KiB, 1 stream of 8 messages (unary: 1 in flight)",
         bytes: 64 << 10,
         messages: 8,
         calls: 1,
@@ -87,26 +87,26 @@ const SHAPES: [Shape; 4] = [
     },
 ];
 
-impl Shape {
-    fn messages(&self, kind: Kind) -> u32 {
-        if matches!(kind, Kind::Unary) { 1 } else { self.messages }
+impl StreamWorkload {
+    fn messages(&self, kind: StreamKind) -> u32 {
+        if matches!(kind, StreamKind::Unary) { 1 } else { self.messages }
     }
 
-    fn calls(&self, kind: Kind) -> usize {
-        if matches!(kind, Kind::Unary) { self.unary_calls } else { self.calls }
+    fn calls(&self, kind: StreamKind) -> usize {
+        if matches!(kind, StreamKind::Unary) { self.unary_calls } else { self.calls }
     }
 }
 
-/// A service that returns its process id and the received payload.
+/// A service that echoes the payload along with its PID.
 #[derive(Debug, Clone, Copy)]
-struct Echoing;
+struct StreamEcho;
 
 fn response(payload: Vec<u8>) -> Answer {
     Answer { payload, number: i64::from(std::process::id()), ..Answer::default() }
 }
 
 #[tonic::async_trait]
-impl Kinds for Echoing {
+impl Kinds for StreamEcho {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         Ok(Response::new(response(request.into_inner().payload)))
     }
@@ -138,7 +138,7 @@ impl Kinds for Echoing {
 }
 
 fn app() -> App {
-    let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Echoing)) };
+    let kinds = || async { Ok::<_, BoxError>(KindsServer::new(StreamEcho)) };
     App::new("streams", "1").add(Module::new("kinds", kinds).public().stateless())
 }
 
@@ -147,60 +147,62 @@ fn sources(name: &str) -> ConfigSources {
     quiet.set("node.name", name)
 }
 
-/// Runs one side of the comparison: `node` or `tonic`.
+/// Runs a server for the comparison. `what` is `node` or `tonic`.
 pub(crate) fn serve(what: &str) {
     runtime(2).block_on(async {
         match what {
-            "node" => served::announce(app().start(&sources("host")).await.expect("the node starts")).await,
-            _ => served::listen(Server::builder().add_service(KindsServer::new(Echoing))).await,
+            "node" => served::announce(app().start(&sources("host")).await.expect("failed to start node")).await,
+            _ => served::listen(Server::builder().add_service(KindsServer::new(StreamEcho))).await,
         }
     });
 }
 
 #[derive(Clone)]
-enum Way {
+enum StreamTransport {
     Link(KindsHandle),
     Tonic(KindsClient<Channel>),
 }
 
-/// Makes a call with either client. The clients have the same methods and no common trait.
+/// Makes a call with either client. This is a macro because the clients have the same methods but no common trait.
 macro_rules! call {
     ($client:expr, $kind:expr, $bytes:expr, $messages:expr) => {{
         let asks = (0..$messages).map(move |_| ask($bytes));
         let request = Ask { count: $messages, ..ask($bytes) };
         match $kind {
-            Kind::Unary => {
-                $client.unary(request).await.expect("an answer");
+            StreamKind::Unary => {
+                $client.unary(request).await.expect("call failed");
                 1
             }
-            Kind::Client => {
-                let response = $client.client_stream(tokio_stream::iter(asks)).await.expect("an answer");
+            StreamKind::Client => {
+                let response = $client.client_stream(tokio_stream::iter(asks)).await.expect("call failed");
                 u32::try_from(response.into_inner().number).unwrap_or_default()
             }
-            Kind::Server => count($client.server_stream(request).await.expect("answers").into_inner()).await,
-            Kind::Both => count($client.bidi(tokio_stream::iter(asks)).await.expect("answers").into_inner()).await,
+            StreamKind::Server => count($client.server_stream(request).await.expect("call failed").into_inner()).await,
+            StreamKind::Both => {
+                count($client.bidi(tokio_stream::iter(asks)).await.expect("call failed").into_inner()).await
+            }
         }
     }};
 }
 
-/// Counts the answers.
+/// Consumes a response stream and returns the number of messages.
 async fn count(responses: impl futures_util::Stream<Item = Result<Answer, Status>>) -> u32 {
     let mut responses = std::pin::pin!(responses);
     let mut count = 0;
     while let Some(response) = responses.next().await {
-        response.expect("an answer");
+        response.expect("call failed");
         count += 1;
     }
     count
 }
 
-impl Way {
-    async fn call(self, kind: Kind, bytes: usize, messages: u32) {
+impl StreamTransport {
+    async fn call(self, kind: StreamKind, bytes: usize, messages: u32) {
         let arrived = match self {
             Self::Link(handle) => call!(handle, kind, bytes, messages),
             Self::Tonic(mut client) => call!(client, kind, bytes, messages),
         };
-        assert_eq!(arrived, messages, "messages of a call got lost");
+        assert_eq!(arrived, messages, "some messages were lost");
     }
 
     async fn server(&self) -> i64 {
@@ -208,114 +210,114 @@ impl Way {
             Self::Link(handle) => handle.unary(ask(1)).await,
             Self::Tonic(client) => client.clone().unary(ask(1)).await,
         };
-        response.expect("an answer").into_inner().number
+        response.expect("call failed").into_inner().number
     }
 }
 
-struct Measured {
+struct StreamResults {
     name: &'static str,
-    way: Way,
+    transport: StreamTransport,
     server: u32,
-    /// The samples of each round, by shape and kind.
+    /// Samples for each combination of workload and call kind, one per round.
     samples: Vec<Vec<Sample>>,
 }
 
-impl Measured {
-    async fn sample(&self, shape: &Shape, kind: Kind, time: Duration) -> Sample {
-        let way = self.way.clone();
+impl StreamResults {
+    async fn sample(&self, shape: &StreamWorkload, kind: StreamKind, time: Duration) -> Sample {
+        let transport = self.transport.clone();
         let bytes = shape.bytes;
         let messages = shape.messages(kind);
-        let call = move |_| way.clone().call(kind, bytes, messages);
+        let call = move |_| transport.clone().call(kind, bytes, messages);
         Sample::of(self.server, drive(shape.calls(kind), time, call)).await
     }
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("streams", "the four kinds of calls, from one node to a module on another");
+    report.section("streams", "unary and streaming calls between nodes");
     runtime(2).block_on(measure(plan, report));
 }
 
 async fn measure(plan: &Plan, report: &mut Report) {
     let (host, addresses) = Process::serving("streams node", None);
     let seeds = format!("[\"{}\"]", addresses[1]);
-    let caller = app().start(&sources("caller").set("cluster.seeds", &seeds)).await.expect("the node starts");
+    let caller = app().start(&sources("caller").set("cluster.seeds", &seeds)).await.expect("failed to start node");
     let (stock, stock_at) = Process::serving("streams tonic", None);
     let mut all = [
-        ("stock tonic", Way::Tonic(KindsClient::new(connect(stock_at[0]).await)), stock.0.id()),
-        ("a handle, over a link", Way::Link(caller.handle().expect("the program has it")), host.0.id()),
+        ("tonic", StreamTransport::Tonic(KindsClient::new(connect(stock_at[0]).await)), stock.0.id()),
+        ("Outpost", StreamTransport::Link(caller.handle().expect("failed to get module handle")), host.0.id()),
     ]
-    .map(|(name, way, server)| Measured {
+    .map(|(name, transport, server)| StreamResults {
         name,
-        way,
+        transport,
         server,
-        samples: vec![Vec::new(); SHAPES.len() * KINDS.len()],
+        samples: vec![Vec::new(); WORKLOADS.len() * KINDS.len()],
     });
     for measured in &all {
         assert_eq!(
-            measured.way.server().await,
+            measured.transport.server().await,
             i64::from(measured.server),
-            "{}: another process answers",
+            "{}: the response came from an unexpected process",
             measured.name
         );
         for (kind, _) in KINDS {
-            measured.sample(&SHAPES[0], kind, Duration::from_millis(200)).await;
+            measured.sample(&WORKLOADS[0], kind, Duration::from_millis(200)).await;
         }
     }
     for round in 0..plan.rounds {
         progress("streams", round, plan.rounds);
-        for (which, (shape, kind)) in shaped().enumerate() {
-            for index in turns(all.len(), round) {
+        for (which, (shape, kind)) in combinations().enumerate() {
+            for index in rotation(all.len(), round) {
                 let sample = all[index].sample(shape, kind, plan.time).await;
                 all[index].samples[which].push(sample);
             }
         }
     }
-    for (number, shape) in SHAPES.iter().enumerate() {
+    for (number, shape) in WORKLOADS.iter().enumerate() {
         table(&all, number * KINDS.len(), shape, report);
     }
     caller.stop().await;
 }
 
-fn shaped() -> impl Iterator<Item = (&'static Shape, Kind)> {
-    SHAPES.iter().flat_map(|shape| KINDS.iter().map(move |(kind, _)| (shape, *kind)))
+fn combinations() -> impl Iterator<Item = (&'static StreamWorkload, StreamKind)> {
+    WORKLOADS.iter().flat_map(|shape| KINDS.iter().map(move |(kind, _)| (shape, *kind)))
 }
 
-/// Reports the table of one shape, whose samples begin at index `first`.
-fn table(all: &[Measured], first: usize, shape: &Shape, report: &mut Report) {
+/// Reports the table for one workload, whose samples start at index `first`.
+fn table(all: &[StreamResults], first: usize, shape: &StreamWorkload, report: &mut Report) {
     let mut rows = Vec::new();
     for (which, (kind, name)) in (first..).zip(KINDS) {
         let messages = f64::from(shape.messages(kind));
         for measured in all {
             let samples = &measured.samples[which];
             let stock = &all[0].samples[which];
-            let a_second = middle(samples, |sample| sample.loaded.rate) * messages;
+            let per_second = median_of(samples, |sample| sample.loaded.rate) * messages;
             rows.push(vec![
                 Cell::from(name),
                 Cell::from(measured.name),
-                whole(a_second),
-                tenths(a_second * shape.bytes as f64 / f64::from(1 << 20)),
+                whole(per_second),
+                tenths(per_second * shape.bytes as f64 / f64::from(1 << 20)),
                 hundredths(ratio(samples, stock, |sample| sample.loaded.rate)),
-                whole(middle(samples, |sample| sample.loaded.p50)),
-                whole(middle(samples, |sample| sample.loaded.p99)),
+                whole(median_of(samples, |sample| sample.loaded.p50)),
+                whole(median_of(samples, |sample| sample.loaded.p99)),
                 hundredths(ratio(samples, stock, |sample| sample.loaded.p50)),
-                hundredths(middle(samples, |sample| sample.client / messages)),
-                hundredths(middle(samples, |sample| sample.server / messages)),
+                hundredths(median_of(samples, |sample| sample.client / messages)),
+                hundredths(median_of(samples, |sample| sample.server / messages)),
                 hundredths(ratio(samples, stock, Sample::both)),
             ]);
         }
     }
     let columns = [
-        "kind",
-        "way",
+        "call type",
+        "client",
         "messages/s",
         "MiB/s",
-        "rate ratio",
-        "p50 us of a call",
-        "p99 us",
-        "p50 ratio",
-        "client CPU us/message",
-        "server CPU us/message",
-        "CPU ratio",
+        "throughput vs. tonic",
+        "p50 per call (µs)",
+        "p99 per call (µs)",
+        "p50 vs. tonic",
+        "client CPU per message (µs)",
+        "server CPU per message (µs)",
+        "total CPU vs. tonic",
     ];
     report.table(shape.title, &columns, rows);
 }

@@ -1,39 +1,45 @@
-//! The comparisons that have an aim. A run ends with one table of them.
+//! Performance targets, which are summarized in a table at the end of each run.
 
 use crate::report::{Cell, hundredths};
 
-/// The parts that have such comparisons.
-pub(crate) const PARTS: [&str; 7] = ["ingress", "json", "remote", "mixed", "entities", "shards", "external"];
+/// Names of the benchmarks that have targets. Each must match an entry in the list in `main.rs`.
+pub(crate) const BENCHMARKS: [&str; 7] = ["ingress", "json", "remote", "mixed", "entities", "shards", "external"];
 
-pub(crate) const COLUMNS: [&str; 5] = ["work", "figure", "measured", "aim", "result"];
+pub(crate) const COLUMNS: [&str; 5] = ["workload", "metric", "measured", "target", "result"];
 
-/// A ratio to a peer in the same run, with its aim.
+/// A ratio to a baseline from the same run, and the value that the ratio should reach.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
-    pub(crate) work: String,
+    pub(crate) workload: String,
     pub(crate) metric: &'static str,
     pub(crate) measured: f64,
-    pub(crate) aim: f64,
-    pub(crate) more_is_better: bool,
+    pub(crate) threshold: f64,
+    pub(crate) higher_is_better: bool,
 }
 
 impl Target {
-    pub(crate) fn at_least(work: &str, metric: &'static str, measured: f64, aim: f64) -> Self {
-        Self { work: work.to_owned(), metric, measured, aim, more_is_better: true }
+    pub(crate) fn at_least(workload: &str, metric: &'static str, measured: f64, threshold: f64) -> Self {
+        Self { workload: workload.to_owned(), metric, measured, threshold, higher_is_better: true }
     }
 
-    pub(crate) fn at_most(work: &str, metric: &'static str, measured: f64, aim: f64) -> Self {
-        Self { more_is_better: false, ..Self::at_least(work, metric, measured, aim) }
+    pub(crate) fn at_most(workload: &str, metric: &'static str, measured: f64, threshold: f64) -> Self {
+        Self { higher_is_better: false, ..Self::at_least(workload, metric, measured, threshold) }
     }
 
     pub(crate) fn is_met(&self) -> bool {
-        if self.more_is_better { self.measured >= self.aim } else { self.measured <= self.aim }
+        if self.higher_is_better { self.measured >= self.threshold } else { self.measured <= self.threshold }
     }
 
     pub(crate) fn row(&self) -> Vec<Cell> {
-        let bound = if self.more_is_better { "at least" } else { "at most" };
+        let bound = if self.higher_is_better { "at least" } else { "at most" };
         let result = if self.is_met() { "met" } else { "**missed**" };
-        let aim = format!("{bound} {}", self.aim);
-        vec![self.work.as_str().into(), self.metric.into(), hundredths(self.measured), aim.into(), result.into()]
+        let threshold = format!("{bound} {}", self.threshold);
+        vec![
+            self.workload.as_str().into(),
+            self.metric.into(),
+            hundredths(self.measured),
+            threshold.into(),
+            result.into(),
+        ]
     }
 }

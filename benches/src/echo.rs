@@ -1,5 +1,5 @@
-//! The benchmarks' application: a module that echoes a payload with its process id, and a module whose state can grow
-//! large.
+//! The application that the cluster benchmarks run. One module echoes the payload along with its PID, and the other
+//! holds an arbitrarily large state.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Requests the admin API of a node, which answers for its whole cluster.
+//! Client for the admin API. Any node can serve requests for the whole cluster.
 
 use std::time::Duration;
 
@@ -11,101 +11,107 @@ use tonic::{Code, Response, Status, Streaming, service::interceptor::Intercepted
 
 use crate::{
     args::common::NodeArgs,
-    connect::{self, BearerToken, REQUEST_LIMIT, Target, not_grpc},
+    connect::{self, AdminTarget, BearerToken, REQUEST_TIMEOUT, not_grpc},
     error::CliError,
     status::ServerError,
 };
 
-const WHAT_CLUSTER: &str = "the question what the cluster is";
+const CLUSTER_REQUEST: &str = "the cluster status request";
 
 type Client = AdminClient<InterceptedService<Channel, BearerToken>>;
 
+/// A connection to a node's admin API.
 #[derive(Debug)]
 pub(crate) struct Admin {
-    node: Target,
+    node: AdminTarget,
     client: Client,
 }
 
 impl Admin {
     pub(crate) async fn connect(node: &NodeArgs) -> Result<Self, CliError> {
-        Self::at(Target::of(node).await?).await
+        Self::at(AdminTarget::of(node).await?).await
     }
 
-    pub(crate) async fn at(node: Target) -> Result<Self, CliError> {
+    pub(crate) async fn at(node: AdminTarget) -> Result<Self, CliError> {
         let client = AdminClient::with_interceptor(node.connect().await?, node.bearer());
         let client = client.max_decoding_message_size(usize::MAX);
         Ok(Self { node, client })
     }
 
-    pub(crate) fn target(&self) -> &Target {
+    pub(crate) fn target(&self) -> &AdminTarget {
         &self.node
     }
 
-    /// Returns a client for one request, which goes through [`Admin::ask`].
+    /// Returns a client for building a request to pass to [`Admin::ask`].
     pub(crate) fn client(&self) -> Client {
         self.client.clone()
     }
 
-    /// Waits for an answer at most [`REQUEST_LIMIT`], and explains an error.
+    /// Awaits `request` for up to [`REQUEST_TIMEOUT`], converting any error status into a [`CliError`].
+    ///
+    /// `what` is a noun phrase that describes the request in the timeout error.
     pub(crate) async fn ask<T>(
         &self,
         what: &'static str,
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CliError> {
-        match within(REQUEST_LIMIT, what, request).await? {
+        match with_timeout(REQUEST_TIMEOUT, what, request).await? {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(self.error(&status)),
         }
     }
 
-    /// Returns the node, and the modules of its program.
+    /// Returns information about the node and the modules in its program.
     pub(crate) async fn describe(&self) -> Result<DescribeResponse, CliError> {
-        self.ask("the question what the node is", self.client().describe(DescribeRequest {})).await
+        self.ask("the node info request", self.client().describe(DescribeRequest {})).await
     }
 
-    /// Returns the counters of all nodes.
+    /// Returns the traffic counters of all nodes.
     pub(crate) async fn traffic(&self) -> Result<TrafficResponse, CliError> {
-        self.ask("the question who calls whom", self.client().traffic(TrafficRequest {})).await
+        self.ask("the traffic request", self.client().traffic(TrafficRequest {})).await
     }
 
-    /// Returns the modules and tasks of all nodes.
+    /// Returns the modules and tasks running on each node.
     pub(crate) async fn tree(&self) -> Result<TreeResponse, CliError> {
-        self.ask("the question for the tree", self.client().tree(TreeRequest {})).await
+        self.ask("the module tree request", self.client().tree(TreeRequest {})).await
     }
 
-    /// Returns the cluster as the node sees it now.
+    /// Returns the node's current view of the cluster.
     pub(crate) async fn cluster(&self) -> Result<Cluster, CliError> {
         Ok(self.watch().await?.0)
     }
 
-    /// Returns the current view of the cluster, and a stream with a view for each change.
+    /// Returns the current view of the cluster, along with a stream that yields a new view on every change.
     pub(crate) async fn watch(&self) -> Result<(Cluster, Streaming<Cluster>), CliError> {
-        let mut stream = self.ask(WHAT_CLUSTER, self.client().watch(WatchRequest {})).await?;
+        let mut stream = self.ask(CLUSTER_REQUEST, self.client().watch(WatchRequest {})).await?;
         let cluster = self.next(&mut stream).await?;
         Ok((cluster, stream))
     }
 
-    /// Reads the next view of the cluster from a stream that must have one soon.
+    /// Reads the next cluster view from `stream`, failing if none arrives within [`REQUEST_TIMEOUT`].
     pub(crate) async fn next(&self, stream: &mut Streaming<Cluster>) -> Result<Cluster, CliError> {
-        match within(REQUEST_LIMIT, WHAT_CLUSTER, stream.message()).await? {
+        match with_timeout(REQUEST_TIMEOUT, CLUSTER_REQUEST, stream.message()).await? {
             Ok(Some(cluster)) => Ok(cluster),
             Ok(None) => Err(CliError::NoCluster { address: self.node.address.clone() }),
             Err(status) => Err(self.error(&status)),
         }
     }
 
-    /// Returns the events since an entry of the log, including that entry, the oldest first. `module` selects the
-    /// events of one module.
+    /// Returns the events at or after log index `since`, oldest first.
+    ///
+    /// If `module` is set, only events for that module are returned.
     pub(crate) async fn events_of(&self, module: Option<&str>, since: u64) -> Result<Vec<Event>, CliError> {
-        const WHAT: &str = "the question what happened";
+        const WHAT: &str = "the cluster log request";
+        // `after` is exclusive, whereas `since` is inclusive.
         let request = EventsRequest { after: since.saturating_sub(1), follow: false };
         let stream = self.ask(WHAT, self.client().events(request)).await?;
-        let events = within(REQUEST_LIMIT, WHAT, stream.try_collect::<Vec<Event>>()).await?;
+        let events = with_timeout(REQUEST_TIMEOUT, WHAT, stream.try_collect::<Vec<Event>>()).await?;
         let mut events = events.map_err(|status| self.error(&status))?;
         events.retain(|event| module.is_none_or(|module| event.module == module));
         Ok(events)
     }
 
+    /// Converts an error status from the admin API into a [`CliError`].
     pub(crate) fn error(&self, status: &Status) -> CliError {
         if let Some(unreachable) = not_grpc(&self.node.address, &connect::AddressSource::Node, status) {
             return unreachable.into();
@@ -120,7 +126,8 @@ impl Admin {
     }
 }
 
-async fn within<T>(limit: Duration, what: &'static str, future: impl Future<Output = T>) -> Result<T, CliError> {
-    let remedy = "is this a node's admin.listen? set another with --node; a change may have been made even so";
+async fn with_timeout<T>(limit: Duration, what: &'static str, future: impl Future<Output = T>) -> Result<T, CliError> {
+    let remedy =
+        "check that --node is a node's `admin.listen` address; any requested change may still have been applied";
     tokio::time::timeout(limit, future).await.map_err(|_| CliError::TimedOut { what, limit, remedy })
 }

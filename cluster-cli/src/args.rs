@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn invalid_argument_combinations_are_rejected() {
-        for (line, good) in [
+        for (line, valid) in [
             ("outpost call a/B {} -d {}", false),
             ("outpost call a/B -d -", true),
             ("outpost move checkout --to node-2 --wait --no-wait", true),
@@ -263,7 +263,7 @@ mod tests {
             ("outpost dev shop", true),
             ("outpost dev --set log.filter -- shop", false),
         ] {
-            assert_eq!(Cli::try_parse_from(line.split(' ')).is_ok(), good, "{line}");
+            assert_eq!(Cli::try_parse_from(line.split(' ')).is_ok(), valid, "{line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Calls a method of any gRPC server: `call`.
+//! The `call` command, which invokes a method on any gRPC server that supports reflection.
 
 use std::{
     fs,
@@ -25,12 +25,12 @@ use crate::{
     address::Address,
     args::call::{CallArgs, CallOutput},
     codec::BytesCodec,
-    connect::{self, Target, connect},
+    connect::{self, AdminTarget, connect},
     describe,
     error::CliError,
-    json::{self, Parser, Splitter},
+    json::{self, JsonSplitter, MessageParser},
     metadata,
-    names::{BadName, near, resolve},
+    names::{LookupError, resolve, similar},
     output::{self, Output},
     reflect::Reflection,
     status::{ServerError, printable},
@@ -39,9 +39,9 @@ use crate::{
 
 pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliError> {
     let mut metadata = metadata::map(&args.headers);
-    // The tunnel stays open until the call is over.
+    // Dropping `_tunnel` closes the port forward, so it has to outlive the call.
     let (address, from, _tunnel, channel) = if args.internal {
-        let node = Target::of(&args.node).await?;
+        let node = AdminTarget::of(&args.node).await?;
         node.bearer().add_to(&mut metadata);
         let channel = node.connect().await?;
         (node.address.clone(), connect::AddressSource::Node, node.into_tunnel(), channel)
@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         return list(&mut reflection, &services, args.output, out).await;
     };
     let resolved = resolve(&address.to_string(), text, &services);
-    if matches!(resolved, Err(BadName::UnknownService { .. })) {
+    if matches!(resolved, Err(LookupError::UnknownService { .. })) {
         hint_at_private_methods(&from);
     }
     let (service, method) = resolved?;
@@ -64,30 +64,33 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         None => explain(&service, args.output, out).await,
         Some(name) => {
             let method = method_named(&service, &name).inspect_err(|_| hint_at_private_methods(&from))?;
-            let input = Input::of(args)?;
+            let input = RequestInput::of(args)?;
             let requests = send(input, &method).await?;
-            call(Call { channel, metadata, method, requests, args }, out).await
+            call(PreparedCall { channel, metadata, method, requests, args }, out).await
         }
     }
 }
 
-/// Explains an unknown name. A node hides its private methods from clients, so they look like typos.
+/// Prints a hint about private methods after a failed name lookup.
+///
+/// The ingress hides private methods from clients, so calling one is indistinguishable from a typo.
 fn hint_at_private_methods(from: &connect::AddressSource) {
     if matches!(from, connect::AddressSource::Ingress(_)) {
         let _ = writeln!(
             io::stderr(),
-            "note: clients see only public methods; use --internal to call a private one, or register its module with \
-             `.public_methods([..])`"
+            "note: only public methods are visible to clients; use --internal to call a private method, or expose it \
+             with `.public_methods([..])`"
         );
     }
 }
 
+/// Resolves the server to call, which is `--address` if set and the node's ingress otherwise.
 async fn server(args: &CallArgs) -> Result<(Address, connect::AddressSource, Option<Tunnel>), CliError> {
     let tls = args.tls.is_set();
     match &args.address {
         Some(address) => Ok((address.clone().with_tls(tls), connect::AddressSource::Address, None)),
         None => {
-            let node = Target::of(&args.node).await?;
+            let node = AdminTarget::of(&args.node).await?;
             let ingress = match node.ingress.clone() {
                 Some(ingress) => ingress,
                 None => describe::ingress(&node).await?,
@@ -102,20 +105,20 @@ fn method_named(service: &ServiceDescriptor, name: &str) -> Result<MethodDescrip
     service.methods().find(|method| method.name() == name).ok_or_else(|| {
         let methods: Vec<String> = service.methods().map(|method| method.name().to_owned()).collect();
         let service = service.full_name().to_owned();
-        let near = near(name, &methods);
+        let similar = similar(name, &methods);
         let name = name.to_owned();
-        CliError::Name(BadName::UnknownMethod { service, name, near, methods })
+        CliError::Name(LookupError::UnknownMethod { service, name, similar, methods })
     })
 }
 
-/// The source of a call's messages.
-enum Input {
+/// Where to read the request messages from.
+enum RequestInput {
     None,
     Text(Vec<u8>),
     Stdin,
 }
 
-impl Input {
+impl RequestInput {
     fn of(args: &CallArgs) -> Result<Self, CliError> {
         Ok(match (&args.json, args.data.as_deref()) {
             (None, None) => Self::None,
@@ -132,50 +135,55 @@ impl Input {
     }
 }
 
-/// The messages that a call sends, and the fault that ended them. After a fault the stream stays open, since the server
-/// would take a closed stream for a complete one.
-struct Requests {
+/// The stream of encoded request messages, and a channel that reports input errors.
+///
+/// The stream is left open after an input error, because the server would treat a closed stream as a complete request.
+struct RequestMessages {
     messages: BoxStream<'static, Vec<u8>>,
-    fault: oneshot::Receiver<CliError>,
+    input_error: oneshot::Receiver<CliError>,
 }
 
-async fn send(input: Input, method: &MethodDescriptor) -> Result<Requests, CliError> {
-    let (fault_tx, fault) = oneshot::channel();
-    let parser = Parser::new(&method.input());
+async fn send(input: RequestInput, method: &MethodDescriptor) -> Result<RequestMessages, CliError> {
+    let (input_error_tx, input_error) = oneshot::channel();
+    let parser = MessageParser::new(&method.input());
     let text = match (input, method.is_client_streaming()) {
-        (Input::None, true) => return Err(CliError::NoMessages { method: path(method) }),
-        (Input::None, false) => b"{}".to_vec(),
-        (Input::Text(text), _) => text,
-        (Input::Stdin, false) => {
+        (RequestInput::None, true) => return Err(CliError::NoMessages { method: path(method) }),
+        (RequestInput::None, false) => b"{}".to_vec(),
+        (RequestInput::Text(text), _) => text,
+        (RequestInput::Stdin, false) => {
             let mut text = Vec::new();
             tokio::io::stdin().read_to_end(&mut text).await.map_err(CliError::Stdin)?;
             text
         }
-        (Input::Stdin, true) => {
+        (RequestInput::Stdin, true) => {
             if io::stdin().is_terminal() {
-                let _ = writeln!(io::stderr(), "type {} as JSON; Ctrl-D ends", method.input().full_name());
+                let _ = writeln!(
+                    io::stderr(),
+                    "enter {} messages as JSON; press Ctrl-D to finish",
+                    method.input().full_name()
+                );
             }
-            let stdin = Stdin { splitter: Some(Splitter::new()), parser };
-            return Ok(Requests { messages: typed(stdin, fault_tx), fault });
+            let stdin = StdinMessageReader { splitter: Some(JsonSplitter::new()), parser };
+            return Ok(RequestMessages { messages: stdin_messages(stdin, input_error_tx), input_error });
         }
     };
-    // All messages are parsed before the first one is sent: a typo in the last one must not leave the work half done.
+    // Parse every message before sending any, so that a typo in the last one doesn't leave the call partially applied.
     let documents = json::split(&text);
     let messages: Vec<_> = documents.iter().map(|document| parser.parse(document)).collect::<Result<_, _>>()?;
     if !method.is_client_streaming() && messages.len() != 1 {
         return Err(CliError::OneMessage { method: path(method), count: messages.len() });
     }
-    Ok(Requests { messages: stream::iter(messages).boxed(), fault })
+    Ok(RequestMessages { messages: stream::iter(messages).boxed(), input_error })
 }
 
-/// Messages from stdin, each as soon as its JSON is complete.
-struct Stdin {
-    /// The splitter, or `None` after the end of stdin.
-    splitter: Option<Splitter>,
-    parser: Parser,
+/// Reads JSON messages from stdin, yielding each one as soon as it is complete.
+struct StdinMessageReader {
+    /// Set to `None` once stdin reaches EOF.
+    splitter: Option<JsonSplitter>,
+    parser: MessageParser,
 }
 
-impl Stdin {
+impl StdinMessageReader {
     async fn next(&mut self) -> Result<Option<Vec<u8>>, CliError> {
         let mut buffer = vec![0; 64 * 1024];
         loop {
@@ -183,7 +191,7 @@ impl Stdin {
             let mut document = splitter.next();
             if document.is_none() {
                 match tokio::io::stdin().read(&mut buffer).await.map_err(CliError::Stdin)? {
-                    0 => document = self.splitter.take().and_then(Splitter::finish),
+                    0 => document = self.splitter.take().and_then(JsonSplitter::finish),
                     read => splitter.push(&buffer[..read]),
                 }
             }
@@ -194,13 +202,14 @@ impl Stdin {
     }
 }
 
-fn typed(stdin: Stdin, fault: oneshot::Sender<CliError>) -> BoxStream<'static, Vec<u8>> {
-    stream::unfold((stdin, fault), |(mut stdin, fault)| async move {
+fn stdin_messages(stdin: StdinMessageReader, input_error: oneshot::Sender<CliError>) -> BoxStream<'static, Vec<u8>> {
+    stream::unfold((stdin, input_error), |(mut stdin, input_error)| async move {
         match stdin.next().await {
-            Ok(Some(message)) => Some((message, (stdin, fault))),
+            Ok(Some(message)) => Some((message, (stdin, input_error))),
             Ok(None) => None,
             Err(error) => {
-                let _ = fault.send(error);
+                let _ = input_error.send(error);
+                // Never end the stream, or the server would process the truncated request.
                 pending().await
             }
         }
@@ -208,17 +217,17 @@ fn typed(stdin: Stdin, fault: oneshot::Sender<CliError>) -> BoxStream<'static, V
     .boxed()
 }
 
-struct Call<'a> {
+struct PreparedCall<'a> {
     channel: Channel,
     metadata: MetadataMap,
     method: MethodDescriptor,
-    requests: Requests,
+    requests: RequestMessages,
     args: &'a CallArgs,
 }
 
-async fn call(call: Call<'_>, out: &mut Output) -> Result<(), CliError> {
-    let Call { channel, metadata, method, requests, args } = call;
-    let Requests { messages, mut fault } = requests;
+async fn call(call: PreparedCall<'_>, out: &mut Output) -> Result<(), CliError> {
+    let PreparedCall { channel, metadata, method, requests, args } = call;
+    let RequestMessages { messages, mut input_error } = requests;
     let mut request = Request::new(messages);
     *request.metadata_mut() = metadata;
     let deadline = args.timeout.map(|limit| (limit, Instant::now() + limit));
@@ -231,19 +240,20 @@ async fn call(call: Call<'_>, out: &mut Output) -> Result<(), CliError> {
             None => pending().await,
         }
     };
-    let timed_out = |limit| CliError::TimedOut { what: "the call", limit, remedy: "--timeout allows no more" };
+    let timed_out = |limit| CliError::TimedOut { what: "the call", limit, remedy: "increase --timeout to wait longer" };
     let responded = tokio::select! {
-        Ok(error) = &mut fault => return Err(error),
+        // If all input was parsed up front, the sender has been dropped and this branch is disabled.
+        Ok(error) = &mut input_error => return Err(error),
         responded = responses(channel, request, &method, args, out) => responded,
-        // A call with a single answer continues after stdout is closed, since the call may have other effects.
+        // A call with a single response runs to completion even if stdout is closed, because it may have side effects.
         () = output::closed(), if method.is_server_streaming() => return Err(CliError::StdoutClosed),
-        () = expired => Err(CallFault::Status(Status::deadline_exceeded(""))),
+        () = expired => Err(InvokeError::Status(Status::deadline_exceeded(""))),
     };
     match responded {
         Ok(()) => Ok(()),
-        Err(CallFault::Cli(error)) => Err(error),
-        Err(CallFault::Status(status)) => match deadline {
-            // The transport has a timer of its own, and returns CANCELLED if that timer fires first.
+        Err(InvokeError::Cli(error)) => Err(error),
+        Err(InvokeError::Status(status)) => match deadline {
+            // tonic enforces the deadline too, and reports CANCELLED if its timer fires before ours.
             Some((limit, deadline))
                 if Instant::now() >= deadline && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) =>
             {
@@ -254,39 +264,40 @@ async fn call(call: Call<'_>, out: &mut Output) -> Result<(), CliError> {
     }
 }
 
-enum CallFault {
+enum InvokeError {
     Status(Status),
     Cli(CliError),
 }
 
-impl From<Status> for CallFault {
+impl From<Status> for InvokeError {
     fn from(status: Status) -> Self {
         Self::Status(status)
     }
 }
 
-impl From<CliError> for CallFault {
+impl From<CliError> for InvokeError {
     fn from(error: CliError) -> Self {
         Self::Cli(error)
     }
 }
 
-/// Sends the request and prints each answer as it arrives. gRPC sends every call as two streams; a single message is a
-/// stream of length one.
+/// Sends the request and prints each response as it arrives.
+///
+/// All methods are called as bidirectional streams. On the wire, a unary message is just a stream of length one.
 async fn responses(
     channel: Channel,
     request: Request<BoxStream<'static, Vec<u8>>>,
     method: &MethodDescriptor,
     args: &CallArgs,
     out: &mut Output,
-) -> Result<(), CallFault> {
+) -> Result<(), InvokeError> {
     let mut grpc = Grpc::new(channel)
         .max_decoding_message_size(usize::MAX)
         .accept_compressed(CompressionEncoding::Gzip)
         .accept_compressed(CompressionEncoding::Zstd);
     grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
     let uri = PathAndQuery::try_from(format!("/{}", path(method)))
-        .map_err(|error| Status::internal(format!("the method's name is no path: {error}")))?;
+        .map_err(|error| Status::internal(format!("method name is not a valid URI path: {error}")))?;
     let mapping = Mapping::new(&method.output());
     let options = WriteOptions { emit_defaults: args.emit_defaults, omit_invalid: true };
     let mut responses = grpc.streaming(request, uri, BytesCodec).await?.into_inner();
@@ -294,7 +305,11 @@ async fn responses(
     while let Some(message) = responses.message().await? {
         let text = mapping.write(&message, options).map_err(CliError::NotJson)?;
         for omitted in &text.omitted {
-            let _ = writeln!(io::stderr(), "note: not printed, since it has no JSON form: {}", printable(omitted));
+            let _ = writeln!(
+                io::stderr(),
+                "note: omitted a value that cannot be represented as JSON: {}",
+                printable(omitted)
+            );
         }
         match args.output {
             CallOutput::Json => out.print(&text.json).await?,
@@ -308,7 +323,7 @@ async fn responses(
     Ok(())
 }
 
-/// Returns the path of a method: `shop.v1.Cart/Add`.
+/// Returns the method's full name, such as `shop.v1.Cart/Add`.
 fn path(method: &MethodDescriptor) -> String {
     format!("{}/{}", method.parent_service().full_name(), method.name())
 }
@@ -317,11 +332,11 @@ fn streamed(message: &MessageDescriptor, is_stream: bool) -> String {
     format!("{}{}", if is_stream { "stream " } else { "" }, message.full_name())
 }
 
-fn takes(method: &MethodDescriptor) -> String {
+fn request_type(method: &MethodDescriptor) -> String {
     streamed(&method.input(), method.is_client_streaming())
 }
 
-fn gives(method: &MethodDescriptor) -> String {
+fn response_type(method: &MethodDescriptor) -> String {
     streamed(&method.output(), method.is_server_streaming())
 }
 
@@ -332,7 +347,7 @@ async fn list(
     out: &mut Output,
 ) -> Result<(), CliError> {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(["METHOD", "TAKES", "ANSWERS"]);
+    table.load_style(presets::NOTHING).set_header(["METHOD", "REQUEST", "RESPONSE"]);
     for service in services {
         match reflection.service(service).await {
             Ok(service) => {
@@ -340,12 +355,12 @@ async fn list(
                     if output == CallOutput::Json {
                         out.print(&as_json(&method).to_string()).await?;
                     }
-                    table.add_row([path(&method), takes(&method), gives(&method)]);
+                    table.add_row([path(&method), request_type(&method), response_type(&method)]);
                 }
             }
-            // A service without a usable descriptor does not hide the others.
+            // One invalid descriptor shouldn't prevent the other services from being listed.
             Err(error @ CliError::Descriptors { .. }) => {
-                let _ = writeln!(io::stderr(), "note: {service} is left out: {error}");
+                let _ = writeln!(io::stderr(), "note: skipping service `{service}`: {error}");
             }
             Err(error) => return Err(error),
         }
@@ -356,6 +371,7 @@ async fn list(
     }
 }
 
+/// Prints the signature and an example request for each method of `service`.
 async fn explain(service: &ServiceDescriptor, output: CallOutput, out: &mut Output) -> Result<(), CliError> {
     for method in service.methods() {
         match output {
@@ -363,8 +379,13 @@ async fn explain(service: &ServiceDescriptor, output: CallOutput, out: &mut Outp
             CallOutput::Pretty => {
                 let path = path(&method);
                 let example = json::example(&method.input());
-                out.print(&format!("{path} ({}) returns ({})\n  {example}", takes(&method), gives(&method))).await?;
-                // The example has only the first field of each oneof.
+                out.print(&format!(
+                    "{path} ({}) returns ({})\n  {example}",
+                    request_type(&method),
+                    response_type(&method)
+                ))
+                .await?;
+                // The example shows only the first field of each oneof, so list the alternatives.
                 for oneof in method.input().oneofs().filter(|oneof| oneof.fields().len() > 1) {
                     let names: Vec<String> = oneof.fields().map(|field| field.name().to_owned()).collect();
                     out.print(&format!("  one of: {}", names.join(", "))).await?;

@@ -1,4 +1,4 @@
-//! Passes messages as bytes, since their types are known only at run time.
+//! A pass-through gRPC codec for messages whose types are only known at runtime.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::{

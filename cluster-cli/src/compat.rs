@@ -1,4 +1,4 @@
-//! Checks whether two versions of a program are compatible: `cluster check-compat`.
+//! The `cluster check-compat` command, which checks that two versions of a program are wire-compatible.
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +18,7 @@ use crate::{
     address::Address,
     args::{call::TlsArgs, cluster::CompatArgs, common::DataOutput},
     connect::{self, connect},
-    error::{CliError, version::BadVersion},
+    error::{CliError, version::CompatError},
     output::Output,
     reflect::Reflection,
 };
@@ -28,17 +28,18 @@ pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliEr
     let new = services(&args.new, &args.tls).await?;
     let mut found = compat::compare(&old.services, &new.services);
     if new.reflected {
-        // The descriptors of a server arrive without the options of its methods.
+        // Descriptors fetched through reflection lack method options, so this rule would report false positives.
         found.retain(|difference| difference.rule != compat::Rule::SubscriberOpened);
     }
+    // A method that is missing from a reflected version may just be private, so point that out.
     for (one, other) in [(&old, &new), (&new, &old)] {
         let listed = one.methods();
         let missing: Vec<String> = other.methods().difference(&listed).cloned().collect();
         if one.reflected && !missing.is_empty() {
             let _ = writeln!(
                 io::stderr(),
-                "note: {} does not list {}; a node shows clients only its public methods, so compare folders or files to \
-                 check the private ones",
+                "note: {} does not list {}; nodes only expose public methods through reflection, so compare .proto \
+                 directories or descriptor sets to check private methods",
                 one.text,
                 missing.join(", ")
             );
@@ -47,12 +48,12 @@ pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliEr
     match args.output {
         DataOutput::Json => out.print_json(&json!({ "compatible": found.is_empty(), "differences": found })).await?,
         DataOutput::Table if found.is_empty() => {
-            out.print(&format!("compatible: {} services were compared\n", old.services.len())).await?;
+            out.print(&format!("compatible: compared {} services\n", old.services.len())).await?;
         }
         DataOutput::Table => {
             let mut table = Table::new();
             table.load_style(presets::NOTHING);
-            table.set_header(["WHAT", "RULE", "PROBLEM"]);
+            table.set_header(["ITEM", "RULE", "PROBLEM"]);
             for found in &found {
                 table.add_row([found.what.clone(), found.rule.to_string(), found.problem.clone()]);
             }
@@ -61,35 +62,36 @@ pub(crate) async fn run(args: &CompatArgs, out: &mut Output) -> Result<(), CliEr
     }
     match found.len() {
         0 => Ok(()),
-        1 => Err(CliError::Failed("one difference keeps the two versions apart".to_owned())),
-        count => Err(CliError::Failed(format!("{count} differences keep the two versions apart"))),
+        1 => Err(CliError::Failed("found 1 incompatible change between the two versions".to_owned())),
+        count => Err(CliError::Failed(format!("found {count} incompatible changes between the two versions"))),
     }
 }
 
-/// A version to compare.
-struct Version<'a> {
+/// The services defined by one version of a program.
+struct ProgramVersion<'a> {
+    /// Command-line argument that identifies this version.
     text: &'a str,
     services: Vec<ServiceDescriptor>,
-    /// Whether the services come from a server, which may not list all of them.
+    /// Whether the services were fetched through server reflection, in which case private methods may be missing.
     reflected: bool,
 }
 
-impl Version<'_> {
-    /// Returns the full names of all methods.
+impl ProgramVersion<'_> {
+    /// Returns the fully qualified names of all methods.
     fn methods(&self) -> BTreeSet<String> {
         self.services.iter().flat_map(ServiceDescriptor::methods).map(|method| method.full_name().to_owned()).collect()
     }
 }
 
-/// Reads the services of a version from a folder, a file or a server.
-async fn services<'a>(text: &'a str, tls: &TlsArgs) -> Result<Version<'a>, CliError> {
+/// Loads a version from a directory of `.proto` files, a descriptor set file or a server address.
+async fn services<'a>(text: &'a str, tls: &TlsArgs) -> Result<ProgramVersion<'a>, CliError> {
     let path = Path::new(text);
     let mut reflected = false;
     let found = if path.is_dir() {
-        compiled(path)?
+        compile_dir(path)?
     } else if path.is_file() {
         let read = fs::read(path).map_err(|error| CliError::File { path: path.to_owned(), error })?;
-        let bad = |problem: String| BadVersion::Descriptors { path: path.to_owned(), problem };
+        let bad = |problem: String| CompatError::Descriptors { path: path.to_owned(), problem };
         descriptors::decode(&read).map_err(bad)?.services().collect()
     } else {
         match text.parse::<Address>() {
@@ -98,51 +100,52 @@ async fn services<'a>(text: &'a str, tls: &TlsArgs) -> Result<Version<'a>, CliEr
                 by_reflection(address, tls).await?
             }
             Err(error) => {
-                return Err(BadVersion::Nothing { text: text.to_owned(), why: error.to_string() }.into());
+                return Err(CompatError::Unrecognized { text: text.to_owned(), reason: error.to_string() }.into());
             }
         }
     };
     if found.is_empty() {
-        return Err(BadVersion::NoServices(text.to_owned()).into());
+        return Err(CompatError::NoServices(text.to_owned()).into());
     }
-    Ok(Version { text, services: found, reflected })
+    Ok(ProgramVersion { text, services: found, reflected })
 }
 
 async fn by_reflection(address: Address, tls: &TlsArgs) -> Result<Vec<ServiceDescriptor>, CliError> {
-    /// The prefix of services that every node has, whatever the program.
-    const OWN: &str = "grpc.";
+    /// Prefix of the standard gRPC services, such as health and reflection, which are not part of the program.
+    const GRPC_PREFIX: &str = "grpc.";
     let address = address.with_tls(tls.is_set());
     let channel = connect(&address, &connect::AddressSource::Address, Some(tls)).await?;
     let (mut reflection, names) =
         Reflection::begin(channel, MetadataMap::new(), &address, &connect::AddressSource::Address).await?;
     let mut services = Vec::new();
-    for name in names.iter().filter(|name| !name.starts_with(OWN)) {
+    for name in names.iter().filter(|name| !name.starts_with(GRPC_PREFIX)) {
         services.push(reflection.service(name).await?);
     }
     Ok(services)
 }
 
-/// Compiles all .proto files below a folder. Imports are relative to that folder.
-fn compiled(dir: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
+/// Compiles all `.proto` files under `dir`, which is also used as the import root.
+fn compile_dir(dir: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
     let mut files = Vec::new();
-    below(dir, dir, &mut files).map_err(|error| CliError::File { path: dir.to_owned(), error })?;
+    collect_protos(dir, dir, &mut files).map_err(|error| CliError::File { path: dir.to_owned(), error })?;
     if files.is_empty() {
-        return Err(BadVersion::Empty(dir.to_owned()).into());
+        return Err(CompatError::Empty(dir.to_owned()).into());
     }
     files.sort();
-    // protobuf's own files come with the library, which can't read newer copies of them. So the folder comes last.
+    // protox bundles the well-known types and may fail to parse newer copies of them, so the bundled files take
+    // precedence over any in `dir`.
     let google = GoogleFileResolver::new();
     files.retain(|file| google.open_file(&file.to_string_lossy()).is_err());
     let mut resolver = ChainFileResolver::new();
     resolver.add(google);
-    resolver.add(Options);
+    resolver.add(OptionsResolver);
     resolver.add(IncludeFileResolver::new(dir.to_owned()));
     let mut compiler = protox::Compiler::with_file_resolver(resolver);
     compiler.include_imports(true);
-    // Only the `Debug` text of these errors has the file, the line and the column.
+    // protox only includes the file, line and column in an error's `Debug` output.
     let bad = |error: protox::Error| {
         let source = error.file().and_then(|file| fs::read_to_string(dir.join(file)).ok());
-        BadVersion::Proto(match source.as_deref().and_then(descriptors::edition) {
+        CompatError::Proto(match source.as_deref().and_then(descriptors::edition) {
             Some((line, problem)) => format!("{}:{line}: {problem}", error.file().unwrap_or_default()),
             None => format!("{error:?}"),
         })
@@ -150,16 +153,17 @@ fn compiled(dir: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
     for file in &files {
         compiler.open_file(file).map_err(bad)?;
     }
-    // Only the encoded form has the options of the methods.
+    // Round-trip through the encoded descriptor set, which is the only form that preserves method options.
     let pool = descriptors::decode(&compiler.encode_file_descriptor_set());
-    Ok(pool.map_err(BadVersion::Proto)?.services().collect())
+    Ok(pool.map_err(CompatError::Proto)?.services().collect())
 }
 
-fn below(root: &Path, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+/// Recursively collects the `.proto` files in `dir`, as paths relative to `root`.
+fn collect_protos(root: &Path, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let (path, kind) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?)))?;
         if kind.is_dir() {
-            below(root, &path, files)?;
+            collect_protos(root, &path, files)?;
         } else if path.extension().is_some_and(|extension| extension == "proto")
             && let Ok(relative) = path.strip_prefix(root)
         {
@@ -169,10 +173,10 @@ fn below(root: &Path, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<(
     Ok(())
 }
 
-/// Resolves the import of Outpost's options, which every program may use without a copy.
-struct Options;
+/// Resolves `outpost/v1/options.proto`, which programs can import without vendoring it.
+struct OptionsResolver;
 
-impl FileResolver for Options {
+impl FileResolver for OptionsResolver {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         match name {
             "outpost/v1/options.proto" => File::from_source(name, outpost_proto::OPTIONS),

@@ -1,4 +1,4 @@
-//! Connects to gRPC servers, and to the admin API with TLS or through Kubernetes.
+//! Connection setup for gRPC servers and the admin API, including TLS, tokens and Kubernetes port forwarding.
 
 use std::{
     error::Error,
@@ -10,7 +10,7 @@ use std::{
 
 use hyper_util::rt::TokioIo;
 use outpost_identity::{
-    mutual::{self, Credentials, Part},
+    mutual::{self, Credentials, CredentialsPart},
     token::Token,
 };
 use tokio::net::TcpStream;
@@ -32,88 +32,91 @@ use tonic::{
 use crate::{
     address::{ADMIN_PORT, Address, node_address},
     args::{call::TlsArgs, common::NodeArgs},
-    context::{Contexts, Files, Security},
+    context::{ConnectionSecurity, Contexts, CredentialFiles},
     error::{CliError, unreachable::Unreachable},
     status::cause,
     token,
-    tunnel::{Place, Tunnel},
+    tunnel::{KubernetesTarget, Tunnel},
 };
 
 const USER_AGENT: &str = concat!("outpost/", env!("CARGO_PKG_VERSION"));
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// The time limit of the tool's own requests. Users set the limit of their calls themselves.
-pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for admin and reflection requests. This does not apply to `outpost call`, which has its own `--timeout`.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The origin of an address, for the remedy in an error.
+/// Where an address came from, used to suggest a fix if the connection fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum AddressSource {
-    /// The flag `--node`, or its default.
+    /// The `--node` flag or its default.
     Node,
-    /// The flag `--address`.
+    /// The `--address` flag.
     Address,
-    /// The ingress address that the node at this address reported.
+    /// The ingress address reported by the node at the given admin address.
     Ingress(Address),
 }
 
-/// The admin API of a node, with the credentials for it.
+/// A node's admin API address, along with the credentials needed to connect to it.
 #[derive(Debug, Clone)]
-pub(crate) struct Target {
+pub(crate) struct AdminTarget {
     pub(crate) address: Address,
-    /// The address for clients' calls, if the context has one.
+    /// Ingress address from the context, which overrides the one that the node reports.
     pub(crate) ingress: Option<Address>,
-    /// The TLS settings. Without them, the connection is plain text.
-    tls: Option<Tls>,
+    /// TLS settings, or `None` for a plaintext connection.
+    tls: Option<AdminTls>,
     bearer: BearerToken,
-    /// The tunnel into Kubernetes, if one is needed.
-    tunnel: Option<(Place, Tunnel)>,
+    /// Active `kubectl port-forward` tunnel, if the context points to Kubernetes.
+    tunnel: Option<(KubernetesTarget, Tunnel)>,
 }
 
-/// The TLS configuration, and the peer that it expects.
+/// TLS configuration for the admin API, including the identity that the server must present.
 #[derive(Debug, Clone)]
-struct Tls {
+struct AdminTls {
     config: Arc<ClientConfig>,
-    whom: ExpectedPeer,
+    expected_peer: ExpectedPeer,
 }
 
 #[derive(Debug, Clone)]
 enum ExpectedPeer {
-    /// A node of the cluster that the operator's own certificate names.
-    Beside(outpost_identity::Identity),
-    /// A node of the cluster of this name.
-    Of(String),
+    /// A node in the same cluster as the operator's certificate.
+    SameClusterAs(outpost_identity::Identity),
+    /// A node in the cluster with the given name.
+    InCluster(String),
 }
 
-impl Tls {
-    fn of(way: &Security) -> Result<Option<Self>, CliError> {
-        match way {
-            Security::Plain => Ok(None),
-            Security::Certificate(files) => {
+impl AdminTls {
+    fn of(security: &ConnectionSecurity) -> Result<Option<Self>, CliError> {
+        match security {
+            ConnectionSecurity::Plain => Ok(None),
+            ConnectionSecurity::Certificate(files) => {
                 let Credentials { client, identity, .. } = credentials(files)?;
-                Ok(Some(Self { config: client, whom: ExpectedPeer::Beside(identity) }))
+                Ok(Some(Self { config: client, expected_peer: ExpectedPeer::SameClusterAs(identity) }))
             }
-            Security::Cluster { name, ca: path } => {
+            ConnectionSecurity::Cluster { name, ca: path } => {
                 let authorities = fs::read(path).map_err(|error| CliError::File { path: path.clone(), error })?;
                 let config = mutual::without_certificate(&authorities);
-                let config = config.map_err(|problem| CliError::Refusal(format!("{}: {problem}", path.display())))?;
-                Ok(Some(Self { config, whom: ExpectedPeer::Of(name.clone()) }))
+                let config =
+                    config.map_err(|problem| CliError::InvalidInput(format!("{}: {problem}", path.display())))?;
+                Ok(Some(Self { config, expected_peer: ExpectedPeer::InCluster(name.clone()) }))
             }
         }
     }
 
-    /// Checks that the peer is a node of the expected cluster, before any request is sent.
-    fn check(&self, shown: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
-        let peer = match &self.whom {
-            ExpectedPeer::Beside(own) => mutual::peer(shown, own)?,
-            ExpectedPeer::Of(cluster) => mutual::peer_of(shown, cluster)?,
+    /// Verifies that the peer is a node of the expected cluster.
+    ///
+    /// This runs right after the handshake, so that a token is never sent to the wrong server.
+    fn check(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
+        let peer = match &self.expected_peer {
+            ExpectedPeer::SameClusterAs(own) => mutual::peer(presented, own)?,
+            ExpectedPeer::InCluster(cluster) => mutual::peer_in_cluster(presented, cluster)?,
         };
         match peer.node() {
             Some(_) => Ok(()),
-            None => Err(format!("the peer's certificate names {peer}, which is no node")),
+            None => Err(format!("expected a node certificate, but the server presented one for {peer}")),
         }
     }
 }
 
-/// The operator's token, which each request carries if there is one.
+/// An interceptor that adds the operator's token, if any, to every request.
 #[derive(Debug, Clone)]
 pub(crate) struct BearerToken(Option<MetadataValue<Ascii>>);
 
@@ -121,8 +124,8 @@ impl BearerToken {
     fn of(token: Option<&Token>) -> Self {
         Self(token.map(|token| {
             let value = MetadataValue::try_from(format!("Bearer {}", token.secret()));
-            let mut value = value.expect("digits and letters can be metadata");
-            // Sensitive values are hidden in `Debug`, and stay out of HTTP/2's header tables.
+            let mut value = value.expect("tokens only contain characters that are valid in metadata");
+            // Keep the token out of `Debug` output and the HPACK dynamic table.
             value.set_sensitive(true);
             value
         }))
@@ -130,7 +133,7 @@ impl BearerToken {
 }
 
 impl BearerToken {
-    /// Adds the token to the metadata of a request.
+    /// Inserts the token into `metadata` as an `authorization` header.
     pub(crate) fn add_to(&self, metadata: &mut MetadataMap) {
         if let Some(token) = &self.0 {
             metadata.insert("authorization", token.clone());
@@ -145,48 +148,54 @@ impl Interceptor for BearerToken {
     }
 }
 
-impl Target {
-    /// Combines the arguments with the context. Arguments take precedence.
+impl AdminTarget {
+    /// Resolves the target from the command-line arguments, falling back to the selected context.
     pub(crate) async fn of(args: &NodeArgs) -> Result<Self, CliError> {
         let contexts = match args.context.as_deref() {
-            // Without a context, no home folder is needed.
+            // Skip loading the contexts file, so that `--context none` works even if it is unreadable.
             Some("none") => Contexts::default(),
             _ => Contexts::load()?,
         };
         let context = contexts.choose(args.context.as_deref())?;
-        let way = context.map_or(Security::Plain, |context| context.way().expect("a context that is chosen is whole"));
-        let tls = Tls::of(&way)?;
+        let security = context.map_or(ConnectionSecurity::Plain, |context| {
+            context.security().expect("`choose` rejects incomplete contexts")
+        });
+        let tls = AdminTls::of(&security)?;
         let token = args.token_file.as_ref().or(context.and_then(|context| context.token_file.as_ref()));
         let token = token.map(|path| token::read(path)).transpose()?;
         let node = context.and_then(|context| context.node.as_ref());
-        let place = context.and_then(|context| context.kubernetes.as_ref());
-        let (address, tunnel) = match (&args.node, node, place) {
+        let location = context.and_then(|context| context.kubernetes.as_ref());
+        let (address, tunnel) = match (&args.node, node, location) {
             (Some(node), _, _) => (node.clone(), None),
-            (None, Some(node), _) => (node_address(node).map_err(|error| CliError::Refusal(error.to_string()))?, None),
-            (None, None, Some(place)) => {
-                let tunnel = Tunnel::open(place, ADMIN_PORT).await?;
-                (tunnel.address.clone(), Some((place.clone(), tunnel)))
+            (None, Some(node), _) => {
+                (node_address(node).map_err(|error| CliError::InvalidInput(error.to_string()))?, None)
+            }
+            (None, None, Some(location)) => {
+                let tunnel = Tunnel::open(location, ADMIN_PORT).await?;
+                (tunnel.address.clone(), Some((location.clone(), tunnel)))
             }
             (None, None, None) => (Address::local(ADMIN_PORT), None),
         };
         if token.is_some() && tls.is_none() && !address.is_loopback() {
-            return Err(CliError::Refusal(format!(
-                "the token is not sent to {address}: in plain text, whoever is on the way could take it; name a context \
-                 with authorities (`outpost context set --help`), or forward the port to this machine"
+            return Err(CliError::InvalidInput(format!(
+                "refusing to send the token to {address} in plaintext; use a context with --ca (see `outpost context \
+                 set --help`), or forward the port to this machine"
             )));
         }
+        // An explicit --node may belong to a different cluster than the context's ingress.
         let ingress = context.and_then(|context| context.ingress.as_deref()).filter(|_| args.node.is_none());
-        let ingress = ingress.map(node_address).transpose().map_err(|error| CliError::Refusal(error.to_string()))?;
+        let ingress =
+            ingress.map(node_address).transpose().map_err(|error| CliError::InvalidInput(error.to_string()))?;
         Ok(Self { address, ingress, tls, bearer: BearerToken::of(token.as_ref()), tunnel })
     }
 
-    /// Returns a node on this machine.
-    pub(crate) fn local(port: u16, way: &Security) -> Result<Self, CliError> {
+    /// Creates a target for a node listening on the loopback interface.
+    pub(crate) fn local(port: u16, security: &ConnectionSecurity) -> Result<Self, CliError> {
         let address = Address::local(port);
-        Ok(Self { address, ingress: None, tls: Tls::of(way)?, bearer: BearerToken::of(None), tunnel: None })
+        Ok(Self { address, ingress: None, tls: AdminTls::of(security)?, bearer: BearerToken::of(None), tunnel: None })
     }
 
-    /// Returns the tunnel, which must stay open while a connection is used.
+    /// Consumes the target and returns its tunnel, which must be kept alive while the connection is in use.
     pub(crate) fn into_tunnel(self) -> Option<Tunnel> {
         self.tunnel.map(|(_, tunnel)| tunnel)
     }
@@ -195,29 +204,30 @@ impl Target {
         self.bearer.clone()
     }
 
-    /// Returns the address of another listener of the node, as reachable from here, and the tunnel that must stay open
-    /// meanwhile.
+    /// Returns an address at which another of the node's listeners can be reached from this machine.
+    ///
+    /// For a Kubernetes context this opens a second tunnel, which must be kept alive while the address is in use.
     pub(crate) async fn reach(&self, address: Address) -> Result<(Address, Option<Tunnel>), CliError> {
         match &self.tunnel {
             None => Ok((address, None)),
-            Some((place, _)) => {
-                let tunnel = Tunnel::open(place, address.port()).await?;
+            Some((location, _)) => {
+                let tunnel = Tunnel::open(location, address.port()).await?;
                 Ok((tunnel.address.clone().with_tls(address.tls), Some(tunnel)))
             }
         }
     }
 
-    /// Connects within 5 seconds, or returns the reason for the failure.
+    /// Connects to the admin API, timing out after [`CONNECT_TIMEOUT`].
     pub(crate) async fn connect(&self) -> Result<Channel, CliError> {
         let Some(tls) = &self.tls else { return connect(&self.address, &AddressSource::Node, None).await };
         let unreachable = |cause: String| {
             let remedy = match cause.contains("certificate") {
                 true => {
-                    "is it the right cluster, and are its nodes' certificates good? `outpost context list` tells which \
-                         authorities this tool trusts for it"
+                    "check that this is the right cluster and that its node certificates are valid; `outpost context \
+                     list -o json` shows the CA file for each context"
                         .to_owned()
                 }
-                false if cause.contains("TLS") => "--context none speaks to a node without certificates".to_owned(),
+                false if cause.contains("TLS") => "if the node does not use TLS, pass --context none".to_owned(),
                 false => remedy(&self.address, &AddressSource::Node),
             };
             Unreachable { address: self.address.clone(), cause, remedy }
@@ -225,39 +235,39 @@ impl Target {
         let endpoint = Endpoint::from_shared(self.address.uri())
             .and_then(|endpoint| endpoint.user_agent(USER_AGENT))
             .map_err(|error| unreachable(cause(&error)))?;
-        let connector = secured(self.address.clone(), tls.clone());
-        let endpoint = endpoint.connect_timeout(CONNECT_LIMIT);
+        let connector = tls_connector(self.address.clone(), tls.clone());
+        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
         let connecting = endpoint.connect_with_connector(connector);
-        match tokio::time::timeout(CONNECT_LIMIT, connecting).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(channel)) => Ok(channel),
             Ok(Err(error)) => Err(unreachable(cause(&error)).into()),
-            Err(_) => Err(unreachable(too_slow()).into()),
+            Err(_) => Err(unreachable(timeout_message()).into()),
         }
     }
 }
 
-fn credentials(files: &Files) -> Result<Credentials, CliError> {
+fn credentials(files: &CredentialFiles) -> Result<Credentials, CliError> {
     let read = |path: &PathBuf| fs::read(path).map_err(|error| CliError::File { path: path.clone(), error });
     let certificate = read(&files.certificate)?;
     let key = read(&files.key)?;
     let authorities = read(&files.ca)?;
-    #[expect(clippy::disallowed_methods, reason = "certificates are of the wall clock's time")]
+    #[expect(clippy::disallowed_methods, reason = "certificate validity uses wall-clock time")]
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Credentials::from_pem(&certificate, &key, &authorities, now).map_err(|bad| {
         let path = match bad.part {
-            Part::Certificate => &files.certificate,
-            Part::Key => &files.key,
-            // The tool reads no revocation list.
-            Part::Authorities | Part::Revocations => &files.ca,
+            CredentialsPart::Certificate => &files.certificate,
+            CredentialsPart::Key => &files.key,
+            // The CLI doesn't load a CRL, so `Revocations` cannot occur here.
+            CredentialsPart::TrustAnchors | CredentialsPart::Revocations => &files.ca,
         };
-        CliError::Refusal(format!("{}: {}", path.display(), bad.problem))
+        CliError::InvalidInput(format!("{}: {}", path.display(), bad.problem))
     })
 }
 
-/// Returns a connector that uses TLS and accepts only nodes of the expected cluster.
-fn secured(
+/// Returns a TLS connector that only accepts nodes of the expected cluster.
+fn tls_connector(
     address: Address,
-    tls: Tls,
+    tls: AdminTls,
 ) -> impl tower::Service<
     tonic::codegen::http::Uri,
     Response = TokioIo<TlsStream<TcpStream>>,
@@ -272,48 +282,55 @@ fn secured(
         async move {
             let stream = TcpStream::connect(&address).await?;
             stream.set_nodelay(true)?;
+            // Nodes are identified by the URI in their certificate, which `check` verifies below. rustls still requires
+            // a server name, so we pass the IP address.
             let ip = stream.peer_addr()?.ip();
             let connector = TlsConnector::from(Arc::clone(&tls.config));
-            let stream = connector.connect(ServerName::IpAddress(ip.into()), stream).await.map_err(in_words)?;
+            let stream =
+                connector.connect(ServerName::IpAddress(ip.into()), stream).await.map_err(explain_tls_error)?;
             tls.check(stream.get_ref().1.peer_certificates()).map_err(io::Error::other)?;
             Ok(TokioIo::new(stream))
         }
     })
 }
 
-fn in_words(error: io::Error) -> io::Error {
-    mutual::refused(&error).map_or(error, io::Error::other)
+/// Replaces a rustls handshake error with a more readable message, if one is available.
+fn explain_tls_error(error: io::Error) -> io::Error {
+    mutual::handshake_error(&error).map_or(error, io::Error::other)
 }
 
-fn too_slow() -> String {
-    format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT))
+fn timeout_message() -> String {
+    format!("connection timed out after {}", humantime::format_duration(CONNECT_TIMEOUT))
 }
 
-/// Connects within 5 seconds, or returns the reason for the failure.
+/// Connects to a gRPC server, timing out after [`CONNECT_TIMEOUT`].
 pub(crate) async fn connect(
     address: &Address,
     from: &AddressSource,
     tls: Option<&TlsArgs>,
 ) -> Result<Channel, CliError> {
-    let unreachable = |cause: String| {
-        let remedy = match cause.contains("certificate") {
-            true => "trust who signed it with --tls-ca, and if it is for another name, set that with --tls-name".into(),
+    let unreachable =
+        |cause: String| {
+            let remedy = match cause.contains("certificate") {
+            true =>
+                "use --tls-ca to trust the server's CA, or --tls-name if the certificate was issued for a different \
+                 name".into(),
             false => remedy(address, from),
         };
-        Unreachable { address: address.clone(), cause, remedy }
-    };
+            Unreachable { address: address.clone(), cause, remedy }
+        };
     let endpoint = Endpoint::from_shared(address.uri())
         .and_then(|endpoint| endpoint.user_agent(USER_AGENT))
         .map_err(|error| unreachable(cause(&error)))?;
-    let mut endpoint = endpoint.connect_timeout(CONNECT_LIMIT);
+    let mut endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
     if address.tls {
         let config = client_tls(tls)?;
         endpoint = endpoint.tls_config(config).map_err(|error| unreachable(cause(&error)))?;
     }
-    match tokio::time::timeout(CONNECT_LIMIT, endpoint.connect()).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(unreachable(cause(&error)).into()),
-        Err(_) => Err(unreachable(too_slow()).into()),
+        Err(_) => Err(unreachable(timeout_message()).into()),
     }
 }
 
@@ -335,32 +352,38 @@ fn client_tls(args: Option<&TlsArgs>) -> Result<ClientTlsConfig, CliError> {
     Ok(config)
 }
 
+/// Returns the hint to show when `address` cannot be reached.
 fn remedy(address: &Address, from: &AddressSource) -> String {
     let scheme = match address.tls {
-        true => "and does it speak TLS?",
-        false => "and does it speak gRPC without TLS (else use --tls)?",
+        true => "and that it uses TLS",
+        false => "and pass --tls if it requires TLS",
     };
     match from {
-        AddressSource::Node if !address.is_loopback() => "an admin API without certificates listens on loopback only: name \
-             yours with `outpost context set`, or run this on the node's machine, or forward the port"
-            .to_owned(),
-        AddressSource::Node => {
-            "is the application running, and is its admin.listen this address? set another with --node; one that asks for \
-             certificates needs a context with one, or with a token that it knows: see `outpost context --help`"
+        AddressSource::Node if !address.is_loopback() => {
+            "without certificates, the admin API listens on loopback only; forward the port, or configure a \
+             certificate with `outpost context set`"
                 .to_owned()
         }
-        AddressSource::Address => format!("is this the --address of a gRPC server, {scheme}"),
+        AddressSource::Node => {
+            "check that the application is running and that --node matches its `admin.listen` address; if the node \
+             uses TLS, configure credentials with `outpost context set`"
+                .to_owned()
+        }
+        AddressSource::Address => format!("check that --address points to a gRPC server, {scheme}"),
         AddressSource::Ingress(node) => format!(
-            "node {node} says that its ingress is there; if it has another address from here, set it with --address"
+            "this is the ingress address reported by node {node}; if it is not reachable from this machine, override \
+             it with --address"
         ),
     }
 }
 
-/// Returns an error if the status was made on this side because the connection failed.
+/// Converts `status` into a connection error if it was caused by a transport failure.
+///
+/// Only statuses that tonic creates locally have a source error; those sent by the server do not.
 pub(crate) fn not_grpc(address: &Address, from: &AddressSource, status: &Status) -> Option<Unreachable> {
     status.source().map(|error| Unreachable {
         address: address.clone(),
-        cause: format!("it does not answer as a gRPC server ({})", cause(error)),
+        cause: format!("no valid gRPC response ({})", cause(error)),
         remedy: remedy(address, from),
     })
 }
@@ -370,14 +393,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cause_shows_system_error_without_its_number() {
+    fn cause_omits_os_error_code() {
         let refused = io::Error::from_raw_os_error(111);
         assert_eq!(cause(&refused), "connection refused");
         assert_eq!(cause(&io::Error::other("DNS is down")), "DNS is down");
     }
 
     #[test]
-    fn remedy_depends_on_origin_of_the_address() {
+    fn remedy_depends_on_address_source() {
         let address = |text: &str| text.parse::<Address>().unwrap();
         assert!(remedy(&address("127.0.0.1:1"), &AddressSource::Node).contains("admin.listen"));
         assert!(remedy(&address("10.0.0.1:1"), &AddressSource::Node).contains("loopback only"));

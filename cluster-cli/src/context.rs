@@ -1,4 +1,4 @@
-//! Contexts: the cluster to use, and the operator's credentials for it. `context`.
+//! The `context` command and the contexts file, which stores cluster addresses and operator credentials.
 //!
 //! ```toml
 //! current = "prod"
@@ -33,14 +33,14 @@ use crate::{
         common::DataOutput,
         context::{ContextCommand, ContextSetArgs},
     },
-    error::{CliError, context::BadContext},
+    error::{CliError, context::ContextError},
     files,
     output::Output,
     text::table,
-    tunnel::Place,
+    tunnel::KubernetesTarget,
 };
 
-/// All contexts of a user.
+/// The contents of the user's contexts file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Contexts {
@@ -50,16 +50,16 @@ pub(crate) struct Contexts {
     pub(crate) contexts: BTreeMap<String, Context>,
 }
 
-/// The settings for one cluster.
+/// Connection settings for a single cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Context {
-    /// The address of a node's admin API. Either `node` or `kubernetes` is set.
+    /// Admin API address of a node. Mutually exclusive with `kubernetes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<String>,
-    /// The place of the nodes in Kubernetes.
+    /// Kubernetes resource to connect to through `kubectl port-forward`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) kubernetes: Option<Place>,
+    pub(crate) kubernetes: Option<KubernetesTarget>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     certificate: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,30 +70,32 @@ pub(crate) struct Context {
     cluster: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
-    /// The address for clients' calls, if it is not the one that the node tells.
+    /// Ingress address to use instead of the one that the node reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ingress: Option<String>,
-    /// The folder in which `outpost dev` runs, if the context is that of a local cluster.
+    /// Working directory of `outpost dev`. Only set if that command created this context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dir: Option<PathBuf>,
 }
 
-/// The operator's certificate and key, and the trusted authorities.
+/// Paths to the operator's certificate and private key, and to the trusted CA certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Files {
+pub(crate) struct CredentialFiles {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
     pub(crate) ca: PathBuf,
 }
 
-/// The way in which a context connects.
+/// How connections to the admin API are secured.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Security {
+pub(crate) enum ConnectionSecurity {
     Plain,
     /// TLS with a client certificate.
-    Certificate(Files),
-    /// TLS without a client certificate, to a node of this cluster. Nobody else may see the token, although the
-    /// authorities may sign certificates for others.
+    Certificate(CredentialFiles),
+    /// TLS without a client certificate, for use with a token.
+    ///
+    /// The server must be a node of the named cluster. The CA may also issue certificates to other parties, and they
+    /// must not receive the token.
     Cluster {
         name: String,
         ca: PathBuf,
@@ -101,32 +103,33 @@ pub(crate) enum Security {
 }
 
 /// Returns the path of the contexts file.
-pub(crate) fn path() -> Result<PathBuf, BadContext> {
+pub(crate) fn path() -> Result<PathBuf, ContextError> {
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let dir = || set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
-    set("OUTPOST_CONTEXTS").or_else(|| dir().map(|dir| dir.join("outpost/contexts.toml"))).ok_or(BadContext::NoHome)
+    set("OUTPOST_CONTEXTS").or_else(|| dir().map(|dir| dir.join("outpost/contexts.toml"))).ok_or(ContextError::NoHome)
 }
 
 impl Contexts {
-    /// Reads the user's contexts. A missing file has none.
-    pub(crate) fn load() -> Result<Self, BadContext> {
-        // Without a home folder there are no contexts.
+    /// Loads the contexts file, treating a missing file as empty.
+    pub(crate) fn load() -> Result<Self, ContextError> {
+        // Commands should still work in environments that have no home directory.
         let Ok(path) = path() else { return Ok(Self::default()) };
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(error) => return Err(BadContext::File { path, problem: error.to_string() }),
+            Err(error) => return Err(ContextError::File { path, problem: error.to_string() }),
         };
-        toml::from_str(&text).map_err(|error| BadContext::File { path, problem: error.message().to_owned() })
+        toml::from_str(&text).map_err(|error| ContextError::File { path, problem: error.message().to_owned() })
     }
 
-    /// Changes the user's contexts. Other processes of the tool wait meanwhile.
-    fn edit(change: impl FnOnce(&mut Self) -> Result<(), BadContext>) -> Result<(), BadContext> {
+    /// Applies `change` to the contexts file, holding a file lock to exclude other CLI processes.
+    fn edit(change: impl FnOnce(&mut Self) -> Result<(), ContextError>) -> Result<(), ContextError> {
         let path = path()?;
-        let bad = |problem: String| BadContext::File { path: path.clone(), problem };
+        let bad = |problem: String| ContextError::File { path: path.clone(), problem };
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir).map_err(|error| bad(error.to_string()))?;
         }
+        // Lock a separate file, because the contexts file itself is replaced by a rename.
         let lock = fs::File::create(path.with_extension("lock")).map_err(|error| bad(error.to_string()))?;
         lock.lock().map_err(|error| bad(error.to_string()))?;
         let mut contexts = Self::load()?;
@@ -135,8 +138,10 @@ impl Contexts {
         files::replace(&path, text.as_bytes()).map_err(|error| bad(error.to_string()))
     }
 
-    /// Returns the requested context, or the one for the working directory. Tells the user of a choice that may surprise.
-    pub(crate) fn choose(&self, name: Option<&str>) -> Result<Option<&Context>, BadContext> {
+    /// Returns the named context, or the default one for the working directory.
+    ///
+    /// Prints a note if an `outpost dev` cluster is selected when the user may be expecting a different one.
+    pub(crate) fn choose(&self, name: Option<&str>) -> Result<Option<&Context>, ContextError> {
         if name.is_some() {
             return self.named(name);
         }
@@ -147,14 +152,18 @@ impl Contexts {
             && name != self.current.as_deref().unwrap_or_default()
             && (self.current.is_some() || !here.starts_with(dir))
         {
-            let _ = writeln!(io::stderr(), "note: this is the cluster of `outpost dev` in {} ({name})", dir.display());
+            let _ =
+                writeln!(io::stderr(), "note: using the `outpost dev` cluster in {} (context `{name}`)", dir.display());
         }
         Ok(context)
     }
 
-    /// Returns the name of the local cluster of this folder, or else the current context, or else the local cluster
-    /// at the default address. Any other one belongs to another project.
-    fn default_in(&self, here: &Path) -> Result<Option<&str>, BadContext> {
+    /// Returns the name of the default context for the directory `here`.
+    ///
+    /// In order of preference, this is the `outpost dev` cluster started in `here` or its nearest ancestor, the current
+    /// context, or the `outpost dev` cluster on the default port. Other local clusters belong to unrelated projects and
+    /// are ignored.
+    fn default_in(&self, here: &Path) -> Result<Option<&str>, ContextError> {
         let mut local: Vec<(&str, &Path)> =
             self.contexts.iter().filter_map(|(name, it)| Some((name.as_str(), it.dir.as_deref()?))).collect();
         let default = format!("127.0.0.1:{ADMIN_PORT}");
@@ -167,39 +176,41 @@ impl Contexts {
         match local[..] {
             [] => Ok(None),
             [(name, _)] => Ok(Some(name)),
-            _ => Err(BadContext::Several(
+            _ => Err(ContextError::Ambiguous(
                 local.iter().map(|(name, dir)| format!("{name} in {}", dir.display())).collect(),
             )),
         }
     }
 
-    fn named(&self, name: Option<&str>) -> Result<Option<&Context>, BadContext> {
+    fn named(&self, name: Option<&str>) -> Result<Option<&Context>, ContextError> {
         match name {
             None | Some("none") => Ok(None),
             Some(name) => match self.contexts.get(name) {
-                // An incomplete context must not pass for one without credentials.
-                Some(context) if context.way().is_none() => Err(BadContext::Half(name.to_owned())),
+                // Don't silently fall back to plaintext if some of the credentials are missing.
+                Some(context) if context.security().is_none() => {
+                    Err(ContextError::IncompleteCredentials(name.to_owned()))
+                }
                 Some(context) => Ok(Some(context)),
                 None => Err(self.unknown(name)),
             },
         }
     }
 
-    fn unknown(&self, name: &str) -> BadContext {
-        BadContext::Unknown { name: name.to_owned(), known: self.contexts.keys().cloned().collect() }
+    fn unknown(&self, name: &str) -> ContextError {
+        ContextError::Unknown { name: name.to_owned(), known: self.contexts.keys().cloned().collect() }
     }
 
-    fn change(&mut self, command: &ContextCommand) -> Result<(), BadContext> {
+    fn change(&mut self, command: &ContextCommand) -> Result<(), ContextError> {
         match command {
             ContextCommand::List { .. } => {}
             ContextCommand::Set(args) => {
                 if args.name == "none" || args.name.is_empty() {
-                    return Err(BadContext::Name(args.name.clone()));
+                    return Err(ContextError::Name(args.name.clone()));
                 }
                 let context = Context::of(args);
-                context.way().ok_or_else(|| BadContext::Half(args.name.clone()))?;
+                context.security().ok_or_else(|| ContextError::IncompleteCredentials(args.name.clone()))?;
                 self.contexts.insert(args.name.clone(), context);
-                // The first context becomes the current one.
+                // Make this the current context if there isn't one yet.
                 self.current.get_or_insert_with(|| args.name.clone());
             }
             ContextCommand::Use { name } if name == "none" => self.current = None,
@@ -225,7 +236,7 @@ impl Context {
     fn of(args: &ContextSetArgs) -> Self {
         let [certificate, key, ca, token_file] =
             [&args.certificate, &args.key, &args.ca, &args.token_file].map(|path| path.as_deref().map(absolute));
-        let kubernetes = args.kubernetes.clone().map(|target| Place {
+        let kubernetes = args.kubernetes.clone().map(|target| KubernetesTarget {
             target,
             namespace: args.namespace.clone(),
             context: args.kube_context.clone(),
@@ -235,8 +246,8 @@ impl Context {
         Self { node, kubernetes, certificate, key, ca, cluster, token_file, ingress: None, dir: None }
     }
 
-    /// Returns the context of a local cluster.
-    pub(crate) fn local(dir: PathBuf, admin: SocketAddr, ingress: SocketAddr, files: Option<Files>) -> Self {
+    /// Creates the context for an `outpost dev` cluster.
+    pub(crate) fn local(dir: PathBuf, admin: SocketAddr, ingress: SocketAddr, files: Option<CredentialFiles>) -> Self {
         Self {
             node: Some(admin.to_string()),
             kubernetes: None,
@@ -250,20 +261,20 @@ impl Context {
         }
     }
 
-    /// Returns whether this is the context of a local cluster that was killed, and so could not remove it.
-    fn is_left_behind(&self) -> bool {
+    /// Returns `true` if this context was left behind by an `outpost dev` process that was killed.
+    fn is_stale(&self) -> bool {
         self.dir.is_some() && self.node.as_ref().is_none_or(|node| TcpStream::connect(node).is_err())
     }
 
-    /// Returns the way to connect, or `None` if the context is incomplete.
-    pub(crate) fn way(&self) -> Option<Security> {
+    /// Returns the connection's security mode, or `None` if the credentials are incomplete.
+    pub(crate) fn security(&self) -> Option<ConnectionSecurity> {
         let Self { certificate, key, ca, cluster, .. } = self.clone();
         match (certificate, key, ca, cluster) {
-            (None, None, None, None) => Some(Security::Plain),
+            (None, None, None, None) => Some(ConnectionSecurity::Plain),
             (Some(certificate), Some(key), Some(ca), None) => {
-                Some(Security::Certificate(Files { certificate, key, ca }))
+                Some(ConnectionSecurity::Certificate(CredentialFiles { certificate, key, ca }))
             }
-            (None, None, Some(ca), Some(name)) => Some(Security::Cluster { name, ca }),
+            (None, None, Some(ca), Some(name)) => Some(ConnectionSecurity::Cluster { name, ca }),
             _ => None,
         }
     }
@@ -273,7 +284,7 @@ pub(crate) async fn run(command: &ContextCommand, out: &mut Output) -> Result<()
     if let ContextCommand::List { output } = command {
         let contexts = Contexts::load()?;
         return match output {
-            DataOutput::Table => out.print_told(&listed(&contexts)).await,
+            DataOutput::Table => out.print_untrusted(&listed(&contexts)).await,
             DataOutput::Json => out.print_json(&json!(contexts)).await,
         };
     }
@@ -285,29 +296,32 @@ fn listed(contexts: &Contexts) -> String {
         let current = if contexts.current.as_ref() == Some(name) { "*" } else { "" };
         let file =
             |path: &Option<PathBuf>| path.as_ref().map_or_else(|| "-".to_owned(), |path| path.display().to_string());
-        let place = context.kubernetes.as_ref().map(ToString::to_string);
-        let place = context.node.clone().or(place).unwrap_or_default();
-        [current.to_owned(), name.clone(), place, file(&context.certificate), file(&context.token_file)]
+        let location = context.kubernetes.as_ref().map(ToString::to_string);
+        let location = context.node.clone().or(location).unwrap_or_default();
+        [current.to_owned(), name.clone(), location, file(&context.certificate), file(&context.token_file)]
     });
     table(["", "NAME", "NODE", "CERTIFICATE", "TOKEN"], rows)
 }
 
-/// The context of a running local cluster. It is removed with this value.
+/// A guard for the context of a running `outpost dev` cluster. The context is removed when the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct LocalContext {
     pub(crate) name: String,
 }
 
 impl LocalContext {
-    /// Adds the context. Its name has its port, which no other running cluster has: `dev-7000`.
-    pub(crate) fn begin(context: Context) -> Result<Self, BadContext> {
+    /// Saves `context` in the contexts file and removes any stale local contexts.
+    ///
+    /// The context is named after its ingress port, such as `dev-7000`, which is unique among running clusters.
+    pub(crate) fn begin(context: Context) -> Result<Self, ContextError> {
         let port = context.ingress.as_ref().and_then(|address| address.rsplit(':').next());
         let name = format!("dev-{}", port.unwrap_or_default());
         Contexts::edit(|contexts| {
-            contexts.contexts.retain(|_, known| !known.is_left_behind());
+            contexts.contexts.retain(|_, known| !known.is_stale());
             contexts.current.take_if(|current| !contexts.contexts.contains_key(current));
+            // Never replace a context that the user created. Returning an error discards the edit.
             match contexts.contexts.insert(name.clone(), context) {
-                Some(known) if known.dir.is_none() => Err(BadContext::Taken(name.clone())),
+                Some(known) if known.dir.is_none() => Err(ContextError::Taken(name.clone())),
                 _ => Ok(()),
             }
         })?;
@@ -317,7 +331,7 @@ impl LocalContext {
 
 impl Drop for LocalContext {
     fn drop(&mut self) {
-        // If this fails, the old context leads to an error with a remedy.
+        // Errors are ignored, since a stale context is cleaned up the next time `outpost dev` starts.
         let _ = Contexts::edit(|contexts| contexts.change(&ContextCommand::Remove { name: self.name.clone() }));
     }
 }
@@ -347,12 +361,12 @@ mod tests {
     }
 
     #[test]
-    fn written_file_parses_back_unchanged() {
+    fn contexts_file_round_trips() {
         let mut contexts = two();
-        let files = Files { certificate: "/c".into(), key: "/k".into(), ca: "/a".into() };
+        let files = CredentialFiles { certificate: "/c".into(), key: "/k".into(), ca: "/a".into() };
         let whole =
             Context::local("/shop".into(), ([127, 0, 0, 1], 3).into(), ([127, 0, 0, 1], 2).into(), Some(files.clone()));
-        assert_eq!(whole.way(), Some(Security::Certificate(files)));
+        assert_eq!(whole.security(), Some(ConnectionSecurity::Certificate(files)));
         contexts.contexts.insert("c".to_owned(), whole);
         let cluster = Context {
             ca: Some("/a".into()),
@@ -360,13 +374,13 @@ mod tests {
             token_file: Some("/t".into()),
             ..context("10.0.0.5:1")
         };
-        assert_eq!(cluster.way(), Some(Security::Cluster { name: "shop".to_owned(), ca: "/a".into() }));
+        assert_eq!(cluster.security(), Some(ConnectionSecurity::Cluster { name: "shop".to_owned(), ca: "/a".into() }));
         contexts.contexts.insert("d".to_owned(), cluster);
         assert_eq!(toml::from_str::<Contexts>(&toml::to_string(&contexts).unwrap()).unwrap(), contexts);
     }
 
     #[test]
-    fn requested_context_wins_over_current_one() {
+    fn named_context_overrides_current() {
         let contexts = two();
         assert_eq!(contexts.choose(None).unwrap(), Some(&context("127.0.0.1:1")));
         assert_eq!(contexts.choose(Some("b")).unwrap(), Some(&context("127.0.0.1:2")));
@@ -377,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_chooses_among_local_clusters() {
+    fn working_directory_selects_local_cluster() {
         let mut contexts = two();
         for (name, dir) in [("dev-7000", "/srv/shop"), ("dev-7040", "/srv/shop/admin")] {
             contexts.contexts.insert(name.to_owned(), Context { dir: Some(dir.into()), ..context("127.0.0.1:3") });
@@ -386,7 +400,7 @@ mod tests {
             assert_eq!(contexts.default_in(Path::new(here)).unwrap(), Some(name), "{here}");
         }
         contexts.current = None;
-        assert_eq!(contexts.default_in(Path::new("/")).unwrap(), None, "both belong to other projects");
+        assert_eq!(contexts.default_in(Path::new("/")).unwrap(), None, "clusters of other projects should be ignored");
         let usual = Context { dir: Some("/srv/shop/admin".into()), ..context("127.0.0.1:7001") };
         contexts.contexts.insert("dev-7000".to_owned(), usual);
         assert_eq!(contexts.default_in(Path::new("/")).unwrap(), Some("dev-7000"));
@@ -395,12 +409,12 @@ mod tests {
     }
 
     #[test]
-    fn context_with_incomplete_credentials_is_refused() {
+    fn context_with_incomplete_credentials_is_rejected() {
         let mut contexts = two();
         contexts.contexts.insert("c".to_owned(), Context { key: Some("/k".into()), ..context("127.0.0.1:3") });
         let half = contexts.choose(Some("c")).unwrap_err().to_string();
-        assert!(half.contains("`c`") && half.contains("not all"), "{half}");
-        assert_eq!(Context { ca: Some("/a".into()), ..context("127.0.0.1:3") }.way(), None);
+        assert!(half.contains("`c`") && half.contains("incomplete credentials"), "{half}");
+        assert_eq!(Context { ca: Some("/a".into()), ..context("127.0.0.1:3") }.security(), None);
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! `dashboard`: serves pages on this machine, and asks the cluster for them as the operator.
+//! The `dashboard` command, which serves a web UI on localhost and queries the cluster with the operator's credentials.
 //!
 //! ```text
 //! browser ─ key ─▶ 127.0.0.1 ─▶ api ─ the operator's certificate or token ─▶ admin API of one node
 //! ```
 //!
-//! **Invariant:** the cluster is asked only for a request that has the key of this run. So other users of the machine and
-//! other web sites get nothing, and a dashboard without a visible page costs nothing.
+//! **Invariant:** the cluster is only queried on behalf of requests that present the random key generated at startup.
+//! This keeps out other local users and other websites, and means that the dashboard puts no load on the cluster while
+//! no page is visible.
 
 mod api;
 mod pages;
@@ -32,7 +33,7 @@ use subtle::ConstantTimeEq as _;
 use tokio::{net::TcpListener, task::JoinSet};
 
 use crate::{admin::Admin, args::dashboard::DashboardArgs, error::CliError, output::Output};
-use api::Api;
+use api::DashboardApi;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -50,67 +51,83 @@ const ASSETS: [(&str, &str, &str); 9] = [
     ("/move.js", SCRIPT, include_str!("dashboard/assets/move.js")),
 ];
 
-/// The pause after a connection could not be accepted, for lack of file descriptors, say.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay before retrying after `accept` fails, for example because the process ran out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-struct Site {
-    api: Api,
+struct DashboardServer {
+    api: DashboardApi,
+    /// The bearer token that API requests must present.
     key: String,
 }
 
 pub(crate) async fn run(args: &DashboardArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
-    // A wrong address or token shows here, and not first in the browser.
+    // Make one request up front so that a wrong address or token is reported in the terminal rather than in the
+    // browser.
     admin.describe().await?;
-    let refused =
-        |error| CliError::Refusal(format!("can't listen on 127.0.0.1:{}: {error}; choose another --port", args.port));
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(refused)?;
-    let address = listener.local_addr().map_err(refused)?;
+    let listen_error = |error| {
+        CliError::InvalidInput(format!(
+            "failed to listen on 127.0.0.1:{}: {error}; use --port to choose another port",
+            args.port
+        ))
+    };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(listen_error)?;
+    let address = listener.local_addr().map_err(listen_error)?;
+    // The key goes in the URL fragment, which browsers do not send to the server.
     let key = format!("{:032x}", rand::random::<u128>());
     let url = format!("http://{address}/#key={key}");
     out.print(&url).await?;
+    // Dropping the redirect file deletes it, so we hold on to it until the command exits.
     let _redirect = (!args.no_open).then(|| open_browser(&url));
     let _ = writeln!(
         io::stderr(),
-        "Open this address in a browser. It gives your rights to whoever has it. Ctrl-C ends the dashboard."
+        "Open this URL in a browser. Anyone who has it can act with your permissions. Press Ctrl-C to stop."
     );
-    let site = Arc::new(Site { api: Api::new(admin), key });
+    let server = Arc::new(DashboardServer { api: DashboardApi::new(admin), key });
     let mut connections = JoinSet::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
+        // Reap finished connections so that the set doesn't grow without bound.
         while connections.try_join_next().is_some() {}
-        let site = Arc::clone(&site);
+        let server = Arc::clone(&server);
         connections.spawn(async move {
-            let service = service_fn(|request: http::Request<_>| site.handle(request.into_parts().0));
+            let service = service_fn(|request: http::Request<_>| server.handle(request.into_parts().0));
             http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await
         });
     }
 }
 
-/// Opens a file that leads to the address, and that only this user can read. Everybody could read a command line.
+/// Opens `url` in the default browser by way of a temporary redirect page.
+///
+/// The URL contains the key, so it must not be passed on a command line, where other users could see it. The temporary
+/// file is only readable by the current user.
 fn open_browser(url: &str) -> io::Result<tempfile::NamedTempFile> {
     let mut file = tempfile::NamedTempFile::with_suffix(".html")?;
     write!(file, "<!doctype html><meta http-equiv=\"refresh\" content=\"0; url={url}\">")?;
     open::that_detached(file.path()).map(|()| file)
 }
 
-impl Site {
+impl DashboardServer {
     async fn handle(&self, request: Parts) -> Result<Response<Body>, Infallible> {
         let path = request.uri.path();
-        let shown =
+        let token =
             request.headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         Ok(match ASSETS.iter().find(|asset| asset.0 == path) {
-            Some((_, kind, text)) => respond(StatusCode::OK, kind, whole(text)),
-            None if shown.unwrap_or_default().ct_eq(self.key.as_bytes()).into() => {
-                let asked = self.ask(request.method.as_str(), path).await;
-                asked.unwrap_or_else(|error| respond(StatusCode::BAD_GATEWAY, TEXT, whole(error)))
+            // Static assets contain no cluster data, and the browser has to load them before a script can send the key.
+            Some((_, kind, text)) => respond(StatusCode::OK, kind, full_body(text)),
+            // Compare in constant time so that response times don't leak the key.
+            None if token.unwrap_or_default().ct_eq(self.key.as_bytes()).into() => {
+                let result = self.ask(request.method.as_str(), path).await;
+                result.unwrap_or_else(|error| respond(StatusCode::BAD_GATEWAY, TEXT, full_body(error)))
             }
-            None => {
-                respond(StatusCode::UNAUTHORIZED, TEXT, whole("open the address that `outpost dashboard` has printed"))
-            }
+            None => respond(
+                StatusCode::UNAUTHORIZED,
+                TEXT,
+                full_body("missing or invalid key; open the URL printed by `outpost dashboard`"),
+            ),
         })
     }
 
@@ -130,13 +147,13 @@ impl Site {
                 let lines = self.api.events().await?.map(|event| Ok(Frame::data(format!("{}\n", json!(event)).into())));
                 return Ok(respond(StatusCode::OK, "application/x-ndjson", StreamBody::new(lines).boxed_unsync()));
             }
-            _ => return Ok(respond(StatusCode::NOT_FOUND, TEXT, whole("there is no such page"))),
+            _ => return Ok(respond(StatusCode::NOT_FOUND, TEXT, full_body("not found"))),
         };
-        Ok(respond(StatusCode::OK, "application/json", whole(json)))
+        Ok(respond(StatusCode::OK, "application/json", full_body(json)))
     }
 }
 
-fn whole(text: impl ToString) -> Body {
+fn full_body(text: impl ToString) -> Body {
     Full::from(text.to_string()).boxed_unsync()
 }
 

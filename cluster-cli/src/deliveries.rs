@@ -1,7 +1,7 @@
-//! `delivery`: shows and changes events, one-way calls, reminders and job runs.
+//! The `delivery` commands, which inspect and manage events, one-way calls, reminders and job runs.
 
-mod change;
 mod list;
+mod modify;
 pub(crate) mod summary;
 
 use outpost_proto::{
@@ -24,23 +24,24 @@ pub(crate) async fn run(command: &DeliveryCommand, out: &mut Output) -> Result<(
             Some(module) => list::run(module, args, out).await,
             None => summary::run(&args.list, out).await,
         },
-        DeliveryCommand::Retry(selection) => change::apply(selection, Action::Retry, out).await,
+        DeliveryCommand::Retry(selection) => modify::apply(selection, Action::Retry, out).await,
         DeliveryCommand::Discard(discard) => {
             let action = if discard.pending { Action::DiscardPending } else { Action::Discard };
-            change::apply(&discard.selection, action, out).await
+            modify::apply(&discard.selection, action, out).await
         }
-        DeliveryCommand::Run(job) => change::run_job(job, out).await,
+        DeliveryCommand::Run(job) => modify::run_job(job, out).await,
     }
 }
 
-/// The deliveries that a command line selects, in the terms of the admin API.
-struct Selection {
-    /// The modules to ask. A module with its own tables has its events in a companion, and its jobs in itself.
+/// The deliveries selected on the command line, translated into admin API parameters.
+struct DeliverySelection {
+    /// The modules to query. If a module has its own tables, its events are delivered by a companion module while its
+    /// jobs remain with the module itself, so both are queried.
     modules: Vec<String>,
     filter: DeliveryFilter,
 }
 
-impl Selection {
+impl DeliverySelection {
     async fn resolve(admin: &Admin, cluster: &Cluster, module: &str, args: &FilterArgs) -> Result<Self, CliError> {
         let module = &names::module(cluster, module)?.name;
         let program = admin.describe().await?;
@@ -52,6 +53,7 @@ impl Selection {
                 name: args.name.clone().unwrap_or_default(),
             },
         };
+        // The companion module only delivers calls, so it is skipped when filtering for another kind.
         if args.kind.as_deref().is_none_or(|kind| kind == DeliveryKind::Call.as_str()) {
             selection.modules.extend(names::companion(&program, module));
             if selection.filter.name.contains('/') {
@@ -62,7 +64,7 @@ impl Selection {
     }
 }
 
-/// Fails with `consequence` if some nodes or shards are missing from a result.
+/// Returns an error that starts with `consequence` if any nodes or shards are missing from a result.
 fn require_complete(consequence: &str, problems: &[String]) -> Result<(), CliError> {
     if problems.is_empty() {
         return Ok(());

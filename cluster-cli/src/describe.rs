@@ -1,4 +1,4 @@
-//! Shows what one node reports about itself: `status --local`, `module list --local` and the call graph.
+//! Commands that report on a single node: `status --local` and `module list --local`.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use crate::{
         module::{ModuleListArgs, ModuleListOutput},
         status::StatusArgs,
     },
-    connect::Target,
+    connect::AdminTarget,
     error::CliError,
     output::Output,
 };
 
 pub(crate) async fn status(args: &StatusArgs, out: &mut Output) -> Result<(), CliError> {
-    let described = ask(&Target::of(&args.node).await?).await?;
+    let described = describe_node(&AdminTarget::of(&args.node).await?).await?;
     match args.output {
         DataOutput::Table => out.print(&table(&described)).await,
         DataOutput::Json => {
@@ -36,7 +36,7 @@ pub(crate) async fn status(args: &StatusArgs, out: &mut Output) -> Result<(), Cl
 }
 
 pub(crate) async fn modules(args: &ModuleListArgs, out: &mut Output) -> Result<(), CliError> {
-    let described = ask(&Target::of(&args.node).await?).await?;
+    let described = describe_node(&AdminTarget::of(&args.node).await?).await?;
     match args.output {
         ModuleListOutput::Table => out.print(&describe::table(&described.modules, &described.cycles)).await,
         ModuleListOutput::Mermaid => out.print(&Graph::new(&described, [].into()).mermaid()).await,
@@ -46,19 +46,19 @@ pub(crate) async fn modules(args: &ModuleListArgs, out: &mut Output) -> Result<(
     }
 }
 
-/// Returns the address of a node's ingress, as reachable from here.
-pub(crate) async fn ingress(node: &Target) -> Result<Address, CliError> {
-    let Node { ingress, tls, state, .. } = ask(node).await?.node.unwrap_or_default();
+/// Queries a node for its ingress address, replacing a wildcard IP with the node's host.
+pub(crate) async fn ingress(node: &AdminTarget) -> Result<Address, CliError> {
+    let Node { ingress, tls, state, .. } = describe_node(node).await?.node.unwrap_or_default();
     if ingress.is_empty() {
         return Err(CliError::NoIngress { node: node.address.clone(), state });
     }
     match ingress.parse::<Address>() {
-        Ok(address) => Ok(address.seen_from(&node.address).with_tls(tls)),
+        Ok(address) => Ok(address.resolve_wildcard(&node.address).with_tls(tls)),
         Err(_) => Err(CliError::BadIngress { node: node.address.clone(), ingress }),
     }
 }
 
-async fn ask(node: &Target) -> Result<DescribeResponse, CliError> {
+async fn describe_node(node: &AdminTarget) -> Result<DescribeResponse, CliError> {
     Admin::at(node.clone()).await?.describe().await
 }
 
@@ -69,7 +69,7 @@ fn panics(described: &DescribeResponse) -> u64 {
 fn table(described: &DescribeResponse) -> String {
     let node = described.node.clone().unwrap_or_default();
     let ingress = match (node.ingress.as_str(), node.tls) {
-        ("", _) => "none yet".to_owned(),
+        ("", _) => "not listening yet".to_owned(),
         (address, true) => format!("{address}, TLS"),
         (address, false) => format!("{address}, no TLS"),
     };
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_shows_one_fact_per_line() {
+    fn status_shows_one_field_per_line() {
         let node = Node {
             application: "shop".to_owned(),
             version: "1.2.3".to_owned(),

@@ -1,9 +1,9 @@
-//! `dev`: runs a cluster of an application on this machine.
+//! The `dev` command, which runs an application as a local cluster.
 //!
 //! ```text
 //! stdin ──▶ command ──┐
 //! signals ────────────┤
-//! files ──▶ builder ──┼─▶ fleet ─▶ actions ─▶ this file: starts, signals, prints
+//! files ──▶ builder ──┼─▶ fleet ─▶ actions ─▶ this module: spawn, signal, print
 //! probe ──────────────┤   pure │                  ▲
 //! child (a node) ─────┘        └─▶ balancer       │
 //!    └── its output ─▶ lines ─────────────────────┘
@@ -35,16 +35,16 @@ use std::{
     time::Duration,
 };
 
-use builder::{Build, BuildEvent, Builder, Source};
+use builder::{Build, BuildEvent, Builder, ProgramSource};
 use child::{Child, ChildEvent};
-use command::Command;
-use flags::Flags;
-use fleet::{Action, Event, Fleet};
+use command::ConsoleCommand;
+use flags::NodeFlags;
+use fleet::{Fleet, FleetAction, FleetEvent};
 use futures_util::{Stream, StreamExt as _};
-use lines::Prefix;
+use lines::LinePrefix;
 use outpost_identity::Role;
 use overrides::Overrides;
-use ports::Block;
+use ports::PortBlock;
 use probe::Probe;
 use project::Project;
 use tokio::{
@@ -59,25 +59,26 @@ use work_dir::{WorkDir, absolute};
 
 use crate::{
     args::dev::DevArgs,
-    ca::{Authority, IssuedCertificate},
-    connect::Target,
-    context::{Context, Files, LocalContext, Security},
-    error::{CliError, authority::BadAuthority, dev::BadDev},
+    ca::{CertificateAuthority, IssuedCertificate},
+    connect::AdminTarget,
+    context::{ConnectionSecurity, Context, CredentialFiles, LocalContext},
+    error::{CliError, authority::CaError, dev::DevError},
     exit,
     output::Output,
-    text::{colours, count},
+    text::{colors, count},
 };
 
 pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError> {
     let (source, arguments) = source(args).await?;
-    let mut signals = Signals::listen().map_err(BadDev::Signals)?;
+    // Install the signal handlers before building, so that Ctrl-C during the first build exits cleanly.
+    let mut signals = Signals::listen().map_err(DevError::Signals)?;
     let dir = WorkDir::open(&args.dir)?;
     let root = &dir.path;
-    let trust = if args.insecure { None } else { Some(Trust::open(root, &flags::cluster(&args.settings))?) };
+    let trust = if args.insecure { None } else { Some(DevCa::open(root, &flags::cluster(&args.settings))?) };
     let mut builds = pin!(Builder::events(source, args.watch.then(|| root.clone().into())).fuse());
-    let operator = trust.as_ref().map(Trust::operator).transpose()?;
+    let operator = trust.as_ref().map(DevCa::operator).transpose()?;
     let stdin = Some(BufReader::new(tokio::io::stdin()).lines());
-    let mut shell = Shell {
+    let mut session = DevSession {
         args,
         arguments,
         dir,
@@ -92,99 +93,105 @@ pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError
     let build = tokio::select! {
         biased;
         () = signals.any() => return Ok(()),
-        build = shell.first_build(&mut builds) => build?,
+        build = session.first_build(&mut builds) => build?,
     };
     let Some(build) = build else { return Ok(()) };
-    let front = shell.claim_ports("the cluster", args.base_port).await?;
-    while shell.ports.len() < args.nodes.into() {
-        shell.next_ports(front).await?;
+    let front = session.claim_ports("the cluster", args.base_port).await?;
+    while session.ports.len() < args.nodes.into() {
+        session.next_ports(front).await?;
     }
     let running = Processes::new(args, front).await?;
-    let context = shell.context(front).await?;
-    shell.print_header(&build, front, context.as_ref()).await?;
-    match shell.run(running, build, builds, &mut signals).await? {
+    let context = session.context(front).await?;
+    session.print_header(&build, front, context.as_ref()).await?;
+    match session.run(running, build, builds, &mut signals).await? {
         exit::OK => Ok(()),
-        exit::INTERRUPTED => Err(BadDev::Killed.into()),
-        _ => Err(BadDev::NoneLeft.into()),
+        exit::INTERRUPTED => Err(DevError::Killed.into()),
+        _ => Err(DevError::AllExited.into()),
     }
 }
 
-/// Returns where the program comes from, and the user's arguments for it.
-async fn source(args: &DevArgs) -> Result<(Source, &[OsString]), BadDev> {
+/// Determines whether to build the current project or run a prebuilt program, and returns the arguments to pass to it.
+async fn source(args: &DevArgs) -> Result<(ProgramSource, &[OsString]), DevError> {
+    // A first argument that starts with `-` is a flag for the project's binary rather than a program name.
     match args.command.split_first().filter(|(first, _)| !first.as_encoded_bytes().starts_with(b"-")) {
-        None => Ok((Source::Project(Project::find(args).await?), &args.command)),
+        None => Ok((ProgramSource::Project(Project::find(args).await?), &args.command)),
         Some((program, arguments)) if project::flags(args).is_empty() => {
-            Ok((Source::Program(program::find(program)?), arguments))
+            Ok((ProgramSource::Program(program::find(program)?), arguments))
         }
-        Some((program, _)) => Err(BadDev::BuiltAlready { program: program.display().to_string() }),
+        Some((program, _)) => Err(DevError::BuildFlagsWithProgram { program: program.display().to_string() }),
     }
 }
 
-/// The certificates and keys of the cluster, in a folder beside the nodes' own.
-struct Trust {
+/// The local cluster's CA, stored in the `trust` subdirectory of the working directory.
+struct DevCa {
     dir: String,
-    authority: Authority,
+    authority: CertificateAuthority,
     cluster: String,
 }
 
-impl Trust {
-    fn open(root: &str, cluster: &str) -> Result<Self, BadAuthority> {
-        const YEARS: u32 = 10 * 365;
+impl DevCa {
+    fn open(root: &str, cluster: &str) -> Result<Self, CaError> {
+        const CA_VALIDITY_DAYS: u32 = 10 * 365;
         let dir = format!("{root}/trust");
         let path = Path::new(&dir);
-        if !Authority::authorities(path).exists() {
-            Authority::init(path, "outpost.local", YEARS)?;
+        if !CertificateAuthority::certificate_path(path).exists() {
+            CertificateAuthority::init(path, "outpost.local", CA_VALIDITY_DAYS)?;
         }
-        let authority = Authority::open(path)?;
+        let authority = CertificateAuthority::open(path)?;
         Ok(Self { dir, authority, cluster: cluster.to_owned() })
     }
 
-    /// Returns the credentials of the user.
-    fn operator(&self) -> Result<Files, BadAuthority> {
+    /// Issues an operator certificate for the CLI to use.
+    fn operator(&self) -> Result<CredentialFiles, CaError> {
         let issued = self.issue(Role::Operator("dev".to_owned()))?;
-        let ca = Authority::authorities(Path::new(&self.dir));
-        Ok(Files { certificate: issued.certificate, key: issued.key, ca })
+        let ca = CertificateAuthority::certificate_path(Path::new(&self.dir));
+        Ok(CredentialFiles { certificate: issued.certificate, key: issued.key, ca })
     }
 
-    fn issue(&self, role: Role) -> Result<IssuedCertificate, BadAuthority> {
-        // A local cluster does not run for longer, and a restarted node gets a new certificate.
+    fn issue(&self, role: Role) -> Result<IssuedCertificate, CaError> {
+        // Nodes get a new certificate on every start, so this only has to outlast a single run.
         const DAYS: u32 = 90;
         self.authority.issue(&self.cluster, role, DAYS)
     }
 }
 
-struct Shell<'a> {
+/// The I/O side of `outpost dev`, which feeds events to the [`Fleet`] state machine and executes the resulting actions.
+struct DevSession<'a> {
     args: &'a DevArgs,
-    /// The user's arguments for the program.
+    /// Extra arguments to pass to every node.
     arguments: &'a [OsString],
     dir: WorkDir,
-    stdin: Stdin,
-    trust: Option<Trust>,
-    /// The credentials of the user, if the cluster has certificates.
-    operator: Option<Files>,
-    /// The ports, one block for each node.
-    ports: Vec<Block>,
+    stdin: ConsoleInput,
+    trust: Option<DevCa>,
+    /// Operator credentials, or `None` with `--insecure`.
+    operator: Option<CredentialFiles>,
+    /// Port block assigned to each node.
+    ports: Vec<PortBlock>,
+    /// Sockets held open to keep other `outpost dev` processes from using the same port blocks.
     claims: Vec<std::net::TcpListener>,
     overrides: Overrides,
     out: &'a mut Output,
 }
 
-impl Shell<'_> {
-    /// Waits for a build that succeeds. Only a watcher goes on after one that has failed. Returns `None` if the user quits then.
+impl DevSession<'_> {
+    /// Waits for the first successful build, or returns `None` if the user quits first.
+    ///
+    /// A failed build is an error unless `--watch` is enabled.
     async fn first_build(
         &mut self,
         builds: &mut (impl Stream<Item = BuildEvent> + Unpin),
     ) -> Result<Option<Build>, CliError> {
-        // Until a build fails, what a script types waits for the nodes.
+        // Only read stdin after a failed build. Otherwise, commands piped in by a script would be consumed before the
+        // nodes exist.
         let mut has_failed = false;
         loop {
             let event = tokio::select! {
-                event = builds.next() => event.ok_or(BadDev::BuildFailed)?,
+                event = builds.next() => event.ok_or(DevError::BuildFailed)?,
                 Some(line) = typed(&mut self.stdin), if has_failed => {
-                    if matches!(command::parse(&line), Ok(Some(Command::Quit))) {
+                    if matches!(command::parse(&line), Ok(Some(ConsoleCommand::Quit))) {
                         return Ok(None);
                     }
-                    self.say("no node runs before a build succeeds; `q` quits").await?;
+                    self.print_status("nodes will start once a build succeeds; type `q` to quit").await?;
                     continue;
                 }
             };
@@ -194,7 +201,7 @@ impl Shell<'_> {
                     return Err(error.into());
                 }
                 event => {
-                    if let Some(build) = self.tell(event).await? {
+                    if let Some(build) = self.report_build(event).await? {
                         return Ok(Some(build));
                     }
                 }
@@ -202,42 +209,47 @@ impl Shell<'_> {
         }
     }
 
-    /// Tells the user what the builder does. Returns its build, if it has one.
-    async fn tell(&mut self, event: BuildEvent) -> Result<Option<Build>, CliError> {
+    /// Prints a status line for a build event, or returns the build if the event carries one.
+    async fn report_build(&mut self, event: BuildEvent) -> Result<Option<Build>, CliError> {
         let text = match event {
             BuildEvent::Built(build) => return Ok(Some(build)),
-            BuildEvent::Changed(file) => format!("{} has changed", file.display()),
-            BuildEvent::Unchanged => "the program is as it was".to_owned(),
-            BuildEvent::Failed(error) => format!("{error}; nothing restarts until the next change"),
+            BuildEvent::Changed(file) => format!("{} changed", file.display()),
+            BuildEvent::Unchanged => "binary is unchanged; no restart needed".to_owned(),
+            BuildEvent::Failed(error) => format!("{error}; waiting for changes"),
         };
-        self.say(&text).await.map(|()| None)
+        self.print_status(&text).await.map(|()| None)
     }
 
-    async fn claim_ports(&mut self, owner: &str, from: u16) -> Result<Block, CliError> {
+    /// Reserves the first free port block at or after `from`.
+    async fn claim_ports(&mut self, owner: &str, from: u16) -> Result<PortBlock, CliError> {
         let found = ports::blocks(from).find_map(|block| Some((block, ports::claim(block)?)));
-        let (block, claim) = found.ok_or(BadDev::NoPorts { from })?;
+        let (block, claim) = found.ok_or(DevError::NoPorts { from })?;
         self.claims.push(claim);
         if block.ingress().port() != from {
-            self.say(&format!("{owner} has {block}, because ports from {from} on are in use")).await?;
+            self.print_status(&format!("ports starting at {from} are in use; using {block} for {owner}")).await?;
         }
         Ok(block)
     }
 
-    /// Claims the ports of one more node. `front` has those of the balancer.
-    async fn next_ports(&mut self, front: Block) -> Result<(), CliError> {
+    /// Reserves a port block for the next node. `front` is the load balancer's block.
+    async fn next_ports(&mut self, front: PortBlock) -> Result<(), CliError> {
         let from = self.ports.last().unwrap_or(&front).next();
         let block = self.claim_ports(&flags::name(self.ports.len()), from).await?;
         self.ports.push(block);
         Ok(())
     }
 
-    /// Adds a context, so that the tool finds the cluster while this command runs.
-    async fn context(&mut self, front: Block) -> Result<Option<LocalContext>, CliError> {
+    /// Registers a temporary context so that other `outpost` commands can find this cluster.
+    async fn context(&mut self, front: PortBlock) -> Result<Option<LocalContext>, CliError> {
         let dir = absolute(Path::new("."))?;
         match LocalContext::begin(Context::local(dir.into(), front.admin(), front.ingress(), self.operator.clone())) {
             Ok(local) => Ok(Some(local)),
             Err(error) => {
-                self.say(&format!("note: the tool does not find this cluster by itself: {error}")).await?;
+                self.print_status(&format!(
+                    "note: failed to create a context, so other commands will not find this cluster automatically: \
+                     {error}"
+                ))
+                .await?;
                 Ok(None)
             }
         }
@@ -246,42 +258,46 @@ impl Shell<'_> {
     async fn print_header(
         &mut self,
         build: &Build,
-        front: Block,
+        front: PortBlock,
         context: Option<&LocalContext>,
     ) -> Result<(), CliError> {
         let nodes = count(self.ports.len(), "node");
         let known = &self.dir.known_nodes;
-        let state = if known.is_empty() { "new" } else { "from an earlier run; remove the folder to begin anew" };
-        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", build.origin.display(), self.dir.path)];
-        lines.push(format!("any     clients {}  operators {}", front.ingress(), front.admin()));
+        let state = if known.is_empty() { "new" } else { "from an earlier run; delete it to start fresh" };
+        let contents = if self.trust.is_some() { "data and certificates" } else { "data" };
+        let program = build.origin.display();
+        let mut lines = vec![format!("running {nodes} of {program}; {contents} in {} ({state})", self.dir.path)];
+        lines.push(format!("any     ingress {}  admin {}", front.ingress(), front.admin()));
         for (index, block) in self.ports.iter().enumerate() {
             let [ingress, admin, cluster] = [block.ingress(), block.admin(), block.cluster()];
-            lines.push(format!("{}  clients {ingress}  operators {admin}  nodes {cluster}", flags::name(index)));
+            lines.push(format!("{}  ingress {ingress}  admin {admin}  cluster {cluster}", flags::name(index)));
         }
         let started: Vec<String> = (0..self.ports.len()).map(flags::name).collect();
         let others: Vec<&str> = known.iter().filter(|name| !started.contains(name)).map(String::as_str).collect();
         if !others.is_empty() {
             lines.push(format!(
-                "note: not started, but part of this cluster: {}. If they are most of its voters, the cluster waits for them: \
-                 type `add` for each, or run with --nodes {}. For a new cluster, remove {}",
+                "note: some members of this cluster were not started: {}. The cluster cannot form a quorum without a \
+                 majority of its voters; run with --nodes {} to start them all, or delete {} to create a new cluster",
                 others.join(", "),
-                others.iter().filter_map(|name| name.strip_prefix("node-")?.parse::<u16>().ok()).max().unwrap_or_default(),
+                others
+                    .iter()
+                    .filter_map(|name| name.strip_prefix("node-")?.parse::<u16>().ok())
+                    .max()
+                    .unwrap_or_default(),
                 self.dir.path
             ));
         }
-        if self.trust.is_some() {
-            lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.dir.path));
-        }
-        lines.push("in another terminal in this folder: outpost status, outpost move MODULE --to NODE".to_owned());
-        lines.extend(context.map(|context| format!("in other folders: export OUTPOST_CONTEXT={}", context.name)));
-        lines.push(format!("here: {}", command::HELP));
+        let elsewhere = context.map(|context| format!(" (elsewhere, export OUTPOST_CONTEXT={})", context.name));
+        let elsewhere = elsewhere.unwrap_or_default();
+        lines.push(format!("try `outpost status` in another terminal in this directory{elsewhere}"));
+        lines.push(format!("commands: {}", command::HELP));
         for line in lines {
-            self.say(&line).await?;
+            self.print_status(&line).await?;
         }
         Ok(())
     }
 
-    /// Runs the nodes until all have ended, and returns the exit code.
+    /// Runs the main event loop until all nodes have exited, and returns the exit code.
     async fn run(
         &mut self,
         mut running: Processes,
@@ -292,44 +308,49 @@ impl Shell<'_> {
         let built = running.add(build);
         let mut actions = VecDeque::from(running.fleet.on_event(built));
         loop {
-            // The balancer learns first, so that it sends nobody to a node that is told to stop.
+            // Update the load balancer before acting, so that new connections aren't routed to a node that is about to
+            // be stopped.
             running.balance(&self.ports);
             while let Some(action) = actions.pop_front() {
                 match action {
-                    Action::End(code) => return Ok(code),
+                    FleetAction::End(code) => return Ok(code),
                     action => actions.extend(self.act(action, &mut running).await?),
                 }
             }
             let event = tokio::select! {
-                Some(news) = running.news.recv() => match news {
+                Some(event) = running.child_events.recv() => match event {
                     ChildEvent::Line { node, line } => {
                         self.overrides.read(node, &line);
                         self.print(Some(node), &line).await?;
                         continue;
                     }
-                    ChildEvent::Exited { node, .. } if self.overrides.take_refusal(node) => {
-                        self.say("this change of state can't be rolled back; the node starts with its override").await?;
-                        actions.push_back(Action::Start(node));
+                    // The fleet is not notified of this exit, because it would treat it as a failure of the build.
+                    ChildEvent::Exited { node, .. } if self.overrides.take_restart_request(node) => {
+                        self.print_status(
+                            "this state change cannot be rolled back; restarting the node with \
+                             `cluster.allow_incompatible` set").await?;
+                        actions.push_back(FleetAction::Start(node));
                         continue;
                     }
-                    ChildEvent::Exited { node, how } => Event::Exited { node, how },
+                    ChildEvent::Exited { node, exit_reason } => FleetEvent::Exited { node, exit_reason },
                 },
                 Some(Ok(event)) = running.waits.join_next() => event,
-                Some(event) = builds.next() => match self.tell(event).await? {
+                Some(event) = builds.next() => match self.report_build(event).await? {
                     Some(build) => running.add(build),
                     None => continue,
                 },
-                () = signals.any() => Event::Interrupt,
+                () = signals.any() => FleetEvent::Interrupt,
                 line = typed(&mut self.stdin) => match line.as_deref().map(command::parse) {
                     Some(Ok(None)) => continue,
-                    Some(Ok(Some(command))) => Event::Typed(command),
+                    Some(Ok(Some(command))) => FleetEvent::Typed(command),
                     Some(Err(error)) => {
-                        self.say(&error.to_string()).await?;
+                        self.print_status(&error.to_string()).await?;
                         continue;
                     }
                     None => {
+                        // Stop polling stdin, which would otherwise report EOF on every iteration.
                         self.stdin = None;
-                        Event::StdinClosed
+                        FleetEvent::StdinClosed
                     }
                 },
             };
@@ -337,44 +358,45 @@ impl Shell<'_> {
         }
     }
 
-    /// Performs an action. Returns the actions that follow from it.
-    async fn act(&mut self, action: Action, running: &mut Processes) -> Result<Vec<Action>, CliError> {
+    /// Executes an action and returns any follow-up actions.
+    async fn act(&mut self, action: FleetAction, running: &mut Processes) -> Result<Vec<FleetAction>, CliError> {
         match action {
-            Action::Say(text) => self.say(&text).await?,
-            Action::Start(node) => {
-                if let Err(how) = self.start(node, running).await? {
-                    return Ok(running.fleet.on_event(Event::Exited { node, how }));
+            FleetAction::Print(text) => self.print_status(&text).await?,
+            FleetAction::Start(node) => {
+                if let Err(exit_reason) = self.start(node, running).await? {
+                    return Ok(running.fleet.on_event(FleetEvent::Exited { node, exit_reason }));
                 }
             }
-            Action::Signal(node, stop) => {
+            FleetAction::Signal(node, stop) => {
                 if let Some(Some(child)) = running.children.get(node) {
                     child.signal(stop);
                 }
             }
-            Action::Deadline(node, run) => {
+            FleetAction::Deadline(node, run) => {
                 let limit = self.args.stop_timeout;
                 running.waits.spawn(async move {
                     time::sleep(limit).await;
-                    Event::DeadlinePassed { node, run }
+                    FleetEvent::DeadlinePassed { node, run }
                 });
             }
-            Action::Probe(node, run) => {
-                // A node that has got no ports has not started.
+            FleetAction::Probe(node, run) => {
+                // If no ports could be reserved for the node, it was never spawned and there is nothing to probe.
                 if let Some(health) = self.ports.get(node).map(|ports| ports.health()) {
-                    let way = self.operator.clone().map_or(Security::Plain, Security::Certificate);
-                    let nodes = self.ports.iter().map(|ports| Target::local(ports.admin().port(), &way));
+                    let security =
+                        self.operator.clone().map_or(ConnectionSecurity::Plain, ConnectionSecurity::Certificate);
+                    let nodes = self.ports.iter().map(|ports| AdminTarget::local(ports.admin().port(), &security));
                     let nodes = nodes.collect::<Result<_, _>>()?;
                     let ready = Probe { node, health, nodes, same_build: running.fleet.same_build(node) }.ready();
-                    running.waits.spawn(async move { Event::Probed { node, run, ready: ready.await } });
+                    running.waits.spawn(async move { FleetEvent::Probed { node, run, ready: ready.await } });
                 }
             }
-            // The main loop handles this action.
-            Action::End(_) => {}
+            // Handled by the main loop.
+            FleetAction::End(_) => {}
         }
         Ok(Vec::new())
     }
 
-    /// Starts a node, or returns the reason why it can't start.
+    /// Spawns a node. The inner error is a failure of this node only, whereas the outer error is fatal.
     async fn start(&mut self, node: usize, running: &mut Processes) -> Result<Result<(), String>, CliError> {
         while self.ports.len() <= node {
             match self.next_ports(running.front).await {
@@ -383,86 +405,91 @@ impl Shell<'_> {
                 Err(error) => return Err(error),
             }
         }
-        // Collects the tasks of earlier runs.
+        // Reap the finished tasks of previous runs so that the set doesn't grow without bound.
         while running.tasks.try_join_next().is_some() {}
         running.children.resize_with(self.ports.len(), || None);
-        let program = match self.program_of(node, &running.builds[&running.fleet.wanted()]) {
+        let program = match self.program_of(node, &running.builds[&running.fleet.desired()]) {
             Ok(program) => program,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        match Child::start(&program, node, running.reporter.clone(), &mut running.tasks) {
+        match Child::start(&program, node, running.child_events_tx.clone(), &mut running.tasks) {
             Ok(child) => running.children[node] = Some(child),
-            Err(error) => return Ok(Err(format!("can't start {}: {error}", program.path.display()))),
+            Err(error) => return Ok(Err(format!("failed to spawn `{}`: {error}", program.path.display()))),
         }
         Ok(Ok(()))
     }
 
-    fn program_of(&self, node: usize, build: &Build) -> Result<child::Program, CliError> {
+    /// Creates the node's data directory and certificate, and assembles its command line.
+    fn program_of(&self, node: usize, build: &Build) -> Result<child::SpawnConfig, CliError> {
         let data_dir = flags::data_dir(&self.dir.path, node);
-        fs::create_dir_all(&data_dir).map_err(|error| BadDev::Dir { path: data_dir.clone().into(), error })?;
+        fs::create_dir_all(&data_dir).map_err(|error| DevError::Dir { path: data_dir.clone().into(), error })?;
         if let Some(trust) = &self.trust {
             trust.issue(Role::Node(flags::name(node)))?;
         }
+        // The user's settings go last so that they take precedence.
         let settings: Vec<_> = self.overrides.setting().into_iter().chain(self.args.settings.clone()).collect();
-        let flags = Flags {
+        let flags = NodeFlags {
             node,
             trust: self.trust.as_ref().map(|trust| trust.dir.as_str()),
             ports: &self.ports,
             dir: &self.dir.path,
-            // Nodes that are added later join the existing cluster.
-            begin_with: usize::from(self.args.nodes),
+            // Use the initial node count, because nodes added later join the existing cluster.
+            initial_nodes: usize::from(self.args.nodes),
             settings: &settings,
         };
         let arguments = flags.arguments().into_iter().map(Into::into).chain(self.arguments.iter().cloned());
-        Ok(child::Program {
+        Ok(child::SpawnConfig {
             path: build.path(),
             arguments: arguments.collect(),
-            colours: colours(),
+            colors: colors(),
             lock: self.dir.lock()?,
         })
     }
 
-    async fn say(&mut self, text: &str) -> Result<(), CliError> {
+    async fn print_status(&mut self, text: &str) -> Result<(), CliError> {
         self.print(None, text).await
     }
 
     async fn print(&mut self, node: Option<usize>, line: &str) -> Result<(), CliError> {
-        let prefix = Prefix { nodes: self.ports.len().max(usize::from(self.args.nodes)), colours: colours() };
+        let prefix = LinePrefix { nodes: self.ports.len().max(usize::from(self.args.nodes)), colors: colors() };
         self.out.print(&format!("{}{line}", prefix.of(node))).await
     }
 }
 
-/// The nodes as processes.
+/// The node processes and the tasks that support them.
 struct Processes {
     fleet: Fleet,
     children: Vec<Option<Child>>,
-    /// The tasks that own the processes, and those of the balancer. Dropping the tasks kills the processes.
+    /// Tasks that own the child processes or run the load balancer. Dropping them kills the processes.
     tasks: JoinSet<()>,
-    /// The deadlines and the probes.
-    waits: JoinSet<Event>,
-    reporter: mpsc::Sender<ChildEvent>,
-    news: mpsc::Receiver<ChildEvent>,
-    /// The builds that nodes may start with, by their numbers.
+    /// Pending stop deadlines and readiness probes.
+    waits: JoinSet<FleetEvent>,
+    child_events_tx: mpsc::Sender<ChildEvent>,
+    child_events: mpsc::Receiver<ChildEvent>,
+    /// Builds that may still be needed to start a node, keyed by build number.
     builds: BTreeMap<u64, Build>,
     last_build: u64,
-    /// The ports of the balancer, and the addresses behind each.
-    front: Block,
+    /// The load balancer's port block.
+    front: PortBlock,
+    /// Backend addresses for the ingress port.
     clients: watch::Sender<Vec<SocketAddr>>,
+    /// Backend addresses for the admin port.
     operators: watch::Sender<Vec<SocketAddr>>,
 }
 
 impl Processes {
-    /// The size of the queue between the nodes and the terminal. A node waits while the queue is full.
+    /// Capacity of the channel that carries node output to the terminal. When it is full, backpressure reaches the
+    /// nodes through their pipes.
     const QUEUE: usize = 256;
 
-    /// Starts the balancer, and no node yet.
-    async fn new(args: &DevArgs, front: Block) -> Result<Self, BadDev> {
-        let (reporter, news) = mpsc::channel(Self::QUEUE);
+    /// Starts the load balancer. No nodes are spawned until the first build is added.
+    async fn new(args: &DevArgs, front: PortBlock) -> Result<Self, DevError> {
+        let (child_events_tx, child_events) = mpsc::channel(Self::QUEUE);
         let clients = watch::Sender::default();
         let operators = watch::Sender::default();
         let mut tasks = JoinSet::new();
         for (address, backends) in [(front.ingress(), &clients), (front.admin(), &operators)] {
-            let listener = TcpListener::bind(address).await.map_err(|error| BadDev::Listen { address, error })?;
+            let listener = TcpListener::bind(address).await.map_err(|error| DevError::Listen { address, error })?;
             tasks.spawn(balancer::serve(listener, backends.subscribe()));
         }
         Ok(Self {
@@ -470,8 +497,8 @@ impl Processes {
             children: Vec::new(),
             tasks,
             waits: JoinSet::new(),
-            reporter,
-            news,
+            child_events_tx,
+            child_events,
             builds: BTreeMap::new(),
             last_build: 0,
             front,
@@ -480,34 +507,34 @@ impl Processes {
         })
     }
 
-    /// Keeps a build, and returns the event that tells the fleet of it.
-    fn add(&mut self, build: Build) -> Event {
+    /// Stores a new build, drops those that are no longer needed, and returns the event to pass to the fleet.
+    fn add(&mut self, build: Build) -> FleetEvent {
         self.builds.retain(|number, _| self.fleet.needs(*number));
         self.last_build += 1;
         self.builds.insert(self.last_build, build);
-        Event::Built(self.last_build)
+        FleetEvent::Built(self.last_build)
     }
 
-    /// Tells the balancer which nodes may get connections.
-    fn balance(&self, ports: &[Block]) {
+    /// Updates the load balancer's backends from the current node states.
+    fn balance(&self, ports: &[PortBlock]) {
         let of = |nodes: Vec<usize>| nodes.into_iter().filter_map(|node| ports.get(node).copied());
-        self.clients.send_replace(of(self.fleet.ready()).map(Block::ingress).collect());
-        self.operators.send_replace(of(self.fleet.reachable()).map(Block::admin).collect());
+        self.clients.send_replace(of(self.fleet.ready()).map(PortBlock::ingress).collect());
+        self.operators.send_replace(of(self.fleet.reachable()).map(PortBlock::admin).collect());
     }
 }
 
-/// The lines that the user types. `None` once they have ended.
-type Stdin = Option<tokio::io::Lines<BufReader<tokio::io::Stdin>>>;
+/// Line reader for stdin, or `None` after EOF.
+type ConsoleInput = Option<tokio::io::Lines<BufReader<tokio::io::Stdin>>>;
 
-/// Reads a typed line. Returns `None` at the end of stdin.
-async fn typed(stdin: &mut Stdin) -> Option<String> {
+/// Reads a line from stdin, returning `None` at EOF. Never completes if `stdin` is already `None`.
+async fn typed(stdin: &mut ConsoleInput) -> Option<String> {
     match stdin {
         Some(lines) => lines.next_line().await.ok().flatten(),
         None => pending().await,
     }
 }
 
-/// The signals that ask a program to end: SIGINT, SIGTERM, and SIGHUP from a closed terminal.
+/// Listens for the termination signals SIGINT, SIGTERM and SIGHUP.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -525,17 +552,19 @@ impl Signals {
         })
     }
 
-    /// Waits for a signal. Signals within 300 ms of each other count as one, since a parent process may forward its own
-    /// copy.
+    /// Waits for the next signal.
+    ///
+    /// Signals that arrive within 300 ms of the previous one are ignored. A parent process may forward a Ctrl-C that we
+    /// also received directly, and treating that as a second Ctrl-C would kill the nodes.
     async fn any(&mut self) {
-        const ONE_WISH: Duration = Duration::from_millis(300);
+        const DEBOUNCE: Duration = Duration::from_millis(300);
         loop {
             tokio::select! {
                 _ = self.interrupt.recv() => {}
                 _ = self.terminate.recv() => {}
                 _ = self.hangup.recv() => {}
             }
-            if self.last.is_none_or(|last| last.elapsed() > ONE_WISH) {
+            if self.last.is_none_or(|last| last.elapsed() > DEBOUNCE) {
                 self.last = Some(Instant::now());
                 return;
             }

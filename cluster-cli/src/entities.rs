@@ -1,4 +1,4 @@
-//! `entity`: lists, shows, deletes, exports and imports the entities of a durable module.
+//! The `entity` commands, which list, show, delete, export and import the entities of a durable module.
 
 mod line;
 mod progress;
@@ -17,16 +17,16 @@ use crate::{
         common::{DataOutput, NodeArgs},
         entity::{DeleteArgs, EntityArgs, EntityCommand, EntityListArgs, GetArgs},
     },
-    change::asker,
     error::CliError,
+    modify::resolve_author,
     names,
     output::Output,
     text::{table, time},
 };
-use line::Line;
+use line::ExportLine;
 
-/// The most characters of a state in a list.
-const SHOWN: usize = 80;
+/// Maximum number of characters of an entity's state shown by `entity list`.
+const MAX_STATE_CHARS: usize = 80;
 
 pub(crate) async fn run(command: &EntityCommand, out: &mut Output) -> Result<(), CliError> {
     match command {
@@ -38,13 +38,13 @@ pub(crate) async fn run(command: &EntityCommand, out: &mut Output) -> Result<(),
     }
 }
 
-/// The entities of one module, by way of one node.
-struct Entities {
+/// A client for reading and writing a module's entities through the admin API.
+struct EntityClient {
     admin: Admin,
     module: String,
 }
 
-impl Entities {
+impl EntityClient {
     async fn of(module: &str, node: &NodeArgs) -> Result<Self, CliError> {
         let admin = Admin::connect(node).await?;
         let module = names::module(&admin.cluster().await?, module)?.name.clone();
@@ -53,67 +53,76 @@ impl Entities {
 
     async fn read(&self, request: EntitiesRequest) -> Result<EntitiesResponse, CliError> {
         let request = EntitiesRequest { module: self.module.clone(), ..request };
-        self.admin.ask("the question for entities", self.admin.client().entities(request)).await
+        self.admin.ask("the entity read request", self.admin.client().entities(request)).await
     }
 
     async fn find(&self, EntityArgs { key, base64, .. }: &EntityArgs) -> Result<StoredEntity, CliError> {
         let decoded = if *base64 { BASE64.decode(key.as_bytes()) } else { Ok(key.clone().into_bytes()) };
-        let bytes = decoded.map_err(|error| CliError::Refusal(format!("the key is no base64: {error}")))?;
+        let bytes = decoded.map_err(|error| CliError::InvalidInput(format!("key is not valid base64: {error}")))?;
         let mut found = self.read(EntitiesRequest { key: Some(bytes), ..EntitiesRequest::default() }).await?;
-        found.entities.pop().ok_or_else(|| CliError::Failed(format!("{} has no entity {key:?}", self.module)))
+        found
+            .entities
+            .pop()
+            .ok_or_else(|| CliError::Failed(format!("entity {key:?} not found in module `{}`", self.module)))
     }
 
-    /// Returns how many entities were written.
+    /// Writes or deletes entities, returning the number of entities affected.
     async fn write(&self, request: PutEntitiesRequest) -> Result<u64, CliError> {
         let request = PutEntitiesRequest { module: self.module.clone(), ..request };
-        Ok(self.admin.ask("the request to write entities", self.admin.client().put_entities(request)).await?.written)
+        Ok(self.admin.ask("the entity write request", self.admin.client().put_entities(request)).await?.written)
     }
 }
 
 async fn list(args: &EntityListArgs, out: &mut Output) -> Result<(), CliError> {
     let after = args.after.clone().map(String::into_bytes);
     let request = EntitiesRequest { after, limit: args.limit, count: true, ..EntitiesRequest::default() };
-    let EntitiesResponse { entities, total, .. } = Entities::of(&args.module, &args.node).await?.read(request).await?;
+    let EntitiesResponse { entities, total, .. } =
+        EntityClient::of(&args.module, &args.node).await?.read(request).await?;
     if args.output == DataOutput::Json {
-        let lines: Vec<String> = entities.iter().map(Line::write).collect();
+        // The JSON is assembled by hand because converting to `Value` could round large numbers in the state.
+        let lines: Vec<String> = entities.iter().map(ExportLine::write).collect();
         return out.print(&format!("{{\"total\":{},\"entities\":[{}]}}", json!(total), lines.join(","))).await;
     }
-    let Some(last) = entities.last() else { return out.print("there is no entity").await };
-    let mut text = table(["KEY", "VERSION", "CHANGED", "REMINDERS", "STATE"], entities.iter().map(row));
+    let Some(last) = entities.last() else { return out.print("no entities found").await };
+    let mut text = table(["KEY", "VERSION", "UPDATED", "REMINDERS", "STATE"], entities.iter().map(row));
     if let Some(total) = total.filter(|total| *total > entities.len() as u64) {
-        text +=
-            &format!("{} of {total}; the next ones: --after {:?}\n", entities.len(), Key::new(&last.key).to_string());
+        text += &format!(
+            "showing {} of {total}; for the next page, pass --after {:?}\n",
+            entities.len(),
+            Key::new(&last.key).to_string()
+        );
     }
-    out.print_told(&text).await
+    out.print_untrusted(&text).await
 }
 
 fn row(entity: &StoredEntity) -> [String; 5] {
     let state = entity.state();
-    let more = if state.chars().nth(SHOWN).is_some() { "..." } else { "" };
+    let more = if state.chars().nth(MAX_STATE_CHARS).is_some() { "..." } else { "" };
     [
         Key::new(&entity.key).to_string().escape_debug().to_string(),
         entity.version.to_string(),
         time(entity.changed_ms),
         entity.reminder_count.to_string(),
-        state.chars().take(SHOWN).chain(more.chars()).collect(),
+        state.chars().take(MAX_STATE_CHARS).chain(more.chars()).collect(),
     ]
 }
 
 async fn get(args: &GetArgs, out: &mut Output) -> Result<(), CliError> {
-    let entity = Entities::of(&args.entity.module, &args.node).await?.find(&args.entity).await?;
+    let entity = EntityClient::of(&args.entity.module, &args.node).await?.find(&args.entity).await?;
     match args.output {
-        DataOutput::Json => out.print(&Line::write(&entity)).await,
-        DataOutput::Table => out.print_told(entity.state()).await,
+        DataOutput::Json => out.print(&ExportLine::write(&entity)).await,
+        DataOutput::Table => out.print_untrusted(entity.state()).await,
     }
 }
 
 async fn delete(args: &DeleteArgs, out: &mut Output) -> Result<(), CliError> {
-    let entities = Entities::of(&args.entity.module, &args.change.node).await?;
+    let entities = EntityClient::of(&args.entity.module, &args.change.node).await?;
     let StoredEntity { key, .. } = entities.find(&args.entity).await?;
+    // Writing an entity that has no state deletes it.
     let request = PutEntitiesRequest {
         entities: vec![StoredEntity { key, ..StoredEntity::default() }],
         overwrite: true,
-        author: asker(args.change.author.as_deref()),
+        author: resolve_author(args.change.author.as_deref()),
         reason: args.reason.clone(),
         ..PutEntitiesRequest::default()
     };
@@ -121,7 +130,7 @@ async fn delete(args: &DeleteArgs, out: &mut Output) -> Result<(), CliError> {
     match args.change.output {
         DataOutput::Json => out.print_json(&json!({"deleted": deleted})).await,
         DataOutput::Table => {
-            out.print_told(&format!("deleted entity {:?} of {}", args.entity.key, entities.module)).await
+            out.print_untrusted(&format!("deleted entity {:?} from {}", args.entity.key, entities.module)).await
         }
     }
 }

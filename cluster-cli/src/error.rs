@@ -1,4 +1,4 @@
-//! The tool's errors, and the one table that maps them to exit codes.
+//! Error types and their mapping to exit codes.
 
 pub(crate) mod authority;
 pub(crate) mod context;
@@ -11,109 +11,120 @@ pub(crate) mod version;
 use std::{io, path::PathBuf, time::Duration};
 
 use self::{
-    authority::BadAuthority, context::BadContext, dev::BadDev, document::BadDocument, new::BadProject,
-    unreachable::Unreachable, version::BadVersion,
+    authority::CaError, context::ContextError, dev::DevError, document::ReadDocumentError, new::NewProjectError,
+    unreachable::Unreachable, version::CompatError,
 };
-use crate::{address::Address, exit, json::BadJson, names::BadName, status::ServerError, tunnel::NoTunnel};
+use crate::{
+    address::Address, exit, json::ParseJsonError, names::LookupError, status::ServerError, tunnel::TunnelError,
+};
 
+/// An error that causes a command to fail.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
     #[error("{0}")]
     Unreachable(#[from] Unreachable),
     #[error("{0}")]
-    NoTunnel(#[from] NoTunnel),
+    TunnelError(#[from] TunnelError),
     #[error(
-        "{address} has no admin API ({response}); set the node's admin.listen with --node, this may be its ingress"
+        "{address} does not serve the admin API ({response}); check that --node is the node's `admin.listen` address \
+         and not its ingress"
     )]
     NotAdmin { address: Address, response: ServerError },
-    #[error("the node at {node} is {state} and has no ingress yet; try again, or set a server with --address")]
+    #[error(
+        "node {node} is {state} and its ingress is not listening yet; try again, or specify a server with --address"
+    )]
     NoIngress { node: Address, state: String },
-    #[error("node {node} told `{ingress}` as its ingress, which is no address; set a server with --address")]
+    #[error("node {node} reported an invalid ingress address `{ingress}`; specify a server with --address")]
     BadIngress { node: Address, ingress: String },
     #[error(
-        "{address} has no server reflection ({response}), which tells what its methods take; \
-         turn it on there (`ingress.reflection` of an Outpost application)"
+        "{address} does not support server reflection ({response}), which is needed to encode requests; enable it on \
+         the server (`ingress.reflection` for an Outpost application)"
     )]
     NoReflection { address: Address, response: ServerError },
-    #[error("{address} described its services wrongly: {fault}")]
+    #[error("invalid reflection response from {address}: {fault}")]
     Descriptors { address: Address, fault: String },
     #[error("{0}")]
-    Name(#[from] BadName),
+    Name(#[from] LookupError),
     #[error("{0}")]
-    Json(#[from] BadJson),
-    #[error("`{method}` takes one message, and the input has {count}")]
+    Json(#[from] ParseJsonError),
+    #[error("`{method}` expects exactly one request message, but the input contains {count}")]
     OneMessage { method: String, count: usize },
     #[error(
-        "`{method}` takes a stream of messages; give them as JSON or with -d, or send each as you type it with -d -"
+        "`{method}` expects a stream of request messages; pass them as a JSON argument or with -d, or use `-d -` to \
+         read them from stdin"
     )]
     NoMessages { method: String },
     #[error("{0}")]
-    Document(#[from] BadDocument),
+    Document(#[from] ReadDocumentError),
     /// The cluster rejected the request as invalid.
     #[error("{0}")]
     Refused(ServerError),
-    #[error("{0}\n  nothing was done; look at it again, and try with the index that is in force now")]
+    /// A `--check-index` precondition failed because of a concurrent change.
+    #[error("{0}\n  no changes were made; review the current state and retry with the current index")]
     Changed(ServerError),
-    #[error("{address} ended its answer without a word of the cluster; is it stopping? ask another node with --node")]
+    #[error(
+        "{address} closed the stream without sending the cluster status, possibly because it is shutting down; try \
+         another node with --node"
+    )]
     NoCluster { address: Address },
-    #[error("module `{module}` has no host: {why}; `outpost module describe {module}` tells more")]
-    NoHost { module: String, why: String },
-    #[error("there is no version {version} of the placement; `outpost placement history` lists them")]
+    #[error("module `{module}` has no host: {reason}; run `outpost module describe {module}` for details")]
+    NoHost { module: String, reason: String },
+    #[error("placement version {version} not found; run `outpost placement history` to list the available versions")]
     NoVersion { version: u64 },
-    #[error("there is no placement before version {placement}, which is in force")]
-    NothingBefore { placement: u64 },
+    #[error("cannot roll back: no placement version exists before the current version {placement}")]
+    NoPreviousVersion { placement: u64 },
     #[error("{0}")]
     Failed(String),
-    #[error("{what} did not end within {}: {last}{}{goes_on}", humantime::format_duration(*limit), after(last))]
-    WaitTimedOut { what: String, limit: Duration, last: String, goes_on: String },
-    #[error("not waited for {what}; {goes_on}")]
-    Interrupted { what: String, goes_on: String },
-    /// The result of `placement plan` if there are changes. Not a failure.
-    #[error("something would change")]
+    #[error("{what} did not complete within {}: {last}{}{progress_hint}", humantime::format_duration(*limit), after(last))]
+    WaitTimedOut { what: String, limit: Duration, last: String, progress_hint: String },
+    #[error("stopped waiting for {what}; {progress_hint}")]
+    Interrupted { what: String, progress_hint: String },
+    /// `placement plan` found changes. This only sets the exit code and is not printed.
+    #[error("the plan contains changes")]
     WouldChange,
-    /// The result of `status --check`.
-    #[error("the cluster is not healthy: {0}")]
+    /// `status --check` found a problem.
+    #[error("cluster is unhealthy: {0}")]
     Unhealthy(String),
     #[error("{0}")]
-    Dev(#[from] BadDev),
+    Dev(#[from] DevError),
     #[error("{0}")]
-    New(#[from] BadProject),
+    New(#[from] NewProjectError),
     #[error("{0}")]
-    Authority(#[from] BadAuthority),
+    Authority(#[from] CaError),
     #[error("{0}")]
-    Version(#[from] BadVersion),
+    Version(#[from] CompatError),
     #[error("{0}")]
-    Context(#[from] BadContext),
-    /// A setting of the user can't be used.
+    Context(#[from] ContextError),
+    /// The user supplied an invalid setting or credential.
     #[error("{0}")]
-    Refusal(String),
-    #[error("can't read {path}: {error}")]
+    InvalidInput(String),
+    #[error("failed to read `{path}`: {error}")]
     File { path: PathBuf, error: io::Error },
-    #[error("can't read stdin: {0}")]
+    #[error("failed to read from stdin: {0}")]
     Stdin(io::Error),
     #[error("{0}")]
     Server(ServerError),
-    #[error("DEADLINE_EXCEEDED: {what} did not end within {}; {remedy}", humantime::format_duration(*limit))]
+    #[error("DEADLINE_EXCEEDED: {what} timed out after {}; {remedy}", humantime::format_duration(*limit))]
     TimedOut { what: &'static str, limit: Duration, remedy: &'static str },
-    #[error("`{method}` answered without a message")]
+    #[error("`{method}` completed without returning a response message")]
     NoResponse { method: String },
-    #[error("an answer has no JSON: {0}")]
+    #[error("failed to convert the response to JSON: {0}")]
     NotJson(String),
-    #[error("can't write to stdout: {0}")]
+    #[error("failed to write to stdout: {0}")]
     Stdout(io::Error),
-    /// The reader of stdout has closed it.
+    /// The reading end of the stdout pipe was closed.
     #[error("stdout is closed")]
     StdoutClosed,
 }
 
-/// Returns the separator after a text: a newline if the text has several lines.
+/// Returns the separator to print after `text`: a newline if it spans multiple lines, and a semicolon otherwise.
 fn after(text: &str) -> &'static str {
     if text.contains('\n') { "\n" } else { "; " }
 }
 
 impl CliError {
     pub(crate) fn exit_code(&self) -> u8 {
-        // The match has no `_` arm, so each new variant must choose its code here.
+        // There is deliberately no wildcard arm, so that every new variant has to be assigned an exit code.
         match self {
             Self::StdoutClosed => exit::OK,
             Self::NotAdmin { .. }
@@ -139,7 +150,7 @@ impl CliError {
             Self::Document(_)
             | Self::Refused(_)
             | Self::NoVersion { .. }
-            | Self::NothingBefore { .. }
+            | Self::NoPreviousVersion { .. }
             | Self::Name(_)
             | Self::Json(_)
             | Self::OneMessage { .. }
@@ -148,9 +159,9 @@ impl CliError {
             | Self::Authority(_)
             | Self::Context(_)
             | Self::Version(_)
-            | Self::Refusal(_)
+            | Self::InvalidInput(_)
             | Self::Stdin(_) => exit::USAGE,
-            Self::Unreachable(_) | Self::NoTunnel(_) => exit::UNREACHABLE,
+            Self::Unreachable(_) | Self::TunnelError(_) => exit::UNREACHABLE,
         }
     }
 }

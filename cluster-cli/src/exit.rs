@@ -1,29 +1,32 @@
-//! The codes that the tool exits with. Scripts depend on them.
+//! Process exit codes. These are part of the CLI's stable interface, since scripts depend on them.
 
 pub(crate) const OK: u8 = 0;
-/// The code for a call or request that was answered with an error, and for a change that failed.
+/// The server returned an error, or the requested change failed.
 pub(crate) const FAILURE: u8 = 1;
-/// The code for bad arguments. Clap uses the same one.
+/// The arguments or input were invalid. This matches the code that clap uses for usage errors.
 pub(crate) const USAGE: u8 = 2;
+/// Waiting for a change timed out. The change continues in the background.
 pub(crate) const TIMED_OUT: u8 = 3;
+/// The server could not be reached.
 pub(crate) const UNREACHABLE: u8 = 4;
+/// A `--check-index` precondition failed.
 pub(crate) const CHANGED: u8 = 5;
-/// The code of `placement plan` if something would change. An error must never pass for that.
+/// `placement plan` found changes. This has its own code so that scripts can't mistake an error for a pending change.
 pub(crate) const WOULD_CHANGE: u8 = 6;
-/// The code of `status --check` if the cluster has a problem.
+/// `status --check` found a problem.
 pub(crate) const UNHEALTHY: u8 = 7;
-/// The code after Ctrl-C: 128 and the number of the signal, as shells do it.
+/// The command was interrupted by Ctrl-C. By shell convention, this is 128 plus the signal number.
 pub(crate) const INTERRUPTED: u8 = 130;
 
-/// The description of the exit codes in the help text.
+/// Exit code table shown in `--help`.
 pub(crate) const HELP: &str = "\
 Exit codes:
-  0    done; of `placement plan`: nothing would change
-  1    the answer was an error, or the change failed
-  2    wrong arguments, names, JSON or placement document
-  3    the wait timed out, and the change goes on
-  4    the server can't be reached
-  5    refused: something changed since --check-index
-  6    of `placement plan`: something would change
-  7    of `status --check`: the cluster has a problem
-  130  ended by Ctrl-C; a change that was begun goes on";
+  0    success (for `placement plan`: no changes)
+  1    the server returned an error, or the change failed
+  2    invalid arguments, name, JSON or placement document
+  3    timed out waiting; the change continues in the background
+  4    the server is unreachable
+  5    rejected because --check-index is out of date
+  6    `placement plan` found changes
+  7    `status --check` found a problem
+  130  interrupted by Ctrl-C; a change that has already started continues";

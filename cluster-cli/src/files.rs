@@ -1,4 +1,4 @@
-//! Writes files that only their owner can read: secrets, and the paths of secrets.
+//! Helpers for writing secrets and related files with owner-only permissions.
 
 use std::{
     fs,
@@ -7,12 +7,13 @@ use std::{
     path::Path,
 };
 
-/// Replaces a file atomically: readers see the old content or the new one.
+/// Atomically replaces the contents of a file, so that readers never see a partial write.
 ///
 /// # Errors
-/// The system's error.
+/// Returns an error if the temporary file cannot be written or renamed.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
+    // The temporary file must be in the same directory, because a rename cannot cross file systems.
     let new = path.with_file_name(format!(".{name}.{}", std::process::id()));
     let write = || {
         let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
@@ -23,20 +24,20 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     write().inspect_err(|_| drop(fs::remove_file(&new)))
 }
 
-/// Creates a file.
+/// Creates a new file with mode 0600.
 ///
 /// # Errors
-/// The system's error, also if the file exists.
+/// Returns an error if the file already exists or cannot be written.
 pub(crate) fn create(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(content)?;
     file.sync_all()
 }
 
-/// Creates a folder and its parents.
+/// Creates a directory and any missing parents with mode 0700.
 ///
 /// # Errors
-/// The system's error.
+/// Returns an error if a directory cannot be created.
 pub(crate) fn dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }

@@ -1,12 +1,12 @@
-//! Parses JSON into messages, one by one as the text arrives, and lays JSON out for people.
+//! Incremental parsing of JSON input into protobuf messages, and pretty-printing of JSON output.
 
 use outpost_json::{Mapping, UnknownNames};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
-/// Some editors begin each file with these bytes.
+/// UTF-8 byte order mark, which some editors write at the start of a file.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// A position in the input. Lines and columns count from 1, and columns count characters.
+/// A position in the input. Lines and columns are 1-based, and columns are measured in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     line: usize,
@@ -20,28 +20,29 @@ impl Position {
         for byte in bytes {
             match byte {
                 b'\n' => *self = Self { line: self.line + 1, column: 1 },
-                0x80..=0xbf => {} // a continuation byte of a character
+                0x80..=0xbf => {} // UTF-8 continuation byte
                 _ => self.column += 1,
             }
         }
     }
 }
 
-/// The text of one JSON value, and its position in the input.
+/// The text of a single JSON value, along with its position in the input.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Document {
+pub(crate) struct JsonDocument {
     text: Vec<u8>,
     at: Position,
 }
 
-/// Splits a text into consecutive JSON values, and returns each one as soon as it is complete. The splitter only finds
-/// the end of a value; [`Parser`] checks the value itself.
+/// Splits a stream of concatenated JSON values, yielding each value as soon as it is complete.
+///
+/// The splitter only finds value boundaries. Validation is left to [`MessageParser`].
 #[derive(Debug)]
-pub(crate) struct Splitter {
+pub(crate) struct JsonSplitter {
     buffer: Vec<u8>,
-    /// The end of the text that was already returned.
+    /// Offset of the first byte that has not been returned yet.
     start: usize,
-    /// The end of the text that was already scanned.
+    /// Offset of the first byte that has not been scanned yet.
     scanned: usize,
     at: Position,
     depth: usize,
@@ -49,7 +50,7 @@ pub(crate) struct Splitter {
     escaped: bool,
 }
 
-impl Splitter {
+impl JsonSplitter {
     pub(crate) fn new() -> Self {
         Self {
             buffer: Vec::new(),
@@ -63,14 +64,16 @@ impl Splitter {
     }
 
     pub(crate) fn push(&mut self, bytes: &[u8]) {
+        // Discard the values that have already been returned, so that a long stream doesn't accumulate in memory.
         self.buffer.drain(..self.start);
         self.scanned -= self.start;
         self.start = 0;
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Returns the next complete value.
-    pub(crate) fn next(&mut self) -> Option<Document> {
+    /// Returns the next complete value, or `None` if more input is needed.
+    pub(crate) fn next(&mut self) -> Option<JsonDocument> {
+        // Skip leading whitespace if we are between values.
         if self.scanned == self.start {
             if self.at == Position::START && self.buffer[self.start..].starts_with(BYTE_ORDER_MARK) {
                 self.start += BYTE_ORDER_MARK.len();
@@ -96,7 +99,8 @@ impl Splitter {
                 }
                 continue;
             }
-            // A bare word ends where another value begins.
+            // A top-level literal or number has no closing delimiter, so it ends at whitespace or at the start of the
+            // next value.
             let bare = !first && self.depth == 0;
             if bare && (byte.is_ascii_whitespace() || b"{[\"".contains(&byte)) {
                 return Some(self.cut());
@@ -117,14 +121,14 @@ impl Splitter {
         None
     }
 
-    /// Returns the rest at the end of the text: a bare word, or the beginning of a value.
-    pub(crate) fn finish(mut self) -> Option<Document> {
+    /// Returns any remaining input at EOF, which is either a literal, a number or an incomplete value.
+    pub(crate) fn finish(mut self) -> Option<JsonDocument> {
         (self.scanned > self.start).then(|| self.cut())
     }
 
-    fn cut(&mut self) -> Document {
+    fn cut(&mut self) -> JsonDocument {
         let text = self.buffer[self.start..self.scanned].to_vec();
-        let document = Document { at: self.at, text };
+        let document = JsonDocument { at: self.at, text };
         self.at.advance(&document.text);
         self.start = self.scanned;
         self.depth = 0;
@@ -134,23 +138,23 @@ impl Splitter {
     }
 }
 
-/// Splits a text into all of its values.
-pub(crate) fn split(text: &[u8]) -> Vec<Document> {
-    let mut splitter = Splitter::new();
+/// Splits a complete input into its JSON values.
+pub(crate) fn split(text: &[u8]) -> Vec<JsonDocument> {
+    let mut splitter = JsonSplitter::new();
     splitter.push(text);
-    let mut documents: Vec<Document> = std::iter::from_fn(|| splitter.next()).collect();
+    let mut documents: Vec<JsonDocument> = std::iter::from_fn(|| splitter.next()).collect();
     documents.extend(splitter.finish());
     documents
 }
 
-/// An error in JSON that should be a message of a known type.
+/// Error returned when JSON input cannot be parsed as the expected message type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("bad JSON at line {}, column {}{}: {problem}{}", .at.line, .at.column, field(.path), known(.fields))]
-pub(crate) struct BadJson {
+#[error("invalid JSON at line {}, column {}{}: {problem}{}", .at.line, .at.column, field(.path), known(.fields))]
+pub(crate) struct ParseJsonError {
     at: Position,
     path: String,
     problem: String,
-    /// The name of the message with the fault, and its fields.
+    /// The name of the message that contains the error, along with the names of its fields.
     fields: Option<(String, Vec<String>)>,
 }
 
@@ -162,35 +166,39 @@ fn known(fields: &Option<(String, Vec<String>)>) -> String {
     match fields {
         None => String::new(),
         Some((message, names)) if names.is_empty() => format!("; `{message}` has no fields"),
-        Some((message, names)) => format!("; the fields of `{message}` are {}", names.join(", ")),
+        Some((message, names)) => format!("; valid fields of `{message}`: {}", names.join(", ")),
     }
 }
 
-/// The parser of the messages of one type. It refuses unknown names, since a person has typed them.
+/// Parses JSON into messages of a single type.
+///
+/// Unknown fields and enum values are rejected, since in handwritten input they are most likely typos.
 #[derive(Debug)]
-pub(crate) struct Parser {
+pub(crate) struct MessageParser {
     mapping: Mapping,
     types: DescriptorPool,
 }
 
-impl Parser {
+impl MessageParser {
     pub(crate) fn new(message: &MessageDescriptor) -> Self {
         Self { mapping: Mapping::new(message), types: message.parent_pool().clone() }
     }
 
-    /// Returns the wire bytes of a message.
-    pub(crate) fn parse(&self, document: &Document) -> Result<Vec<u8>, BadJson> {
+    /// Parses `document` and returns the protobuf-encoded message.
+    pub(crate) fn parse(&self, document: &JsonDocument) -> Result<Vec<u8>, ParseJsonError> {
         self.mapping.read(&document.text, UnknownNames::Reject).map_err(|error| {
             let mut at = document.at;
             at.advance(before(&document.text, error.line, error.column));
             let message = error.message.and_then(|name| self.types.get_message_by_name(&name));
             let fields = message.map(|message| (message.full_name().to_owned(), field_names(&message)));
-            BadJson { at, path: error.field, problem: error.problem, fields }
+            ParseJsonError { at, path: error.field, problem: error.problem, fields }
         })
     }
 }
 
-/// Returns the text before a position of serde_json, whose columns count bytes and include the last byte that was read.
+/// Returns the part of `text` that precedes a `serde_json` error position.
+///
+/// `serde_json` measures columns in bytes and includes the last byte that it read.
 fn before(text: &[u8], line: usize, column: usize) -> &[u8] {
     let line_start: usize =
         text.split_inclusive(|byte| *byte == b'\n').take(line.saturating_sub(1)).map(<[u8]>::len).sum();
@@ -202,24 +210,27 @@ fn field_names(message: &MessageDescriptor) -> Vec<String> {
     message.fields().map(|field| field.name().to_owned()).collect()
 }
 
-/// Indents JSON that has no white space. A `serde_json::Value` would lose the order of the fields.
+/// Pretty-prints compact JSON.
+///
+/// This works on the text directly, because parsing into a `serde_json::Value` would reorder the fields.
 pub(crate) fn indent(json: &str) -> String {
     let mut text = String::with_capacity(json.len() * 2);
     let mut depth = 0;
     let mut in_string = false;
-    let mut signs = json.chars().peekable();
+    let mut chars = json.chars().peekable();
     let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth));
-    while let Some(sign) = signs.next() {
-        if !in_string && matches!(sign, '}' | ']') {
+    while let Some(ch) = chars.next() {
+        if !in_string && matches!(ch, '}' | ']') {
             depth -= 1;
             text += &new_line(depth);
         }
-        text.push(sign);
-        match sign {
+        text.push(ch);
+        match ch {
             '"' => in_string = !in_string,
-            '\\' => text.extend(signs.next()),
+            // Copy the escaped character too, so that an escaped quote doesn't end the string.
+            '\\' => text.extend(chars.next()),
             _ if in_string => {}
-            '{' | '[' if matches!(signs.peek(), Some('}' | ']')) => text.extend(signs.next()),
+            '{' | '[' if matches!(chars.peek(), Some('}' | ']')) => text.extend(chars.next()),
             '{' | '[' => {
                 depth += 1;
                 text += &new_line(depth);
@@ -232,14 +243,15 @@ pub(crate) fn indent(json: &str) -> String {
     text
 }
 
-/// Returns a message as JSON that can be sent unchanged, with a value for each field, and for the first field of each
-/// oneof.
+/// Returns a valid example of `message` as JSON.
+///
+/// Every field is given a placeholder value, except that only the first field of each oneof is set.
 pub(crate) fn example(message: &MessageDescriptor) -> String {
     example_within(message, &mut Vec::new())
 }
 
-// The function builds text, since a `Value` would lose the order of the fields.
-fn example_within(message: &MessageDescriptor, around: &mut Vec<String>) -> String {
+// Builds a string rather than a `Value` in order to preserve the field order.
+fn example_within(message: &MessageDescriptor, ancestors: &mut Vec<String>) -> String {
     let name = message.full_name();
     match name {
         "google.protobuf.Timestamp" => return "\"2030-01-31T12:00:00Z\"".to_owned(),
@@ -247,16 +259,16 @@ fn example_within(message: &MessageDescriptor, around: &mut Vec<String>) -> Stri
         "google.protobuf.FieldMask" => return "\"field,otherField\"".to_owned(),
         "google.protobuf.Struct" | "google.protobuf.Empty" => return "{}".to_owned(),
         "google.protobuf.ListValue" => return "[]".to_owned(),
-        // The content of an Any is unknown here, and a recursive message would have no end.
+        // We can't know what an `Any` should contain, and expanding a recursive message would never terminate.
         "google.protobuf.Value" | "google.protobuf.Any" => return "null".to_owned(),
-        _ if around.iter().any(|it| it == name) => return "null".to_owned(),
+        _ if ancestors.iter().any(|it| it == name) => return "null".to_owned(),
         _ => {}
     }
-    // Wrapper types have the JSON of the value that they wrap.
+    // Wrapper types are represented in JSON by their inner value.
     if name.starts_with("google.protobuf.") && name.ends_with("Value") {
-        return message.fields().next().map_or("null".to_owned(), |field| example_of(&field.kind(), around));
+        return message.fields().next().map_or("null".to_owned(), |field| example_of(&field.kind(), ancestors));
     }
-    around.push(name.to_owned());
+    ancestors.push(name.to_owned());
     let fields = message.fields().filter(|field| {
         let first_of_oneof = field.containing_oneof().and_then(|oneof| oneof.fields().next());
         first_of_oneof.is_none_or(|first| first == *field)
@@ -265,32 +277,33 @@ fn example_within(message: &MessageDescriptor, around: &mut Vec<String>) -> Stri
         let kind = field.kind();
         let value = match &kind {
             Kind::Message(entry) if field.is_map() => {
-                let key = match example_of(&entry.map_entry_key_field().kind(), around) {
+                // JSON object keys are always strings, even for integer and boolean map keys.
+                let key = match example_of(&entry.map_entry_key_field().kind(), ancestors) {
                     text if text.starts_with('"') => text,
                     other => format!("\"{other}\""),
                 };
-                match example_of(&entry.map_entry_value_field().kind(), around).as_str() {
+                match example_of(&entry.map_entry_value_field().kind(), ancestors).as_str() {
                     "null" => "{}".to_owned(),
                     value => format!("{{{key}: {value}}}"),
                 }
             }
-            kind if field.is_list() => match example_of(kind, around).as_str() {
+            kind if field.is_list() => match example_of(kind, ancestors).as_str() {
                 "null" => "[]".to_owned(),
                 value => format!("[{value}]"),
             },
-            kind => example_of(kind, around),
+            kind => example_of(kind, ancestors),
         };
         format!("\"{}\": {value}", field.name())
     });
     let text = format!("{{{}}}", fields.collect::<Vec<_>>().join(", "));
-    around.pop();
+    ancestors.pop();
     text
 }
 
-fn example_of(kind: &Kind, around: &mut Vec<String>) -> String {
+fn example_of(kind: &Kind, ancestors: &mut Vec<String>) -> String {
     match kind {
-        Kind::Message(message) => example_within(message, around),
-        // By convention, the first value of an enum means "unspecified".
+        Kind::Message(message) => example_within(message, ancestors),
+        // Prefer the second value, since by convention the first one means "unspecified".
         Kind::Enum(values) => {
             format!("\"{}\"", values.values().nth(1).unwrap_or_else(|| values.default_value()).name())
         }
@@ -306,12 +319,12 @@ fn example_of(kind: &Kind, around: &mut Vec<String>) -> String {
 mod tests {
     use super::*;
 
-    fn texts(documents: &[Document]) -> Vec<&str> {
+    fn texts(documents: &[JsonDocument]) -> Vec<&str> {
         documents.iter().map(|document| std::str::from_utf8(&document.text).unwrap()).collect()
     }
 
     #[test]
-    fn byte_order_mark_is_passed_over() {
+    fn byte_order_mark_is_skipped() {
         assert_eq!(split("\u{feff}{} {}".as_bytes()), split(b"{} {}"));
     }
 
@@ -329,8 +342,8 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_handed_out_as_soon_as_it_is_complete() {
-        let mut splitter = Splitter::new();
+    fn value_is_yielded_as_soon_as_it_is_complete() {
+        let mut splitter = JsonSplitter::new();
         let mut seen = Vec::new();
         for byte in b"{\"a\":{}} {\"b\"" {
             splitter.push(&[*byte]);
@@ -341,10 +354,11 @@ mod tests {
     }
 
     #[test]
-    fn places_count_lines_and_characters() {
-        let places: Vec<Position> = split("{\"ä\":1} {}\n  {}".as_bytes()).iter().map(|document| document.at).collect();
+    fn positions_count_lines_and_characters() {
+        let positions: Vec<Position> =
+            split("{\"ä\":1} {}\n  {}".as_bytes()).iter().map(|document| document.at).collect();
         assert_eq!(
-            places,
+            positions,
             [Position { line: 1, column: 1 }, Position { line: 1, column: 9 }, Position { line: 2, column: 3 }]
         );
     }
@@ -355,47 +369,47 @@ mod tests {
         pool.get_message_by_name(name).unwrap()
     }
 
-    fn parse(document: &Document, message: &MessageDescriptor) -> Result<Vec<u8>, BadJson> {
-        Parser::new(message).parse(document)
+    fn parse(document: &JsonDocument, message: &MessageDescriptor) -> Result<Vec<u8>, ParseJsonError> {
+        MessageParser::new(message).parse(document)
     }
 
     #[test]
-    fn indentation_is_that_of_serde_json() {
+    fn indentation_matches_serde_json() {
         let value = serde_json::json!({"a": [1, {}, [], {"b": "\"{[,:\\"}], "c": {"d": null}});
         assert_eq!(indent(&value.to_string()), serde_json::to_string_pretty(&value).unwrap());
     }
 
     #[test]
     fn integers_may_have_an_exponent() {
-        let seconds = |text: &str| {
+        let quota = |text: &str| {
             let documents = split(text.as_bytes());
             let violation = message("google.rpc.QuotaFailure.Violation");
             let bytes = parse(&documents[0], &violation).unwrap();
             let message = prost_reflect::DynamicMessage::decode(violation, &*bytes).unwrap();
             message.get_field_by_name("future_quota_value").and_then(|value| value.as_i64()).unwrap_or_default()
         };
-        assert_eq!(seconds(r#"{"futureQuotaValue": "1e2"}"#), 100);
-        assert_eq!(seconds(r#"{"futureQuotaValue": 5.0}"#), 5);
+        assert_eq!(quota(r#"{"futureQuotaValue": "1e2"}"#), 100);
+        assert_eq!(quota(r#"{"futureQuotaValue": 5.0}"#), 5);
     }
 
-    fn fault(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         let documents = split(text.as_bytes());
         parse(documents.last().unwrap(), &message("google.rpc.BadRequest")).unwrap_err().to_string()
     }
 
     #[test]
-    fn json_error_names_position_and_field() {
+    fn json_error_includes_position_and_field() {
         assert_eq!(
-            fault("{}\n{\"fieldViolations\": [{\"field\": 7}]}"),
-            "bad JSON at line 2, column 32, field `fieldViolations[0].field`: invalid type: integer `7`, expected a \
-             string; the fields of `google.rpc.BadRequest.FieldViolation` are field, description, reason, \
+            parse_error("{}\n{\"fieldViolations\": [{\"field\": 7}]}"),
+            "invalid JSON at line 2, column 32, field `fieldViolations[0].field`: invalid type: integer `7`, expected \
+             a string; valid fields of `google.rpc.BadRequest.FieldViolation`: field, description, reason, \
              localized_message"
         );
-        let unknown = fault("{\"violations\": []}");
-        assert!(unknown.contains("field `violations`: there is no such field"), "{unknown}");
-        assert!(unknown.ends_with("the fields of `google.rpc.BadRequest` are field_violations"), "{unknown}");
-        let unfinished = fault("{\"fieldViolations\": [");
-        assert!(unfinished.starts_with("bad JSON at line 1, column 21"), "{unfinished}");
+        let unknown = parse_error("{\"violations\": []}");
+        assert!(unknown.contains("field `violations`: unknown field"), "{unknown}");
+        assert!(unknown.ends_with("valid fields of `google.rpc.BadRequest`: field_violations"), "{unknown}");
+        let unfinished = parse_error("{\"fieldViolations\": [");
+        assert!(unfinished.starts_with("invalid JSON at line 1, column 21"), "{unfinished}");
         assert!(unfinished.contains("EOF"), "{unfinished}");
     }
 

@@ -1,4 +1,4 @@
-//! Manages the keys that encrypt gossip: `keyring`.
+//! The `keyring` command, which manages gossip encryption keys.
 
 use outpost_identity::keyring::GossipKey;
 use outpost_proto::admin::v1::ClusterNode;
@@ -21,7 +21,7 @@ pub(crate) async fn run(command: &KeyringCommand, out: &mut Output) -> Result<()
     let nodes: Vec<&ClusterNode> =
         cluster.nodes.iter().filter(|node| !matches!(node.state.as_str(), "left" | "dead")).collect();
     match args.output {
-        DataOutput::Table => out.print_told(&listed(&nodes)).await,
+        DataOutput::Table => out.print_untrusted(&listed(&nodes)).await,
         DataOutput::Json => {
             let keys = |node: &&ClusterNode| json!({ "node": node.name, "gossip_keys": node.gossip_keys });
             out.print_json(&json!(nodes.iter().map(keys).collect::<Vec<_>>())).await
@@ -31,10 +31,10 @@ pub(crate) async fn run(command: &KeyringCommand, out: &mut Output) -> Result<()
 
 fn listed(nodes: &[&ClusterNode]) -> String {
     let rows = nodes.iter().map(|node| match node.gossip_keys.split_first() {
-        None => [node.name.clone(), "none: its gossip is plain".to_owned(), String::new()],
-        Some((seals, rest)) => [node.name.clone(), seals.clone(), rest.join(", ")],
+        None => [node.name.clone(), "none (plaintext gossip)".to_owned(), String::new()],
+        Some((primary, rest)) => [node.name.clone(), primary.clone(), rest.join(", ")],
     });
-    table(["NODE", "SEALS WITH", "OPENS TOO"], rows)
+    table(["NODE", "PRIMARY KEY", "SECONDARY KEYS"], rows)
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_gossip_key_is_listed_as_sealing_key() {
+    fn first_gossip_key_is_listed_as_primary() {
         let node = |name: &str, keys: &[&str]| ClusterNode {
             name: name.to_owned(),
             gossip_keys: keys.iter().map(ToString::to_string).collect(),

@@ -1,26 +1,26 @@
-//! The operator's tool of an Outpost cluster.
+//! The `outpost` command-line tool.
 //!
 //! ```text
-//!             ┌─ look, describe ─▶ admin ─▶ admin API of any node      (outpost.admin.v1)
-//!             │    └─ traffic    rates from counters, and why a module is slow
-//!             ├─ dashboard ──────▶ admin    the same, for a browser on this machine
-//!             ├─ deliveries ─────▶ admin    the same: backlogs, dead letters and jobs
-//!             ├─ entities ───────▶ admin    the same, a page at a time
-//!             ├─ change ─────────▶ admin    the same; then
-//! args ──────▶┤    └─ wait       until the cluster has reached the requested state, which a pure core decides
+//!             ┌─ inspect ────────▶ admin ─▶ admin API of any node      (outpost.admin.v1)
+//!             │    └─ traffic    computes call rates and diagnoses slow modules
+//!             ├─ dashboard ──────▶ admin    serves a web UI on this machine
+//!             ├─ deliveries ─────▶ admin    backlogs, dead letters and jobs
+//!             ├─ entities ───────▶ admin    paginated entity access
+//!             ├─ modify ─────────▶ admin    requests that modify the cluster
+//! args ──────▶┤    └─ wait       waits for the cluster to reach the requested state
 //!             ├─ call ───────────▶ any gRPC server
-//!             │    ├─ reflect    the server's descriptors, by server reflection
-//!             │    ├─ json       text to messages, one by one as they come
-//!             │    └─ codec      messages as bytes, since their types are known only at run time
+//!             │    ├─ reflect    fetches descriptors through server reflection
+//!             │    ├─ json       parses JSON input incrementally
+//!             │    └─ codec      passes encoded messages through as bytes
 //!             ├─ compat ─────────▶ .proto files, descriptors, or reflect
-//!             ├─ ca, token, context ─▶ files: credentials, and the cluster to use
-//!             │    └─ tunnel     connections into Kubernetes, by kubectl
-//!             ├─ new ────────────▶ files: a project
-//!             └─ dev ────────────▶ processes of an application on this machine
+//!             ├─ ca, token, context ─▶ credential and context files
+//!             │    └─ tunnel     connects to Kubernetes with `kubectl port-forward`
+//!             ├─ new ────────────▶ project template
+//!             └─ dev ────────────▶ local node processes
 //! ```
 //!
-//! The tool uses only the wire contract, so it works with nodes of other versions. Results go to stdout, everything
-//! else goes to stderr.
+//! The CLI depends only on the wire protocol, so it works with nodes of other versions. Results are written to stdout,
+//! and diagnostics and progress to stderr.
 
 use std::{
     io::{self, Write as _},
@@ -45,7 +45,6 @@ mod args;
 mod ask;
 mod ca;
 mod call;
-mod change;
 mod codec;
 mod compat;
 mod connect;
@@ -58,10 +57,11 @@ mod entities;
 mod error;
 mod exit;
 mod files;
+mod inspect;
 mod json;
 mod keyring;
-mod look;
 mod metadata;
+mod modify;
 mod names;
 mod new;
 mod output;
@@ -76,7 +76,8 @@ mod wait;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    // Descriptors of a server may make the library panic. The tool reports that as an error of the server.
+    // Malformed descriptors from a server can make the descriptor library panic. Those panics are caught and reported
+    // as server errors, so suppress the default panic message.
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         if !descriptors::is_building() {
@@ -86,21 +87,22 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            let _ = writeln!(io::stderr(), "error: can't start: {error}");
+            let _ = writeln!(io::stderr(), "error: failed to start the async runtime: {error}");
             return ExitCode::from(exit::FAILURE);
         }
     };
     let code = runtime.block_on(async {
-        // `dev` must stop its child processes before it ends.
-        let ends_itself = matches!(cli.command, Command::Dev(_));
+        // `dev` handles Ctrl-C itself, because it has to stop its child processes before exiting.
+        let handles_ctrl_c = matches!(cli.command, Command::Dev(_));
         tokio::select! {
-            // The command is polled first, since a command that waits for a change explains what Ctrl-C does not end.
+            // Poll the command first. If it is waiting for a change, it handles Ctrl-C by explaining that the change
+            // continues.
             biased;
-            ran = run(cli) => code(ran),
-            Ok(()) = tokio::signal::ctrl_c(), if !ends_itself => exit::INTERRUPTED,
+            result = run(cli) => code(result),
+            Ok(()) = tokio::signal::ctrl_c(), if !handles_ctrl_c => exit::INTERRUPTED,
         }
     });
-    // A read of the terminal can't be cancelled, and must not keep the process alive.
+    // A blocking read of stdin can't be cancelled, so don't wait for it to finish.
     runtime.shutdown_background();
     ExitCode::from(code)
 }
@@ -110,45 +112,45 @@ async fn run(cli: Cli) -> Result<(), CliError> {
     match cli.command {
         Command::New(args) => new::run(&args, out).await,
         Command::Dev(args) => dev::run(&args, out).await,
-        Command::Status(args) => look::status::run(&args, out).await,
+        Command::Status(args) => inspect::status::run(&args, out).await,
         Command::Dashboard(args) => dashboard::run(&args, out).await,
         Command::Call(args) => call::run(&args, out).await,
-        Command::Move(args) => change::relocate::run(&args, out).await,
+        Command::Move(args) => modify::relocate::run(&args, out).await,
         Command::Module(command) => match command {
-            ModuleCommand::List(args) => look::modules::run(&args, out).await,
-            ModuleCommand::Hosts(args) => look::hosts::run(&args, out).await,
-            ModuleCommand::Describe(args) => look::why::run(&args, out).await,
-            ModuleCommand::Tree(args) => look::tree::run(&args, out).await,
-            ModuleCommand::Graph(args) => look::graph::run(&args, out).await,
-            ModuleCommand::Top(args) => look::top::run(&args, out).await,
-            ModuleCommand::Scale(args) => change::rule::scale(&args, out).await,
-            ModuleCommand::Pin(args) => change::rule::pin(&args, out).await,
-            ModuleCommand::Unpin(args) => change::rule::unpin(&args, out).await,
-            ModuleCommand::Split(args) => change::split::run(&args, out).await,
-            ModuleCommand::Adopt(args) => change::adopt::module(&args, out).await,
+            ModuleCommand::List(args) => inspect::modules::run(&args, out).await,
+            ModuleCommand::Hosts(args) => inspect::hosts::run(&args, out).await,
+            ModuleCommand::Describe(args) => inspect::explain::run(&args, out).await,
+            ModuleCommand::Tree(args) => inspect::tree::run(&args, out).await,
+            ModuleCommand::Graph(args) => inspect::graph::run(&args, out).await,
+            ModuleCommand::Top(args) => inspect::top::run(&args, out).await,
+            ModuleCommand::Scale(args) => modify::rule::scale(&args, out).await,
+            ModuleCommand::Pin(args) => modify::rule::pin(&args, out).await,
+            ModuleCommand::Unpin(args) => modify::rule::unpin(&args, out).await,
+            ModuleCommand::Split(args) => modify::split::run(&args, out).await,
+            ModuleCommand::Adopt(args) => modify::adopt::module(&args, out).await,
         },
         Command::Node(command) => match command {
-            NodeCommand::List(args) => look::nodes::run(&args, out).await,
-            NodeCommand::Cordon(args) => change::node::cordon(&args, true, out).await,
-            NodeCommand::Uncordon(args) => change::node::cordon(&args, false, out).await,
-            NodeCommand::Drain(args) => change::drain::run(&args, out).await,
-            NodeCommand::Remove(args) => change::node::remove(&args, out).await,
+            NodeCommand::List(args) => inspect::nodes::run(&args, out).await,
+            NodeCommand::Cordon(args) => modify::node::cordon(&args, true, out).await,
+            NodeCommand::Uncordon(args) => modify::node::cordon(&args, false, out).await,
+            NodeCommand::Drain(args) => modify::drain::run(&args, out).await,
+            NodeCommand::Remove(args) => modify::node::remove(&args, out).await,
         },
         Command::Placement(command) => match command {
-            PlacementCommand::Plan(args) => change::document::plan(&args, out).await,
-            PlacementCommand::Apply(args) => change::document::apply(&args, out).await,
-            PlacementCommand::History(args) => look::history::run(&args, out).await,
-            PlacementCommand::Show(args) => look::history::show(&args, out).await,
-            PlacementCommand::Rollback(args) => change::document::rollback(&args, out).await,
+            PlacementCommand::Plan(args) => modify::document::plan(&args, out).await,
+            PlacementCommand::Apply(args) => modify::document::apply(&args, out).await,
+            PlacementCommand::History(args) => inspect::history::run(&args, out).await,
+            PlacementCommand::Show(args) => inspect::history::show(&args, out).await,
+            PlacementCommand::Rollback(args) => modify::document::rollback(&args, out).await,
         },
         Command::Delivery(command) => deliveries::run(&command, out).await,
         Command::Entity(command) => entities::run(&command, out).await,
         Command::Cluster(command) => match command {
-            ClusterCommand::Log(args) => look::events::run(&args, out).await,
-            ClusterCommand::Audit(args) => look::audit::run(&args, out).await,
-            ClusterCommand::Voters(args) => change::voters::run(&args, out).await,
+            ClusterCommand::Log(args) => inspect::events::run(&args, out).await,
+            ClusterCommand::Audit(args) => inspect::audit::run(&args, out).await,
+            ClusterCommand::Voters(args) => modify::voters::run(&args, out).await,
             ClusterCommand::CheckCompat(args) => compat::run(&args, out).await,
-            ClusterCommand::AdoptStore(args) => change::adopt::store(&args, out).await,
+            ClusterCommand::AdoptStore(args) => modify::adopt::store(&args, out).await,
         },
         Command::Ca(command) => ca::run(&command, out).await,
         Command::Keyring(command) => keyring::run(&command, out).await,
@@ -162,9 +164,11 @@ async fn run(cli: Cli) -> Result<(), CliError> {
     }
 }
 
-fn code(ran: Result<(), CliError>) -> u8 {
-    let Err(error) = ran else { return exit::OK };
-    // A closed stdout is not a failure (`outpost module list | head -1`), and neither is the result of `placement plan`.
+/// Prints the error, if any, and returns the exit code.
+fn code(result: Result<(), CliError>) -> u8 {
+    let Err(error) = result else { return exit::OK };
+    // These aren't failures: stdout is closed by pipelines like `outpost module list | head -1`, and `placement plan`
+    // has already printed its changes.
     if !matches!(error, CliError::StdoutClosed | CliError::WouldChange) {
         let _ = writeln!(io::stderr(), "error: {error}");
     }

@@ -1,65 +1,71 @@
-//! Parses and formats the metadata of calls.
+//! Parsing and formatting of gRPC metadata.
 
 use std::str::FromStr;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::{KeyAndValueRef, MetadataMap};
 
-/// A metadata entry: `authorization: Bearer TOKEN`.
+/// A metadata entry given on the command line, such as `authorization: Bearer TOKEN`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {
     name: HeaderName,
     value: HeaderValue,
 }
 
+/// Error returned when parsing an invalid [`Header`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BadHeader {
-    #[error("`{0}` has no colon; write 'KEY: VALUE'")]
+pub(crate) enum ParseHeaderError {
+    #[error("missing colon in header `{0}`: expected 'KEY: VALUE'")]
     NoColon(String),
-    #[error("key `{0}` must be of a-z 0-9 _ - .")]
+    #[error("invalid header name `{0}`: only letters, digits, `_`, `-` and `.` are allowed")]
     Key(String),
-    #[error("key `{0}` belongs to gRPC itself and can't be set")]
+    #[error("header `{0}` is reserved by gRPC and cannot be set")]
     Reserved(String),
-    #[error("a timeout is set with --timeout")]
+    #[error("header `grpc-timeout` cannot be set directly; use --timeout instead")]
     Timeout,
-    #[error("the value of `{0}` must be printable ASCII; for bytes, use a key that ends in -bin and base64")]
+    #[error(
+        "value of header `{0}` must be printable ASCII; to send binary data, base64-encode it and use a name that \
+         ends in -bin"
+    )]
     Value(String),
-    #[error("the value of `{0}` must be base64, as its key ends in -bin")]
+    #[error("value of binary header `{0}` must be valid base64")]
     NotBase64(String),
 }
 
 impl FromStr for Header {
-    type Err = BadHeader;
+    type Err = ParseHeaderError;
 
-    fn from_str(text: &str) -> Result<Self, BadHeader> {
-        let (key, value) = text.split_once(':').ok_or_else(|| BadHeader::NoColon(text.to_owned()))?;
+    fn from_str(text: &str) -> Result<Self, ParseHeaderError> {
+        let (key, value) = text.split_once(':').ok_or_else(|| ParseHeaderError::NoColon(text.to_owned()))?;
         let key = key.trim().to_ascii_lowercase();
         let value = value.trim();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
         let name = match HeaderName::from_str(&key) {
             Ok(name) if key.bytes().all(allowed) => name,
-            _ => return Err(BadHeader::Key(key)),
+            _ => return Err(ParseHeaderError::Key(key)),
         };
         match key.as_str() {
-            "grpc-timeout" => return Err(BadHeader::Timeout),
-            "te" | "content-type" | "connection" | "host" => return Err(BadHeader::Reserved(key)),
-            _ if key.starts_with("grpc-") => return Err(BadHeader::Reserved(key)),
+            "grpc-timeout" => return Err(ParseHeaderError::Timeout),
+            "te" | "content-type" | "connection" | "host" => return Err(ParseHeaderError::Reserved(key)),
+            _ if key.starts_with("grpc-") => return Err(ParseHeaderError::Reserved(key)),
             _ => {}
         }
         let printable = value.bytes().all(|byte| (0x20..=0x7e).contains(&byte));
-        let value =
-            HeaderValue::from_str(value).ok().filter(|_| printable).ok_or_else(|| BadHeader::Value(key.clone()))?;
+        let value = HeaderValue::from_str(value)
+            .ok()
+            .filter(|_| printable)
+            .ok_or_else(|| ParseHeaderError::Value(key.clone()))?;
         let header = Self { name, value };
         if key.ends_with("-bin")
             && map(std::slice::from_ref(&header)).get_bin(&key).is_none_or(|it| it.to_bytes().is_err())
         {
-            return Err(BadHeader::NotBase64(key));
+            return Err(ParseHeaderError::NotBase64(key));
         }
         Ok(header)
     }
 }
 
-/// Returns the metadata of a call.
+/// Collects `headers` into a metadata map.
 pub(crate) fn map(headers: &[Header]) -> MetadataMap {
     let mut map = HeaderMap::new();
     for header in headers {
@@ -68,8 +74,10 @@ pub(crate) fn map(headers: &[Header]) -> MetadataMap {
     MetadataMap::from_headers(map)
 }
 
-/// Returns the entries of an answer that are useful to people, as `key: value`. Binary values are in base64.
-pub(crate) fn worth_showing(map: &MetadataMap) -> Vec<(String, String)> {
+/// Returns the application-defined entries of a response's metadata, omitting HTTP and gRPC protocol headers.
+///
+/// Binary values are left base64-encoded.
+pub(crate) fn custom_entries(map: &MetadataMap) -> Vec<(String, String)> {
     let entries = map.iter().filter_map(|entry| {
         let (key, value) = match entry {
             KeyAndValueRef::Ascii(key, value) => (key.as_str(), value.as_encoded_bytes()),
@@ -97,16 +105,16 @@ mod tests {
     }
 
     #[test]
-    fn invalid_or_reserved_header_is_refused() {
+    fn invalid_or_reserved_header_is_rejected() {
         for (text, error) in [
-            ("authorization", BadHeader::NoColon("authorization".to_owned())),
-            (": value", BadHeader::Key(String::new())),
-            ("a key: value", BadHeader::Key("a key".to_owned())),
-            ("TE: trailers", BadHeader::Reserved("te".to_owned())),
-            ("grpc-status: 0", BadHeader::Reserved("grpc-status".to_owned())),
-            ("grpc-timeout: 1S", BadHeader::Timeout),
-            ("x-name: Zoë", BadHeader::Value("x-name".to_owned())),
-            ("x-id-bin: ***", BadHeader::NotBase64("x-id-bin".to_owned())),
+            ("authorization", ParseHeaderError::NoColon("authorization".to_owned())),
+            (": value", ParseHeaderError::Key(String::new())),
+            ("a key: value", ParseHeaderError::Key("a key".to_owned())),
+            ("TE: trailers", ParseHeaderError::Reserved("te".to_owned())),
+            ("grpc-status: 0", ParseHeaderError::Reserved("grpc-status".to_owned())),
+            ("grpc-timeout: 1S", ParseHeaderError::Timeout),
+            ("x-name: Zoë", ParseHeaderError::Value("x-name".to_owned())),
+            ("x-id-bin: ***", ParseHeaderError::NotBase64("x-id-bin".to_owned())),
         ] {
             assert_eq!(text.parse::<Header>(), Err(error), "{text}");
         }

@@ -1,4 +1,4 @@
-//! Finds what a name refers to: services and methods of a server, modules and nodes of a cluster.
+//! Name lookup for services, methods, modules and nodes, with suggestions for typos.
 
 use std::collections::BTreeSet;
 
@@ -7,29 +7,29 @@ use outpost_proto::{
     shard::abbreviate,
 };
 
-/// An unknown name.
+/// Error returned when a name is unknown or ambiguous.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BadName {
-    #[error("{server} has no service `{name}`{}{}", suggestion(.near), list("its services are", .services))]
-    UnknownService { server: String, name: String, near: Vec<String>, services: Vec<String> },
-    #[error("`{name}` may be any of {}; write it in full", quoted(.of, ", "))]
+pub(crate) enum LookupError {
+    #[error("service `{name}` not found on {server}{}{}", suggestion(.similar), list("available services", .services))]
+    UnknownService { server: String, name: String, similar: Vec<String>, services: Vec<String> },
+    #[error("service name `{name}` is ambiguous; use one of {}", quoted(.of, ", "))]
     AmbiguousService { name: String, of: Vec<String> },
-    #[error("service `{service}` has no method `{name}`{}{}", suggestion(.near), list("its methods are", .methods))]
-    UnknownMethod { service: String, name: String, near: Vec<String>, methods: Vec<String> },
-    #[error("there is no {what} `{name}`{}{}", suggestion(.near), list(&format!("the {what}s are"), .names))]
-    NotInCluster { what: &'static str, name: String, near: Vec<String>, names: Vec<String> },
+    #[error("method `{name}` not found in service `{service}`{}{}", suggestion(.similar), list("available methods", .methods))]
+    UnknownMethod { service: String, name: String, similar: Vec<String>, methods: Vec<String> },
+    #[error("{what} `{name}` not found{}{}", suggestion(.similar), list(&format!("available {what}s"), .names))]
+    NotInCluster { what: &'static str, name: String, similar: Vec<String>, names: Vec<String> },
 }
 
-/// Returns the module or the shard with this name.
-pub(crate) fn module<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a ClusterModule, BadName> {
+/// Looks up a module or shard by name.
+pub(crate) fn module<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a ClusterModule, LookupError> {
     cluster.module(name).ok_or_else(|| match name.split_once('/').and_then(|(module, _)| cluster.module(module)) {
         Some(module) => {
             let all = (!module.shards.is_empty()).then(|| abbreviate(module.shards.iter().map(|shard| &*shard.name)));
-            let all = all.map(|all| format!("{all}; name one of them"));
-            BadName::NotInCluster {
+            let all = all.map(|all| format!("{all} (specify a single shard)"));
+            LookupError::NotInCluster {
                 what: "shard",
                 name: name.to_owned(),
-                near: Vec::new(),
+                similar: Vec::new(),
                 names: all.into_iter().collect(),
             }
         }
@@ -37,26 +37,27 @@ pub(crate) fn module<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Cluster
     })
 }
 
-/// Returns the node with this name.
-pub(crate) fn node<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a ClusterNode, BadName> {
+/// Looks up a node by name.
+pub(crate) fn node<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a ClusterNode, LookupError> {
     let found = cluster.nodes.iter().find(|node| node.name == name);
     found.ok_or_else(|| not_in_cluster("node", name, cluster.nodes.iter().map(|node| &node.name)))
 }
 
-fn not_in_cluster<'a>(what: &'static str, name: &str, names: impl Iterator<Item = &'a String>) -> BadName {
+fn not_in_cluster<'a>(what: &'static str, name: &str, names: impl Iterator<Item = &'a String>) -> LookupError {
     let names: Vec<String> = names.cloned().collect();
-    BadName::NotInCluster { what, name: name.to_owned(), near: near(name, &names), names }
+    LookupError::NotInCluster { what, name: name.to_owned(), similar: similar(name, &names), names }
 }
 
-/// Resolves a service, and a method if the text names one. Accepts `shop.v1.Cart/Add`, `/shop.v1.Cart/Add`,
-/// `shop.v1.Cart.Add`, and the same forms without the package.
-pub(crate) fn resolve(server: &str, text: &str, services: &[String]) -> Result<(String, Option<String>), BadName> {
+/// Resolves `text` to a fully qualified service name and an optional method name.
+///
+/// Accepts `shop.v1.Cart/Add`, `/shop.v1.Cart/Add` and `shop.v1.Cart.Add`, with or without the package.
+pub(crate) fn resolve(server: &str, text: &str, services: &[String]) -> Result<(String, Option<String>), LookupError> {
     let text = text.trim_matches('/');
     if let Some((service, method)) = text.split_once('/') {
         return Ok((service_named(server, service, services)?, Some(method.to_owned())));
     }
     let as_service = service_named(server, text, services);
-    if let Err(BadName::UnknownService { .. }) = as_service
+    if let Err(LookupError::UnknownService { .. }) = as_service
         && let Some((service, method)) = text.rsplit_once('.')
         && let Ok(service) = service_named(server, service, services)
     {
@@ -65,7 +66,7 @@ pub(crate) fn resolve(server: &str, text: &str, services: &[String]) -> Result<(
     Ok((as_service?, None))
 }
 
-fn service_named(server: &str, name: &str, services: &[String]) -> Result<String, BadName> {
+fn service_named(server: &str, name: &str, services: &[String]) -> Result<String, LookupError> {
     if services.iter().any(|service| service == name) {
         return Ok(name.to_owned());
     }
@@ -73,36 +74,40 @@ fn service_named(server: &str, name: &str, services: &[String]) -> Result<String
     let named: Vec<String> = named.cloned().collect();
     match named.as_slice() {
         [one] => Ok(one.clone()),
-        [] => Err(BadName::UnknownService {
+        [] => Err(LookupError::UnknownService {
             server: server.to_owned(),
             name: name.to_owned(),
-            near: near(name, services),
+            similar: similar(name, services),
             services: services.to_vec(),
         }),
-        _ => Err(BadName::AmbiguousService { name: name.to_owned(), of: named }),
+        _ => Err(LookupError::AmbiguousService { name: name.to_owned(), of: named }),
     }
 }
 
-/// Returns at most three candidates that `name` may be a typo of, the likeliest first.
-pub(crate) fn near(name: &str, candidates: &[String]) -> Vec<String> {
-    const ALIKE: f64 = 0.8;
+/// Returns up to three candidates that are similar to `name`, best match first.
+pub(crate) fn similar(name: &str, candidates: &[String]) -> Vec<String> {
+    const MIN_SIMILARITY: f64 = 0.8;
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_lowercase();
-    // Only the last part is compared, since most packages are similar.
+    // Compare only the last segment, because a shared package prefix would make every candidate look similar.
     let score = |candidate: &String| {
         let name = last(name);
         let candidate = last(candidate);
-        // In a short name, a single typo already changes the score a lot: "Gte" for "Get".
-        let one_slip = name.len() > 2 && strsim::osa_distance(&name, &candidate) == 1;
-        strsim::jaro_winkler(&name, &candidate).max(if one_slip { 0.9 } else { 0.0 })
+        // Jaro-Winkler penalizes a single typo heavily in short names, such as "Gte" for "Get", so also check the edit
+        // distance.
+        let is_single_edit = name.len() > 2 && strsim::osa_distance(&name, &candidate) == 1;
+        strsim::jaro_winkler(&name, &candidate).max(if is_single_edit { 0.9 } else { 0.0 })
     };
-    let mut found: Vec<(f64, &String)> =
-        candidates.iter().map(|candidate| (score(candidate), candidate)).filter(|(score, _)| *score > ALIKE).collect();
+    let mut found: Vec<(f64, &String)> = candidates
+        .iter()
+        .map(|candidate| (score(candidate), candidate))
+        .filter(|(score, _)| *score > MIN_SIMILARITY)
+        .collect();
     found.sort_by(|(a, _), (b, _)| b.total_cmp(a));
     found.into_iter().take(3).map(|(_, candidate)| candidate.clone()).collect()
 }
 
-fn suggestion(near: &[String]) -> String {
-    if near.is_empty() { String::new() } else { format!("; did you mean {}?", quoted(near, " or ")) }
+fn suggestion(similar: &[String]) -> String {
+    if similar.is_empty() { String::new() } else { format!("; did you mean {}?", quoted(similar, " or ")) }
 }
 
 fn list(title: &str, names: &[String]) -> String {
@@ -113,12 +118,12 @@ fn quoted(names: &[String], between: &str) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(between)
 }
 
-/// Returns the companion that delivers the events of a module with its own tables.
+/// Returns the name of the dispatcher module that delivers events for `module` when `module` manages its own tables.
 pub(crate) fn companion(program: &DescribeResponse, module: &str) -> Option<String> {
     program.modules.iter().find(|it| it.name == module && !it.dispatcher.is_empty()).map(|it| it.dispatcher.clone())
 }
 
-/// Returns the path of `SERVICE/METHOD`. The package may be left out if the program has exactly one such service.
+/// Expands `SERVICE/METHOD` to a gRPC path, adding the package if exactly one service in the program matches.
 pub(crate) fn method_path(program: &DescribeResponse, method: &str) -> String {
     let method = method.trim_start_matches('/');
     let (short, name) = method.split_once('/').unwrap_or((method, ""));
@@ -159,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_short_name_is_refused() {
+    fn ambiguous_short_name_is_rejected() {
         let error = resolve("here", "Reflection/Info", &services()).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "`Reflection` may be any of `grpc.a.v1.Reflection`, `grpc.a.v2.Reflection`; write it in full"
+            "service name `Reflection` is ambiguous; use one of `grpc.a.v1.Reflection`, `grpc.a.v2.Reflection`"
         );
-        assert!(resolve("here", "art/Add", &services()).is_err(), "only whole parts of a name count");
+        assert!(resolve("here", "art/Add", &services()).is_err(), "a partial name segment should not match");
     }
 
     #[test]
@@ -174,19 +179,22 @@ mod tests {
         let cluster = Cluster { nodes: vec![node("node-1"), node("node-2")], ..Cluster::default() };
         assert_eq!(super::node(&cluster, "node-2").unwrap().name, "node-2");
         let error = super::node(&cluster, "nod-2").unwrap_err().to_string();
-        assert!(error.starts_with("there is no node `nod-2`; did you mean `node-2`"), "{error}");
-        assert!(error.ends_with("the nodes are:\n  node-1\n  node-2"), "{error}");
-        assert_eq!(module(&cluster, "cart").unwrap_err().to_string(), "there is no module `cart`");
+        assert!(error.starts_with("node `nod-2` not found; did you mean `node-2`"), "{error}");
+        assert!(error.ends_with("available nodes:\n  node-1\n  node-2"), "{error}");
+        assert_eq!(module(&cluster, "cart").unwrap_err().to_string(), "module `cart` not found");
     }
 
     #[test]
-    fn typo_gets_a_suggestion_and_nonsense_does_not() {
-        assert_eq!(near("shop.v1.Catalogue", &services()), ["shop.v1.Catalog"]);
-        assert_eq!(near("catlog", &services()), ["shop.v1.Catalog"]);
-        assert_eq!(near("Gte", &["List".to_owned(), "Get".to_owned()]), ["Get"]);
-        assert_eq!(near("Zebra", &services()), Vec::<String>::new());
+    fn only_similar_names_are_suggested() {
+        assert_eq!(similar("shop.v1.Catalogue", &services()), ["shop.v1.Catalog"]);
+        assert_eq!(similar("catlog", &services()), ["shop.v1.Catalog"]);
+        assert_eq!(similar("Gte", &["List".to_owned(), "Get".to_owned()]), ["Get"]);
+        assert_eq!(similar("Zebra", &services()), Vec::<String>::new());
         let error = resolve("127.0.0.1:1", "Catlog/Get", &services()).unwrap_err().to_string();
-        assert!(error.starts_with("127.0.0.1:1 has no service `Catlog`; did you mean `shop.v1.Catalog`?\n"), "{error}");
+        assert!(
+            error.starts_with("service `Catlog` not found on 127.0.0.1:1; did you mean `shop.v1.Catalog`?\n"),
+            "{error}"
+        );
         assert!(error.contains("\n  shop.v1.Cart\n"), "{error}");
     }
 }

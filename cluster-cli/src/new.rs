@@ -1,4 +1,4 @@
-//! `new`: writes a project from the files in `template/`.
+//! The `new` command, which generates a project from the files in `template/`.
 
 use std::{fs, io, path::Path};
 
@@ -6,11 +6,11 @@ use serde_json::json;
 
 use crate::{
     args::new::NewArgs,
-    error::{CliError, new::BadProject},
+    error::{CliError, new::NewProjectError},
     output::Output,
 };
 
-/// The path and the text of each file.
+/// Destination path and contents of each template file.
 const FILES: [(&str, &str); 12] = [
     (".dockerignore", include_str!("../template/gitignore.in")),
     (".gitignore", include_str!("../template/gitignore.in")),
@@ -26,69 +26,71 @@ const FILES: [(&str, &str); 12] = [
     ("values.yaml", include_str!("../template/values.yaml.in")),
 ];
 
-/// The folders of a checkout whose crates a project uses.
+/// Directories of the crates that a generated project depends on, relative to the Outpost checkout.
 const CRATES: [&str; 3] = ["node", "proto/codegen", "testkit"];
 
-/// The names of cargo's own folders, and of the crates that the project's code uses.
+/// Names that would conflict with cargo's build directories or with the project's dependencies.
 const RESERVED: [&str; 10] =
     ["build", "deps", "examples", "incremental", "axum", "outpost", "prost", "serde", "tokio", "tonic"];
-/// The names of the packages that a project gets from Outpost, after `outpost-`.
+/// Outpost packages that end up in the project's dependency graph, without their `outpost-` prefix.
 const PACKAGES: [&str; 7] = ["build", "identity", "json", "placement", "proto", "rs", "testkit"];
 
-/// The workspace gets its `repository` when its crates are published.
+/// Whether Outpost is available on crates.io. The workspace's `repository` field is only set once it is published.
 const IS_PUBLISHED: bool = !env!("CARGO_PKG_REPOSITORY").is_empty();
 
-/// The place from which a project gets Outpost's crates.
+/// Where a generated project gets the Outpost crates from.
 #[derive(Debug)]
-enum Source {
+enum DependencySource {
     Checkout(String),
     Registry,
 }
 
 pub(crate) async fn run(args: &NewArgs, out: &mut Output) -> Result<(), CliError> {
-    // Clap requires either a folder or `--options-proto`.
+    // clap guarantees that `--options-proto` was passed if there is no directory.
     let Some(dir) = &args.dir else {
         return out.print(outpost_proto::OPTIONS.trim_end()).await;
     };
     let name = name_of(dir)?;
-    let source = Source::find(args.checkout.as_deref())?;
+    let source = DependencySource::find(args.checkout.as_deref())?;
+    // Unlike `exists`, this also detects a dangling symlink.
     if dir.symlink_metadata().is_ok() {
-        return Err(BadProject::Exists(dir.clone()).into());
+        return Err(NewProjectError::Exists(dir.clone()).into());
     }
-    write(dir, name, &source).map_err(|error| BadProject::Write { path: dir.clone(), error })?;
+    write(dir, name, &source).map_err(|error| NewProjectError::Write { path: dir.clone(), error })?;
     let dir = dir.display();
     out.print(&format!(
-        "created {name} in {dir}. The first build takes some minutes:\n\n  cd {dir}\n  \
-         cargo run              # one process, at http://localhost:7000\n  \
-         cargo test             # three nodes in one test\n  \
-         outpost dev --watch    # three processes, which take each edit one by one"
+        "created project `{name}` in {dir}. The first build will take a few minutes. Next steps:\n\n  cd {dir}\n  \
+         cargo run              # Run a single node at http://localhost:7000\n  \
+         cargo test             # Run the test against a three-node cluster\n  \
+         outpost dev --watch    # Run three nodes, with a rolling restart after each edit"
     ))
     .await
 }
 
-/// Returns the name of the program. It must suit cargo, an image and Kubernetes.
-fn name_of(dir: &Path) -> Result<&str, BadProject> {
-    let bad = || BadProject::Name(dir.file_name().unwrap_or(dir.as_os_str()).display().to_string());
+/// Derives the program name from `dir`, checking that it is valid as a cargo package, container image and Kubernetes
+/// resource name.
+fn name_of(dir: &Path) -> Result<&str, NewProjectError> {
+    let bad = || NewProjectError::Name(dir.file_name().unwrap_or(dir.as_os_str()).display().to_string());
     let name = dir.file_name().and_then(|name| name.to_str()).ok_or_else(bad)?;
-    let has_good_signs = name.chars().all(|sign| matches!(sign, 'a'..='z' | '0'..='9' | '-'));
-    let has_good_ends = name.starts_with(|sign: char| sign.is_ascii_lowercase()) && !name.ends_with('-');
-    if !has_good_signs || !has_good_ends || name.len() > 40 {
+    let has_valid_chars = name.chars().all(|ch| matches!(ch, 'a'..='z' | '0'..='9' | '-'));
+    let has_valid_ends = name.starts_with(|ch: char| ch.is_ascii_lowercase()) && !name.ends_with('-');
+    if !has_valid_chars || !has_valid_ends || name.len() > 40 {
         return Err(bad());
     }
     let is_package = name.strip_prefix("outpost-").is_some_and(|rest| PACKAGES.contains(&rest));
     if is_package || RESERVED.contains(&name) {
-        return Err(BadProject::Reserved(name.to_owned()));
+        return Err(NewProjectError::Reserved(name.to_owned()));
     }
     Ok(name)
 }
 
-/// Writes the project whole, or not at all.
-fn write(dir: &Path, name: &str, source: &Source) -> io::Result<()> {
+/// Writes the project to a temporary directory and renames it into place, so that a failure leaves nothing behind.
+fn write(dir: &Path, name: &str, source: &DependencySource) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
     let parent = dir.parent().unwrap_or(&dir);
     fs::create_dir_all(parent)?;
-    let aside = tempfile::tempdir_in(parent)?;
-    let project = aside.path().join(name);
+    let staging = tempfile::tempdir_in(parent)?;
+    let project = staging.path().join(name);
     for (path, text) in FILES {
         let path = project.join(path);
         fs::create_dir_all(path.parent().unwrap_or(&project))?;
@@ -97,8 +99,8 @@ fn write(dir: &Path, name: &str, source: &Source) -> io::Result<()> {
     fs::rename(project, dir)
 }
 
-/// Replaces each `{{word}}` of a file.
-fn fill(text: &str, name: &str, source: &Source) -> String {
+/// Substitutes the `{{placeholder}}` variables in a template file.
+fn fill(text: &str, name: &str, source: &DependencySource) -> String {
     let mut text = text.replace("{{name}}", name);
     text = text.replace("{{version}}", env!("CARGO_PKG_VERSION"));
     text = text.replace("{{rust}}", env!("CARGO_PKG_RUST_VERSION"));
@@ -106,15 +108,16 @@ fn fill(text: &str, name: &str, source: &Source) -> String {
         text = text.replace(&["{{source ", dir, "}}"].concat(), &source.dependency(dir));
     }
     match source {
-        Source::Registry => text.replace("{{context}}", "").replace("{{checkout}}", ""),
-        Source::Checkout(root) => text
+        DependencySource::Registry => text.replace("{{context}}", "").replace("{{checkout}}", ""),
+        DependencySource::Checkout(root) => text
             .replace("{{context}}", &format!("--build-context outpost={} ", json!(root)))
             .replace("{{checkout}}", &format!("COPY --from=outpost {}\n", json!([".", root]))),
     }
 }
 
-impl Source {
-    fn find(checkout: Option<&Path>) -> Result<Self, BadProject> {
+impl DependencySource {
+    fn find(checkout: Option<&Path>) -> Result<Self, NewProjectError> {
+        // Default to the checkout that this binary was built from, if it still exists.
         let own = Path::new(env!("CARGO_MANIFEST_DIR"));
         let root = checkout.or(own.parent()).unwrap_or(own);
         let is_checkout = CRATES.iter().all(|dir| root.join(dir).join("Cargo.toml").is_file());
@@ -122,11 +125,11 @@ impl Source {
         match path.filter(|_| is_checkout) {
             Some(path) => Ok(Self::Checkout(path)),
             None if checkout.is_none() && IS_PUBLISHED => Ok(Self::Registry),
-            None => Err(BadProject::NoCheckout(root.to_owned())),
+            None => Err(NewProjectError::NoCheckout(root.to_owned())),
         }
     }
 
-    /// Returns a dependency as Cargo.toml writes it. TOML accepts all of JSON's escapes.
+    /// Formats the `Cargo.toml` dependency for the crate in `dir`. JSON string escapes are also valid in TOML.
     fn dependency(&self, dir: &str) -> String {
         match self {
             Self::Checkout(root) => format!("{{ path = {} }}", json!(format!("{root}/{dir}"))),
@@ -140,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_must_suit_cargo_and_kubernetes() {
+    fn name_must_be_valid_for_cargo_and_kubernetes() {
         assert_eq!(name_of(Path::new("Work/my-shop2")).unwrap(), "my-shop2");
         for bad in
             ["", ".", "Shop", "my_shop", "2shop", "shop-", "a b", "build", "outpost", "outpost-rs", &"a".repeat(41)]
@@ -150,10 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn each_word_is_filled_in_for_both_sources() {
+    fn all_placeholders_are_substituted() {
         let sources = [
-            (Source::Registry, toml::Value::from(env!("CARGO_PKG_VERSION"))),
-            (Source::Checkout("/a \"b".to_owned()), toml::toml! { path = "/a \"b/node" }.into()),
+            (DependencySource::Registry, toml::Value::from(env!("CARGO_PKG_VERSION"))),
+            (DependencySource::Checkout("/a \"b".to_owned()), toml::toml! { path = "/a \"b/node" }.into()),
         ];
         for (source, dependency) in sources {
             for (path, text) in FILES {

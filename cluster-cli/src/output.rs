@@ -1,4 +1,4 @@
-//! Writes results to stdout. No other module does.
+//! Writes command results. All output to stdout goes through this module.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use tokio::io::{AsyncWriteExt as _, Stdout};
 use crate::{error::CliError, status::printable};
 
 pub(crate) struct Output {
-    // Tokio's stdout, since Ctrl-C must end the tool even while a reader is slow.
+    // Use tokio's stdout so that Ctrl-C still works while a slow reader is blocking a write.
     stdout: Stdout,
 }
 
@@ -16,7 +16,7 @@ impl Output {
         Self { stdout: tokio::io::stdout() }
     }
 
-    /// Writes the text with a newline at its end, and flushes it, so that each answer of a stream is visible at once.
+    /// Writes `text` with a trailing newline, and flushes so that streamed responses appear immediately.
     pub(crate) async fn print(&mut self, text: &str) -> Result<(), CliError> {
         let end = if text.ends_with('\n') { "" } else { "\n" };
         let written = async {
@@ -30,27 +30,29 @@ impl Output {
         })
     }
 
-    /// Writes text from a cluster. Control characters are escaped, since the text may quote strangers.
-    pub(crate) async fn print_told(&mut self, text: &str) -> Result<(), CliError> {
+    /// Writes text received from the cluster, escaping control characters because it may contain untrusted input.
+    pub(crate) async fn print_untrusted(&mut self, text: &str) -> Result<(), CliError> {
         self.print(&printable(text)).await
     }
 
-    /// Writes a value as indented JSON.
+    /// Writes `value` as pretty-printed JSON.
     pub(crate) async fn print_json(&mut self, value: &serde_json::Value) -> Result<(), CliError> {
         self.print(&format!("{value:#}")).await
     }
 }
 
-/// Waits until the reader of stdout has closed it. `outpost call Orders/Watch ... | head -1` must end with `head`, and
-/// not with the next answer, which may never come.
+/// Completes when the reading end of stdout is closed.
+///
+/// This lets `outpost call Orders/Watch ... | head -1` exit as soon as `head` does, rather than on the next response,
+/// which may never arrive.
 pub(crate) async fn closed() {
     use std::os::fd::AsFd as _;
 
     use tokio::{io::Interest, net::unix::pipe};
 
-    // The checked constructor would make stdout non-blocking, also for other processes that share it.
+    // The checked constructor would set `O_NONBLOCK`, which would affect other processes that share this stdout.
     let watched = io::stdout().as_fd().try_clone_to_owned().and_then(pipe::Sender::from_owned_fd_unchecked);
-    // A file can't be watched, and has no reader that could close it.
+    // Regular files can't be polled, but they also have no reader that could go away.
     let Ok(stdout) = watched else { return std::future::pending().await };
     if stdout.ready(Interest::ERROR).await.is_err() {
         std::future::pending::<()>().await;

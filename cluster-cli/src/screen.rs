@@ -1,4 +1,4 @@
-//! Shows the progress of a wait on stderr, since stdout has only the result.
+//! Progress reporting for commands that wait. Progress goes to stderr so that stdout contains only the result.
 
 use std::{
     io::{self, IsTerminal as _, Write as _},
@@ -7,18 +7,20 @@ use std::{
 
 use crate::text::elapsed;
 
-/// The progress display. On a terminal, one line is overwritten again and again. Elsewhere, each change prints a line.
+/// A progress display.
+///
+/// On a terminal, the status line is updated in place. Otherwise, each change is printed on a new line.
 #[derive(Debug)]
-pub(crate) struct Screen {
+pub(crate) struct ProgressDisplay {
     terminal: bool,
     last: String,
     last_after: Duration,
 }
 
-/// The shortest time between two progress lines of one phase, where output is no terminal.
-const MORE: Duration = Duration::from_secs(1);
+/// Minimum interval between progress lines within a phase when stderr is not a terminal.
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Screen {
+impl ProgressDisplay {
     pub(crate) fn stderr() -> Self {
         Self { terminal: io::stderr().is_terminal(), last: String::new(), last_after: Duration::ZERO }
     }
@@ -27,7 +29,7 @@ impl Screen {
         self.terminal
     }
 
-    /// Prints a phase that has been reached. The line stays on the screen.
+    /// Prints a permanent line to mark the start of a new phase.
     pub(crate) fn step(&mut self, after: Duration, text: &str) {
         if self.last != text {
             let _ = writeln!(io::stderr(), "{}{:>9}  {text}", self.clear(), elapsed(after));
@@ -36,18 +38,18 @@ impl Screen {
         }
     }
 
-    /// Shows the progress within the current phase. Where output is no terminal, most updates are skipped.
+    /// Reports progress within the current phase. Updates are rate limited if stderr is not a terminal.
     pub(crate) fn more(&mut self, after: Duration, text: &str) {
-        if self.terminal || after.saturating_sub(self.last_after) >= MORE {
+        if self.terminal || after.saturating_sub(self.last_after) >= MIN_UPDATE_INTERVAL {
             self.now(after, text);
         }
     }
 
-    /// Shows the current state. The next such line replaces this one.
+    /// Updates the status line.
     pub(crate) fn now(&mut self, after: Duration, text: &str) {
         let shown = format!("{:>9}  {text}", elapsed(after));
         if self.terminal {
-            // A line that wraps could not be erased.
+            // Truncate to the terminal width, because clearing only erases the last row of a wrapped line.
             let shown: String = shown.chars().take(usize::from(width())).collect();
             let _ = write!(io::stderr(), "{}{shown}", self.clear());
         } else if self.last != text {
@@ -62,7 +64,7 @@ impl Screen {
     }
 }
 
-impl Drop for Screen {
+impl Drop for ProgressDisplay {
     fn drop(&mut self) {
         let _ = write!(io::stderr(), "{}", self.clear());
     }

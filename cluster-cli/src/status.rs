@@ -1,4 +1,4 @@
-//! Formats a gRPC status for people.
+//! Human-readable formatting of gRPC errors.
 
 use std::{error::Error, fmt, io};
 
@@ -8,9 +8,11 @@ use prost::Message as _;
 use prost_reflect::DescriptorPool;
 use tonic::{Code, Status};
 
-use crate::metadata::worth_showing;
+use crate::metadata::custom_entries;
 
-/// An error from a server: the status on one line, followed by one line for each metadata entry and each detail.
+/// An error status returned by a gRPC call.
+///
+/// It is displayed as the code and message, followed by one line for each metadata entry and error detail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServerError {
     code: Code,
@@ -19,19 +21,21 @@ pub(crate) struct ServerError {
 }
 
 impl ServerError {
-    /// Formats a status. `types` has the message types of details that are not in google.rpc.
+    /// Creates an error from a gRPC status.
+    ///
+    /// `types` is used to decode error details other than the standard `google.rpc` types.
     pub(crate) fn new(status: &Status, types: Option<&DescriptorPool>) -> Self {
         let mut notes: Vec<String> =
-            worth_showing(status.metadata()).into_iter().map(|(key, value)| format!("{key}: {value}")).collect();
+            custom_entries(status.metadata()).into_iter().map(|(key, value)| format!("{key}: {value}")).collect();
         notes.extend(details(status.details(), types));
         let mut message = status.message().to_owned();
-        // A status from the server has no source. A status that was made on this side has one.
+        // Only a status created locally, such as for a transport error, has a source. One sent by the server does not.
         if let Some(cause) = status.source() {
             let cause = self::cause(cause);
             if !message.contains(&cause) {
                 message = if message.is_empty() { cause } else { format!("{message}: {cause}") };
             }
-            notes.push("the connection or the stream broke before the call ended".to_owned());
+            notes.push("the connection or stream was interrupted before the call completed".to_owned());
         }
         Self { code: status.code(), message, notes }
     }
@@ -51,19 +55,21 @@ impl fmt::Display for ServerError {
     }
 }
 
-/// Escapes control characters. The text comes from a stranger, and must not control the terminal.
+/// Escapes control characters other than newlines, so that untrusted text cannot inject terminal escape sequences.
 pub(crate) fn printable(text: &str) -> String {
-    text.chars().fold(String::with_capacity(text.len()), |mut shown, character| {
+    text.chars().fold(String::with_capacity(text.len()), |mut rendered, character| {
         if character.is_control() && character != '\n' {
-            shown.extend(character.escape_default());
+            rendered.extend(character.escape_default());
         } else {
-            shown.push(character);
+            rendered.push(character);
         }
-        shown
+        rendered
     })
 }
 
-/// Returns the root cause of an error, on one line. The text of the operating system says most: "connection refused".
+/// Returns the root cause of an error as a short message, such as "connection refused".
+///
+/// The search stops at the first OS error, since that is usually the most informative.
 pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
     let mut deepest = error;
     while let Some(source) = deepest.source() {
@@ -77,6 +83,7 @@ pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
         Some((text, _)) => text,
         None => &deepest,
     };
+    // Lowercase the first letter so that the text can be embedded in a message, unless it starts an acronym.
     let mut characters = text.chars();
     match characters.next() {
         Some(first) if characters.clone().next().is_some_and(char::is_lowercase) => {
@@ -91,12 +98,12 @@ fn details(bytes: &[u8], types: Option<&DescriptorPool>) -> Vec<String> {
         return Vec::new();
     }
     let Ok(status) = tonic_types::Status::decode(bytes) else {
-        return vec![format!("details: {} bytes that are no google.rpc.Status", bytes.len())];
+        return vec![format!("details: {} bytes (not a valid google.rpc.Status)", bytes.len())];
     };
     let mut pool = types.cloned().unwrap_or_else(DescriptorPool::global);
-    // This fails if the server sent its own version of these files. Then the pool has them already.
+    // This fails if the pool already contains the server's own copy of these files, which works just as well.
     let _ = pool.decode_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET);
-    let shown = status.details.into_iter().map(|detail| {
+    let rendered = status.details.into_iter().map(|detail| {
         let name = detail.type_url.rsplit('/').next().unwrap_or_default();
         let json = pool
             .get_message_by_name(name)
@@ -106,7 +113,7 @@ fn details(bytes: &[u8], types: Option<&DescriptorPool>) -> Vec<String> {
             None => format!("{name}: {} bytes", detail.value.len()),
         }
     });
-    shown.collect()
+    rendered.collect()
 }
 
 #[cfg(test)]
@@ -116,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_shows_code_message_metadata_and_details() {
+    fn error_shows_code_message_metadata_and_details() {
         let details = ErrorDetails::with_bad_request_violation("review.rating", "must be 1 to 5");
         let mut status = Status::with_error_details(Code::InvalidArgument, "bad review", details);
         status.metadata_mut().insert("x-request-id", "42".parse().unwrap());

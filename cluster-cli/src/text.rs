@@ -1,4 +1,4 @@
-//! Formats pieces of text that several commands print.
+//! Text formatting helpers shared by several commands.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -7,7 +7,7 @@ use std::{
 
 pub(crate) use outpost_proto::text::table;
 
-/// Joins a list: `a, b`. An empty list becomes a dash, since an empty column would look like a bug.
+/// Joins `items` with commas. An empty list is shown as `-`, so that table cells are never blank.
 pub(crate) fn list<S: AsRef<str>>(items: &[S]) -> String {
     let items: Vec<&str> = items.iter().map(AsRef::as_ref).collect();
     dash(&items.join(", "))
@@ -17,26 +17,26 @@ pub(crate) fn dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 
-/// Lists the nodes whose part an answer lacks.
+/// Formats a note for each node or shard that is missing from a result.
 pub(crate) fn no_response(problems: &[String]) -> String {
-    problems.iter().map(|problem| format!("without {problem}\n")).collect()
+    problems.iter().map(|problem| format!("results are incomplete: {problem}\n")).collect()
 }
 
-/// Formats a count: `1 node`, `2 nodes`.
+/// Formats a count with a pluralized noun, such as `1 node` or `2 nodes`.
 pub(crate) fn count(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Formats milliseconds since 1970 as UTC.
+/// Formats a Unix timestamp in milliseconds as an RFC 3339 time in UTC.
 pub(crate) fn time(at_ms: u64) -> String {
-    // The format has no years after 9999.
+    // RFC 3339 can't represent years after 9999.
     match UNIX_EPOCH.checked_add(Duration::from_millis(at_ms)) {
         Some(at) if at_ms < 253_402_300_800_000 => humantime::format_rfc3339_seconds(at).to_string(),
         _ => format!("{at_ms} ms since 1970"),
     }
 }
 
-/// Formats a duration with few digits: `34 ms`, `12.3 s`.
+/// Formats a duration compactly, such as `34 ms` or `12.3 s`.
 pub(crate) fn elapsed(elapsed: Duration) -> String {
     match elapsed.as_millis() {
         milliseconds @ 0..10_000 => format!("{milliseconds} ms"),
@@ -44,13 +44,14 @@ pub(crate) fn elapsed(elapsed: Duration) -> String {
     }
 }
 
-/// Formats a size: `512 B`, `12.3 MiB`.
+/// Formats a size in binary units, such as `512 B` or `12.3 MiB`.
 pub(crate) fn bytes(bytes: u64) -> String {
     bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
+/// An ANSI foreground color. The discriminant is the SGR code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Colour {
+pub(crate) enum Color {
     Red = 31,
     Green = 32,
     Yellow = 33,
@@ -59,13 +60,13 @@ pub(crate) enum Colour {
     Cyan = 36,
 }
 
-/// Colours a text if `colours` is true.
-pub(crate) fn paint(text: &str, colour: Colour, colours: bool) -> String {
-    if colours { format!("\u{1b}[{}m{text}\u{1b}[0m", colour as u8) } else { text.to_owned() }
+/// Wraps `text` in ANSI color codes, unless colors are disabled.
+pub(crate) fn paint(text: &str, color: Color, colors: bool) -> String {
+    if colors { format!("\u{1b}[{}m{text}\u{1b}[0m", color as u8) } else { text.to_owned() }
 }
 
-/// Returns whether stdout is a terminal whose user wants colours (<https://no-color.org>).
-pub(crate) fn colours() -> bool {
+/// Returns `true` if stdout is a terminal and [`NO_COLOR`](https://no-color.org) is not set.
+pub(crate) fn colors() -> bool {
     io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_has_no_empty_cells_or_trailing_blanks() {
+    fn table_has_no_empty_cells_or_trailing_whitespace() {
         let text =
             table(["NAME", "LABELS"], [["a".to_owned(), list::<&str>(&[])], ["bc".to_owned(), list(&["x", "y"])]]);
         assert_eq!(text, " NAME  LABELS\n a     -\n bc    x, y\n");
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_in_powers_of_two() {
+    fn sizes_use_binary_units() {
         let kib = 1024;
         let mib = 1024 * 1024;
         let shown = [0, 512, 3 * kib / 2, 64 * mib, 123 * mib / 10].map(bytes);
@@ -97,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn text_is_coloured_only_on_request() {
-        assert_eq!(paint("+", Colour::Green, true), "\u{1b}[32m+\u{1b}[0m");
-        assert_eq!(paint("+", Colour::Green, false), "+");
+    fn text_is_colored_only_when_enabled() {
+        assert_eq!(paint("+", Color::Green, true), "\u{1b}[32m+\u{1b}[0m");
+        assert_eq!(paint("+", Color::Green, false), "+");
     }
 }

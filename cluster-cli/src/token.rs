@@ -1,4 +1,4 @@
-//! Creates tokens for operators without a certificate: `token`.
+//! The `token` command, which generates bearer tokens for operators who don't have a certificate.
 
 use std::{
     fs,
@@ -20,54 +20,54 @@ use crate::{
     output::Output,
 };
 
-/// The latest time of a token, since times are written with a four-digit year.
+/// Upper bound on a token's expiry time, since RFC 3339 timestamps have a four-digit year.
 const YEAR_9999: Duration = Duration::from_secs(253_370_764_800);
 
-/// Reads a token from a file.
+/// Reads a token from a file, ignoring a byte order mark and surrounding whitespace.
 pub(crate) fn read(path: &Path) -> Result<Token, CliError> {
     let text = fs::read_to_string(path).map_err(|error| CliError::File { path: path.to_owned(), error })?;
     text.trim_start_matches('\u{feff}')
         .trim()
         .parse()
-        .map_err(|error| CliError::Refusal(format!("{}: {error}", path.display())))
+        .map_err(|error| CliError::InvalidInput(format!("{}: {error}", path.display())))
 }
 
 pub(crate) async fn run(command: &TokenCommand, out: &mut Output) -> Result<(), CliError> {
     let TokenCommand::Generate(TokenGenerateArgs { out: file, good_for, output }) = command;
     let until = good_for.map(until).transpose()?;
     let token = Token::new(rand::random());
-    // Nodes get only the hash of the token.
-    let known = until.map_or(token.hash().to_string(), |until| format!("{} until {until}", token.hash()));
+    // Nodes are only ever given the token's hash.
+    let hash_entry = until.map_or(token.hash().to_string(), |until| format!("{} until {until}", token.hash()));
     let secret = token.secret();
     if let Some(path) = file {
-        // An existing file is never replaced: it may hold the only copy of another token.
+        // Never overwrite an existing file, since it may hold the only copy of another token.
         files::create(path, format!("{secret}\n").as_bytes()).map_err(|error| {
             let remedy = match error.kind() {
-                ErrorKind::AlreadyExists => "; a token never takes the place of another: name a new file",
+                ErrorKind::AlreadyExists => "; existing files are never overwritten, so choose a different path",
                 _ => "",
             };
-            CliError::Refusal(format!("can't make {}: {error}{remedy}", path.display()))
+            CliError::InvalidInput(format!("failed to create `{}`: {error}{remedy}", path.display()))
         })?;
     }
     match (output, file) {
-        (DataOutput::Table, None) => out.print(&format!("{secret}\n{}", setting(&known))).await,
-        (DataOutput::Table, Some(_)) => out.print(&setting(&known)).await,
-        (DataOutput::Json, None) => out.print_json(&json!({ "token": secret, "token_sha256": known })).await,
-        (DataOutput::Json, Some(path)) => out.print_json(&json!({ "file": path, "token_sha256": known })).await,
+        (DataOutput::Table, None) => out.print(&format!("{secret}\n{}", setting(&hash_entry))).await,
+        (DataOutput::Table, Some(_)) => out.print(&setting(&hash_entry)).await,
+        (DataOutput::Json, None) => out.print_json(&json!({ "token": secret, "token_sha256": hash_entry })).await,
+        (DataOutput::Json, Some(path)) => out.print_json(&json!({ "file": path, "token_sha256": hash_entry })).await,
     }
 }
 
-/// Returns the line for the file that `admin.operators` names.
-fn setting(known: &str) -> String {
-    format!("token_sha256 = [\"{known}\"]")
+/// Formats the line to add to the `admin.operators` file.
+fn setting(hash_entry: &str) -> String {
+    format!("token_sha256 = [\"{hash_entry}\"]")
 }
 
-/// Returns the end of a token's validity, as a full second in UTC.
+/// Returns the expiry time of a token that is valid for `good_for`, as an RFC 3339 timestamp.
 fn until(good_for: Duration) -> Result<String, CliError> {
-    #[expect(clippy::disallowed_methods, reason = "it is for the wall clock of nodes")]
+    #[expect(clippy::disallowed_methods, reason = "nodes compare the expiry to wall-clock time")]
     let now = SystemTime::now();
     let at =
         now.checked_add(good_for).filter(|at| at.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|at| at < YEAR_9999));
-    let at = at.ok_or_else(|| CliError::Refusal("--for ends after the year 9999; leave it out".to_owned()))?;
+    let at = at.ok_or_else(|| CliError::InvalidInput("--for is too large: the token would expire after the year 9999; omit it to create a token that never expires".to_owned()))?;
     Ok(humantime::format_rfc3339_seconds(at).to_string())
 }

@@ -1,8 +1,10 @@
-//! Turns the counters of nodes into answers. All but [`measure`] is pure.
+//! Derives call rates and latency breakdowns from the nodes' traffic counters.
+//!
+//! Only [`measure`] performs I/O.
 //!
 //! ```text
-//! counters, twice ─▶ rates ─┬─▶ the call graph
-//!                           └─▶ diagnosis: where a module's time goes
+//! two readings ─▶ rates ─┬─▶ call graph
+//!                        └─▶ diagnosis: latency breakdown per module
 //! ```
 
 pub(crate) mod diagnosis;
@@ -12,20 +14,22 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::{admin::Admin, error::CliError, screen::Screen};
-use rates::Rates;
+use crate::{admin::Admin, error::CliError, screen::ProgressDisplay};
+use rates::TrafficRates;
 
-/// Counts the calls of the cluster for a while. Names the nodes that do not answer on stderr.
-pub(crate) async fn measure(admin: &Admin, window: Duration) -> Result<Rates, CliError> {
+/// Measures the cluster's call rates over `window`.
+///
+/// Nodes that do not respond are reported on stderr.
+pub(crate) async fn measure(admin: &Admin, window: Duration) -> Result<TrafficRates, CliError> {
     let before = admin.traffic().await?;
-    let mut screen = Screen::stderr();
+    let mut screen = ProgressDisplay::stderr();
     if window > Duration::from_secs(1) {
-        screen.step(Duration::ZERO, &format!("counting calls for {}", humantime::format_duration(window)));
+        screen.step(Duration::ZERO, &format!("sampling calls for {}", humantime::format_duration(window)));
     }
     tokio::time::sleep(window).await;
     let after = admin.traffic().await?;
     for problem in &after.problems {
-        screen.step(window, &crate::status::printable(&format!("without {problem}")));
+        screen.step(window, &crate::status::printable(&format!("missing metrics from {problem}")));
     }
-    Ok(Rates::between(&before, &after))
+    Ok(TrafficRates::between(&before, &after))
 }

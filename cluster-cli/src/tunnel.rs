@@ -1,5 +1,7 @@
-//! Connects to nodes in a Kubernetes cluster with `kubectl port-forward`, which uses the user's rights and the login of
-//! the kubeconfig. A tunnel leads to one pod, and ends with that pod.
+//! Connects to nodes in Kubernetes through `kubectl port-forward`.
+//!
+//! Running `kubectl` reuses the user's kubeconfig, including its credentials and permissions. Each tunnel is bound to a
+//! single pod and closes when that pod terminates.
 
 use std::{
     io,
@@ -18,60 +20,62 @@ use tokio::{
 
 use crate::address::Address;
 
-/// The time limit for `kubectl`. A plugin of the kubeconfig may have to log in.
-const LIMIT: Duration = Duration::from_secs(30);
-/// The most bytes that are read of `kubectl`'s output.
+/// How long to wait for `kubectl`. This is generous because a credential plugin may have to log in first.
+const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of bytes of `kubectl` output to buffer.
 const MAX_OUTPUT: u64 = 4 << 10;
 
-/// The place of the nodes in Kubernetes.
+/// The Kubernetes resource that runs the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Place {
-    /// The target of `kubectl port-forward`: `statefulset/shop`, `pod/shop-0`.
+pub(crate) struct KubernetesTarget {
+    /// Resource to pass to `kubectl port-forward`, such as `statefulset/shop` or `pod/shop-0`.
     pub(crate) target: String,
-    /// The namespace. `None` is the namespace of the kubeconfig's context.
+    /// Namespace of the resource. Defaults to the namespace of the kubeconfig context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,
-    /// The context of the kubeconfig. `None` is the current context.
+    /// Kubeconfig context to use. Defaults to the current context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) context: Option<String>,
 }
 
-/// The reason why no tunnel could be opened.
+/// Error returned by [`Tunnel::open`].
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoTunnel {
-    #[error("can't run kubectl, which leads to {place}: {error}; install it, or set an address with --node")]
-    NotThere { place: String, error: io::Error },
-    #[error("kubectl port-forward {place} {status}: {said}")]
-    Ended { place: String, status: ExitStatus, said: String },
+pub(crate) enum TunnelError {
     #[error(
-        "kubectl port-forward {place} did not begin within {}; does `kubectl get pods` work?",
-        humantime::format_duration(LIMIT)
+        "failed to run kubectl to connect to {location}: {error}; install kubectl, or specify an address with --node"
     )]
-    TooSlow { place: String },
-    #[error("kubectl port-forward {place} said `{said}`, which is no address")]
-    Unknown { place: String, said: String },
+    Spawn { location: String, error: io::Error },
+    #[error("kubectl port-forward to {location} failed ({status}): {output}")]
+    Exited { location: String, status: ExitStatus, output: String },
+    #[error(
+        "kubectl port-forward to {location} did not start within {}; check that `kubectl get pods` works",
+        humantime::format_duration(KUBECTL_TIMEOUT)
+    )]
+    TimedOut { location: String },
+    #[error("unexpected output from kubectl port-forward to {location}: expected a local address, got `{output}`")]
+    UnexpectedOutput { location: String, output: String },
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for KubernetesTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.target)?;
         if let Some(namespace) = &self.namespace {
-            write!(f, " of namespace {namespace}")?;
+            write!(f, " in namespace {namespace}")?;
         }
         Ok(())
     }
 }
 
-/// A process that forwards a port of this machine. The process ends when the tunnel is dropped.
+/// A running `kubectl port-forward` process, which is killed when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct Tunnel {
-    /// The local end of the tunnel.
+    /// Local address of the tunnel.
     pub(crate) address: Address,
     _open: Arc<Forwarder>,
 }
 
-/// The process and the task that reads its output. Dropping this value ends both.
+/// Owns the `kubectl` process and the tasks that drain its output, and stops them when dropped.
 #[derive(Debug)]
 struct Forwarder {
     _child: Child,
@@ -79,33 +83,34 @@ struct Forwarder {
 }
 
 impl Tunnel {
-    /// Opens a tunnel to a port of the pods at this place.
+    /// Forwards a free local port to `port` on one of the target's pods.
     ///
     /// # Errors
-    /// The error output of `kubectl`.
+    /// Returns an error if `kubectl` cannot be run, exits early or does not start forwarding in time.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the process.
-    pub(crate) async fn open(place: &Place, port: u16) -> Result<Self, NoTunnel> {
+    /// This method is cancel safe. Dropping the future kills the `kubectl` process.
+    pub(crate) async fn open(location: &KubernetesTarget, port: u16) -> Result<Self, TunnelError> {
         let mut command = Command::new("kubectl");
         let named = |flag: &str, value: &Option<String>| value.as_ref().map(|value| format!("{flag}={value}"));
-        command.args(named("--context", &place.context)).args(named("--namespace", &place.namespace));
-        command.args(["port-forward", "--address", "127.0.0.1", &place.target, &format!(":{port}")]);
+        command.args(named("--context", &location.context)).args(named("--namespace", &location.namespace));
+        command.args(["port-forward", "--address", "127.0.0.1", &location.target, &format!(":{port}")]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        let told = place.to_string();
-        let mut child = command.spawn().map_err(|error| NoTunnel::NotThere { place: told.clone(), error })?;
+        let label = location.to_string();
+        let mut child = command.spawn().map_err(|error| TunnelError::Spawn { location: label.clone(), error })?;
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
-        let mut lines = BufReader::new(stdout.expect("it is piped").take(MAX_OUTPUT)).lines();
-        let Ok(line) = timeout(LIMIT, lines.next_line()).await else {
-            return Err(NoTunnel::TooSlow { place: told });
+        let mut lines = BufReader::new(stdout.expect("stdout is piped").take(MAX_OUTPUT)).lines();
+        let Ok(line) = timeout(KUBECTL_TIMEOUT, lines.next_line()).await else {
+            return Err(TunnelError::TimedOut { location: label });
         };
-        let Ok(Some(line)) = line else { return Err(ended(told, child, stderr.expect("it is piped")).await) };
-        // The line is "Forwarding from 127.0.0.1:40123 -> 7001".
+        let Ok(Some(line)) = line else { return Err(exit_error(label, child, stderr.expect("stderr is piped")).await) };
+        // The line looks like "Forwarding from 127.0.0.1:40123 -> 7001".
         let address = line.strip_prefix("Forwarding from ").and_then(|rest| rest.split(' ').next()?.parse().ok());
-        let address = address.ok_or(NoTunnel::Unknown { place: told, said: line })?;
-        // `kubectl` writes a line for each connection. If nobody read these lines, the pipe would fill up and block it.
+        let address = address.ok_or(TunnelError::UnexpectedOutput { location: label, output: line })?;
+        // `kubectl` logs a line for every connection, so keep draining its output or it would block on a full pipe.
         let mut rest = lines.into_inner().into_inner().into_inner();
-        let mut errors = stderr.expect("it is piped");
+        let mut errors = stderr.expect("stderr is piped");
         let mut drain = JoinSet::new();
         drain.spawn(async move { drop(tokio::io::copy(&mut rest, &mut tokio::io::sink()).await) });
         drain.spawn(async move { drop(tokio::io::copy(&mut errors, &mut tokio::io::sink()).await) });
@@ -113,11 +118,12 @@ impl Tunnel {
     }
 }
 
-async fn ended(place: String, mut child: Child, stderr: ChildStderr) -> NoTunnel {
-    let mut said = String::new();
-    let _ = timeout(LIMIT, stderr.take(MAX_OUTPUT).read_to_string(&mut said)).await;
+/// Builds an error from the exit status and stderr of a `kubectl` process that exited early.
+async fn exit_error(location: String, mut child: Child, stderr: ChildStderr) -> TunnelError {
+    let mut output = String::new();
+    let _ = timeout(KUBECTL_TIMEOUT, stderr.take(MAX_OUTPUT).read_to_string(&mut output)).await;
     match child.wait().await {
-        Ok(status) => NoTunnel::Ended { place, status, said: said.trim().to_owned() },
-        Err(error) => NoTunnel::NotThere { place, error },
+        Ok(status) => TunnelError::Exited { location, status, output: output.trim().to_owned() },
+        Err(error) => TunnelError::Spawn { location, error },
     }
 }

@@ -1,8 +1,8 @@
-# What each alert of the chart fires on, and what not. `promtool test rules alerts.test.yaml`
+# Unit tests for the chart's alerting rules. Run them with `promtool test rules alerts.test.yaml`.
 rule_files: [../helm/outpost/files/alerts.yaml]
 evaluation_interval: 30s
 tests:
-  - name: a cluster that is well tells nothing
+  - name: no alerts fire for a healthy cluster
     interval: 30s
     input_series:
       - {series: 'outpost_cluster_modules{namespace="a",job="shop",instance="a",state="unplaced"}', values: 0x60}
@@ -32,24 +32,24 @@ tests:
     alert_rule_test:
       - {eval_time: 25m, alertname: OutpostModuleUnplaced}
       - {eval_time: 25m, alertname: OutpostModuleDegraded}
-      - {eval_time: 25m, alertname: OutpostNotJoined}
+      - {eval_time: 25m, alertname: OutpostNodeNotJoined}
       - {eval_time: 25m, alertname: OutpostNoLeader}
       - {eval_time: 25m, alertname: OutpostLeaseLost}
       - {eval_time: 25m, alertname: OutpostVoterUnreachable}
       - {eval_time: 25m, alertname: OutpostModuleFailed}
       - {eval_time: 25m, alertname: OutpostModuleImpaired}
       - {eval_time: 25m, alertname: OutpostDeadLetters}
-      - {eval_time: 25m, alertname: OutpostDeliveriesLate}
+      - {eval_time: 25m, alertname: OutpostDeliveryLagHigh}
       - {eval_time: 25m, alertname: OutpostJobFailing}
-      - {eval_time: 25m, alertname: OutpostModuleErrors}
-      - {eval_time: 25m, alertname: OutpostPanics}
+      - {eval_time: 25m, alertname: OutpostModuleHighErrorRate}
+      - {eval_time: 25m, alertname: OutpostModulePanics}
       - {eval_time: 25m, alertname: OutpostMoveStuck}
       - {eval_time: 25m, alertname: OutpostCertificateNotRenewed}
-      - {eval_time: 25m, alertname: OutpostCertificateExpires}
-      - {eval_time: 25m, alertname: OutpostFilesUnusable}
-      - {eval_time: 25m, alertname: OutpostGossipForged}
+      - {eval_time: 25m, alertname: OutpostCertificateExpiringSoon}
+      - {eval_time: 25m, alertname: OutpostTrustFilesInvalid}
+      - {eval_time: 25m, alertname: OutpostGossipAuthFailures}
 
-  - name: one that is not
+  - name: all alerts fire for an unhealthy cluster
     interval: 30s
     input_series:
       - {series: 'outpost_cluster_modules{namespace="a",job="shop",instance="a",state="unplaced"}', values: 2x60}
@@ -83,138 +83,171 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, severity: critical}
             exp_annotations:
-              summary: "2 modules are nowhere: no node may host them, or none is left"
-              description: Calls of them wait, and then fail. `outpost status` names them, `outpost module describe MODULE` says why.
+              summary: One or more modules are not placed on any node.
+              description: >-
+                2 module(s) cannot be placed because no eligible node is available. Calls to these modules will wait and
+                then fail. Run `outpost status` to list the affected modules and `outpost module describe MODULE` to
+                find the cause.
       - eval_time: 25m
         alertname: OutpostModuleDegraded
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, severity: critical}
             exp_annotations:
-              summary: 1 modules lack hosts
+              summary: One or more modules have fewer hosts than desired.
               description: >-
-                A module that one node hosts at a time is not served at all: its node is dead, and no other takes it. One with
-                several hosts has fewer than it should. `outpost status` names them, `outpost module describe MODULE` says why.
-      - {eval_time: 9m, alertname: OutpostNotJoined}
+                1 module(s) are degraded. Either an exclusive module is down because its host died and failover has not
+                happened, or a replicated module is missing replicas. Run `outpost status` to list the affected modules
+                and `outpost module describe MODULE` to find the cause.
+      - {eval_time: 9m, alertname: OutpostNodeNotJoined}
       - eval_time: 25m
-        alertname: OutpostNotJoined
+        alertname: OutpostNodeNotJoined
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, severity: critical}
             exp_annotations:
-              summary: a has not joined its cluster
+              summary: Node has not joined the cluster.
               description: >-
-                It serves nothing. Its log says what it waits for: nodes that it can't find, or a quorum of the voters, which
-                it can't tell of before it has joined.
+                Node a has not joined the cluster after 10 minutes and is not serving traffic. It may be unable to
+                discover its peers, or the cluster may have lost quorum. Check the node logs.
       - {eval_time: 30s, alertname: OutpostNoLeader}
       - eval_time: 25m
         alertname: OutpostNoLeader
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, severity: critical}
             exp_annotations:
-              summary: no node knows who leads the placement log
+              summary: Cluster has no leader.
               description: >-
-                Most voters are gone. Modules that one node hosts at a time are served no more once leases have ended, and
-                nothing can be moved. Bring voters back: docs/kubernetes.md, Lose the quorum.
+                No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
+                voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire.
+                See docs/kubernetes.md for how to restore quorum.
       - eval_time: 25m
         alertname: OutpostLeaseLost
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, severity: critical}
             exp_annotations:
-              summary: a has lost touch with the cluster, and serves no module that one node hosts at a time
-              description: It can't reach the leader, or its clock or its threads stood still. Look at its log, and at the network.
+              summary: Node has lost its lease.
+              description: >-
+                Node a has not held a valid lease for more than 1 minute and is not serving exclusive modules. It may be
+                unable to reach the leader, or its clock or threads may have stalled. Check the node logs and network
+                connectivity.
       - eval_time: 25m
         alertname: OutpostVoterUnreachable
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, severity: warning}
             exp_annotations:
-              summary: 1 voters can't be reached
-              description: One more may cost the quorum. `outpost cluster voters` names them.
+              summary: One or more voters are unreachable.
+              description: >-
+                1 voter(s) have been unreachable for more than 10 minutes. The cluster may lose quorum if another voter
+                fails. Run `outpost cluster voters` to list the affected nodes.
       - eval_time: 25m
         alertname: OutpostModuleFailed
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, module: cart, severity: warning}
             exp_annotations:
-              summary: module cart does not start on a
-              description: Its factory fails again and again. The node's log has the error, and so has `outpost status`.
+              summary: Module is failing to start.
+              description: >-
+                Module cart has been failing to start on a for more than 5 minutes. Check the node logs or run
+                `outpost status` to see the error from its factory.
       - eval_time: 25m
         alertname: OutpostModuleImpaired
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: store, severity: critical}
             exp_annotations:
-              summary: "module cart has a problem: store"
-              description: Its state is not saved or can't be used. `outpost status` has the error.
+              summary: Module is reporting a problem.
+              description: >-
+                Module cart has been reporting a problem of kind store for more than 2 minutes and may be unable to save
+                or load its state. Run `outpost status` to see the error.
       - eval_time: 25m
         alertname: OutpostDeadLetters
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: call, target: mail, severity: critical}
             exp_annotations:
-              summary: module cart has dead letters of kind call
-              description: They wait for an operator. `outpost delivery list MODULE --dead-letters` has the errors.
+              summary: Module has dead letters.
+              description: >-
+                Module cart has dead-lettered call deliveries that must be retried or discarded manually. Run
+                `outpost delivery list cart --dead-letters` to see the errors.
       - eval_time: 25m
-        alertname: OutpostDeliveriesLate
+        alertname: OutpostDeliveryLagHigh
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: reminder, severity: critical}
             exp_annotations:
-              summary: module cart has late deliveries of kind reminder
-              description: The receiver fails, is missing or is too slow. `outpost delivery list` has the last error.
+              summary: Deliveries are falling behind.
+              description: >-
+                The oldest reminder delivery for module cart is more than 1 minute overdue. The receiver may be failing,
+                unavailable or too slow. Run `outpost delivery list` to see the most recent error.
       - eval_time: 25m
         alertname: OutpostJobFailing
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, target: nightly, severity: warning}
             exp_annotations:
-              summary: job nightly of module cart is failing
-              description: This lasts until a run succeeds. `outpost delivery list MODULE` has the last error.
+              summary: Scheduled job is failing.
+              description: >-
+                Job nightly in module cart is failing. This alert will resolve after the next successful run. Run
+                `outpost delivery list cart` to see the most recent error.
       - eval_time: 25m
-        alertname: OutpostModuleErrors
-        exp_alerts:
-          - exp_labels: {namespace: a, job: shop, module: cart, severity: warning}
-            exp_annotations: {summary: "10% of the calls of module cart fail"}
-      - eval_time: 25m
-        alertname: OutpostPanics
+        alertname: OutpostModuleHighErrorRate
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, severity: warning}
             exp_annotations:
-              summary: calls of module cart panic
-              description: Each is in the node's log, with its text.
+              summary: Module has a high error rate.
+              description: >-
+                10% of calls to module cart are failing with server errors.
+      - eval_time: 25m
+        alertname: OutpostModulePanics
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, severity: warning}
+            exp_annotations:
+              summary: Module is panicking.
+              description: >-
+                Module cart has panicked while handling a call in the last 15 minutes. Check the node logs for the panic
+                message.
       - eval_time: 25m
         alertname: OutpostMoveStuck
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, severity: warning}
             exp_annotations:
-              summary: callers have waited for a minute for a module that moves
-              description: "`outpost status` names it; `outpost move MODULE --abort` leaves it where it is."
+              summary: Module move is stuck.
+              description: >-
+                A module move has been blocking calls for more than 1 minute. Run `outpost status` to identify the
+                module, and `outpost move MODULE --abort` to keep it on its current node.
       - eval_time: 25m
         alertname: OutpostCertificateNotRenewed
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, certificate: node, severity: warning}
             exp_annotations:
-              summary: the node certificate of a should have been replaced 1h 15m 0s ago
+              summary: Certificate is overdue for renewal.
               description: >-
-                Two thirds of its time are over. The new files are taken up without a restart: docs/security.md.
+                The node certificate on a was due for renewal 1h 15m 0s ago and has less than a third of its lifetime
+                remaining. Renewed certificates are reloaded without a restart. See docs/security.md.
       - eval_time: 25m
-        alertname: OutpostCertificateExpires
+        alertname: OutpostCertificateExpiringSoon
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, certificate: node, severity: critical}
             exp_annotations:
-              summary: the node certificate of a expires in 2h 5m 0s
+              summary: Certificate is about to expire.
               description: >-
-                One that is issued for a day should have been replaced by now. The new files are taken up without a restart:
-                docs/security.md.
+                The node certificate on a expires in 2h 5m 0s. Even a 24-hour certificate should have been renewed by
+                now. Renewed certificates are reloaded without a restart. See docs/security.md.
       - eval_time: 25m
-        alertname: OutpostFilesUnusable
+        alertname: OutpostTrustFilesInvalid
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, severity: warning}
             exp_annotations:
-              summary: a can't use changed certificates, keys or policies
-              description: What was in force stays, until the node restarts and does not start. Its log says what is wrong.
+              summary: Node failed to reload certificates, keys or policies.
+              description: >-
+                Node a failed to reload updated certificate, key or policy files. It is still using the previous
+                versions, but will fail to start if it is restarted. Check the node logs for the error.
       - eval_time: 25m
-        alertname: OutpostGossipForged
+        alertname: OutpostGossipAuthFailures
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, instance: a, severity: warning}
             exp_annotations:
-              summary: a gets gossip that nobody with a key of the cluster has sealed
-              description: A node has other keys (`outpost node list -o wide` shows whose), or somebody tries.
+              summary: Node is receiving unauthenticated gossip.
+              description: >-
+                Node a is dropping gossip packets that are not encrypted with a known key. Another node may have the
+                wrong keys, or the packets may be forged. Run `outpost node list -o wide` to compare the keys on each
+                node.
 
-  - name: two clusters of one name in two namespaces do not hide each other
+  - name: clusters with the same name in different namespaces alert independently
     interval: 30s
     input_series:
       - {series: 'outpost_placement_has_leader{namespace="a",job="shop",instance="a"}', values: 1x60}
@@ -229,12 +262,16 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: b, job: shop, severity: critical}
             exp_annotations:
-              summary: no node knows who leads the placement log
+              summary: Cluster has no leader.
               description: >-
-                Most voters are gone. Modules that one node hosts at a time are served no more once leases have ended, and
-                nothing can be moved. Bring voters back: docs/kubernetes.md, Lose the quorum.
+                No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
+                voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire.
+                See docs/kubernetes.md for how to restore quorum.
       - eval_time: 25m
-        alertname: OutpostModuleErrors
+        alertname: OutpostModuleHighErrorRate
         exp_alerts:
           - exp_labels: {namespace: b, job: shop, module: cart, severity: warning}
-            exp_annotations: {summary: "50% of the calls of module cart fail"}
+            exp_annotations:
+              summary: Module has a high error rate.
+              description: >-
+                50% of calls to module cart are failing with server errors.

@@ -1,6 +1,8 @@
-"""The shop's loop client, for targets that are lists of addresses: `ipv4:10.0.0.1:7000,10.0.0.2:7000`.
+"""Runs the shop's loop client against multi-address targets, such as `ipv4:10.0.0.1:7000,10.0.0.2:7000`.
 
-    clients.py FOLDER ARGUMENT...       FOLDER has loop_client.py; the rest are its arguments
+Usage: clients.py DIR ARGUMENT...
+
+DIR is the directory that contains loop_client.py. The remaining arguments are passed to the client.
 """
 
 import sys
@@ -10,12 +12,12 @@ import grpc
 sys.path.insert(0, sys.argv.pop(1))
 import loop_client  # noqa: E402
 
-plain = grpc.insecure_channel
+original_insecure_channel = grpc.insecure_channel
 
 
 def channel(target, options=()):
-    # Without it, the list would be the name that is asked for, which is no name.
-    return plain(target, [*options, ("grpc.default_authority", "shop:7000")])
+    # By default, gRPC would send the address list as `:authority`, which is not a valid host name.
+    return original_insecure_channel(target, [*options, ("grpc.default_authority", "shop:7000")])
 
 
 grpc.insecure_channel = channel

@@ -1,10 +1,13 @@
-"""What podman has to be told so that a container is what the kubelet would make of a pod's only container.
+"""Translates a single-container pod spec into `podman run` arguments, emulating the kubelet.
 
-    container.py MANIFESTS NAME POD ADDRESS WORK [LABEL=VALUE...]
+Usage: container.py MANIFESTS NAME POD ADDRESS WORK [LABEL=VALUE...]
 
-NAME is the StatefulSet's or the Job's. Prints an argument a line, up to those for after the image, which follow an empty
-line. Folders of WORK stand for what Kubernetes keeps: secret/NAME, and data/POD for the claim; config/NAME and mounts/POD
-are written. Variables that take a label of the pod get its VALUE, or nothing.
+NAME is the name of a StatefulSet or Job in MANIFESTS. The output has one argument per line: the podman options, then an
+empty line, then the container's arguments.
+
+Directories under WORK stand in for Kubernetes storage. Secrets are read from secret/NAME, the persistent volume is
+data/POD, and ConfigMap and Secret volumes are written to mounts/POD. An environment variable that refers to a pod label
+is set to the matching VALUE, or to an empty string if the label was not given.
 """
 
 import os
@@ -17,9 +20,9 @@ import yaml
 manifests, name, pod, address, work, *labels = sys.argv[1:]
 labels = dict(label.split("=", 1) for label in labels)
 work = Path(work)
-found = [manifest for manifest in yaml.safe_load_all(Path(manifests).read_text()) if manifest]
-[template] = [m["spec"]["template"]["spec"] for m in found if m["metadata"]["name"] == name and m["kind"] in ("StatefulSet", "Job")]
-configs = {m["metadata"]["name"]: m["data"] for m in found if m["kind"] == "ConfigMap"}
+documents = [manifest for manifest in yaml.safe_load_all(Path(manifests).read_text()) if manifest]
+[template] = [m["spec"]["template"]["spec"] for m in documents if m["metadata"]["name"] == name and m["kind"] in ("StatefulSet", "Job")]
+configs = {m["metadata"]["name"]: m["data"] for m in documents if m["kind"] == "ConfigMap"}
 [container] = template["containers"]
 group = template["securityContext"]["fsGroup"]
 arguments = []
@@ -32,10 +35,10 @@ for variable in container["env"]:
         value = labels.get(path.removeprefix("metadata.labels['").removesuffix("']"), "") if "labels" in path else fields[path]
     else:
         value = variable["value"]
-        for known, its in variables.items():
-            value = value.replace(f"$({known})", its)
+        for other_name, other_value in variables.items():
+            value = value.replace(f"$({other_name})", other_value)
     variables[variable["name"]] = value
-# A program of before there was such a listener.
+# Older binaries have no health listener and would reject this setting.
 if os.environ.get("WITHOUT_HEALTH"):
     variables.pop("OUTPOST_HEALTH__LISTEN", None)
 for variable, value in variables.items():
@@ -45,7 +48,7 @@ volumes = {volume["name"]: volume for volume in template.get("volumes", [])}
 for mount in container["volumeMounts"]:
     volume = volumes.get(mount["name"])
     mode = "ro" if mount.get("readOnly") else "rw"
-    if volume is None:  # A claim.
+    if volume is None:  # Provided by a volumeClaimTemplate.
         source = work / "data" / pod
         source.mkdir(parents=True, exist_ok=True)
         os.chown(source, 0, group)
@@ -60,11 +63,11 @@ for mount in container["volumeMounts"]:
                 (source / file).chmod(0o644)
         else:
             secret = volume["secret"]
-            kept = work / "secret" / secret["secretName"]
-            items = secret.get("items") or [{"key": file.name, "path": file.name} for file in kept.iterdir()]
+            secret_dir = work / "secret" / secret["secretName"]
+            items = secret.get("items") or [{"key": file.name, "path": file.name} for file in secret_dir.iterdir()]
             for item in items:
                 target = source / item["path"]
-                shutil.copyfile(kept / item["key"], target)
+                shutil.copyfile(secret_dir / item["key"], target)
                 os.chown(target, 0, group)
                 target.chmod(secret["defaultMode"])
     arguments += ["--volume", f"{source}:{mount['mountPath']}:{mode}"]

@@ -4,6 +4,6 @@ rules:
   document-start: disable
   braces: {max-spaces-inside: 1}
   comments: {min-spaces-from-content: 1}
-  # Helm's own way, and kubectl's.
+  # Helm and kubectl indent sequences differently, so allow both styles.
   indentation: {spaces: 2, indent-sequences: whatever}
   empty-lines: {max: 1}

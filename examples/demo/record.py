@@ -1,4 +1,4 @@
-"""Records `cargo demo` as the animation of the README, in real time. Needs the font DejaVu Sans Mono.
+"""Records `cargo demo` in real time to produce the README animation. Requires the DejaVu Sans Mono font.
 
     cargo build --bin demo
     pip install pexpect pillow pyte
@@ -23,11 +23,11 @@ MARGIN = 14
 FRAME_S = 0.25
 LIMIT_S = 60
 FONT = ImageFont.truetype("DejaVuSansMono.ttf", 15)
-COLOURS = {"●": "#3fb950", "○": "#d29922", "×": "#f85149", "·": "#6e7681"}
+COLORS = {"●": "#3fb950", "○": "#d29922", "×": "#f85149", "·": "#6e7681"}
 
 
 class Recording:
-    """A terminal that runs the demo, and keeps a frame for each moment."""
+    """Runs the demo in an emulated terminal and captures a frame every `FRAME_S` seconds."""
 
     def __init__(self):
         program = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/demo"
@@ -44,7 +44,7 @@ class Recording:
                     self.stream.feed(self.demo.read_nonblocking(65536, left))
                 except pexpect.TIMEOUT:
                     pass
-            # A hint names the temporary folder of the logs.
+            # Leave out the line with the log path, which is specific to the recording machine.
             self.frames.append([line for line in self.screen.display if tempfile.gettempdir() not in line])
 
     def until(self, text):
@@ -53,9 +53,9 @@ class Recording:
             assert time.monotonic() < end, "\n".join(self.screen.display)
             self.watch(FRAME_S)
 
-    def press(self, key, news):
+    def press(self, key, expected):
         self.demo.send(key)
-        self.until(news)
+        self.until(expected)
         self.watch(3)
 
 
@@ -64,18 +64,18 @@ def draw(lines):
     pen = ImageDraw.Draw(image)
     for row, line in enumerate(lines):
         for column, char in enumerate(line.rstrip()):
-            place = (MARGIN + column * CELL_WIDTH, MARGIN + row * CELL_HEIGHT)
-            pen.text(place, char, font=FONT, fill=COLOURS.get(char, "#e6edf3"))
+            position = (MARGIN + column * CELL_WIDTH, MARGIN + row * CELL_HEIGHT)
+            pen.text(position, char, font=FONT, fill=COLORS.get(char, "#e6edf3"))
     return image
 
 
 recording = Recording()
-recording.until("calls a second")
+recording.until("calls/s")
 recording.watch(2)
 recording.frames.clear()
 recording.watch(2)
 recording.press("m", "moved from")
-recording.press("k", "every module was back")
+recording.press("k", "all modules recovered")
 recording.demo.send("q")
 recording.demo.expect(pexpect.EOF, timeout=LIMIT_S)
 

@@ -1,4 +1,4 @@
-//! In place of `tonic_prost_build::compile_protos`; needs no `protoc`.
+//! Replaces `tonic_prost_build::compile_protos`. `protoc` is not required.
 
 fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/hello.proto"])

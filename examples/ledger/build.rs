@@ -1,4 +1,4 @@
-//! Generates messages, servers and handles. Needs no `protoc`.
+//! Generates the protobuf messages, servers and handles. `protoc` is not required.
 
 fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/ledger.proto"])

@@ -1,7 +1,7 @@
-//! Generates messages, servers and handles from the shop's `.proto` files. Needs no `protoc`.
+//! Generates messages, servers and handles from the shop's `.proto` files. `protoc` is not required.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // The store keeps orders and charges as JSON.
+    // Orders and charges are stored as JSON, so these messages need to implement the serde traits.
     let stored = |prost: &mut prost_build::Config| {
         for message in ["Charge", "Money", "Order", "QuotedItem"] {
             prost.message_attribute(format!(".shop.v1.{message}"), "#[derive(serde::Serialize, serde::Deserialize)]");

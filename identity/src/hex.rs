@@ -1,8 +1,8 @@
-//! Converts bytes to hexadecimal text and back.
+//! Hex encoding and decoding.
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
-/// Parses 32 bytes from 64 hexadecimal digits, in lower or upper case.
+/// Decodes a 64-digit hex string into 32 bytes. Both lowercase and uppercase digits are accepted.
 pub(crate) fn parse(text: &str) -> Option<[u8; 32]> {
     HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }

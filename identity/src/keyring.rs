@@ -1,4 +1,4 @@
-//! The keys that encrypt gossip, and the file that holds them.
+//! Gossip encryption keys and the keyring file format.
 //!
 //! ```text
 //! # a comment
@@ -6,8 +6,9 @@
 //! 03aa…17
 //! ```
 //!
-//! To replace a key, add the new key at the end, then put it first, then remove the old key. Finish each step on all nodes
-//! before the next step begins.
+//! To rotate a key, append the new key to the file, then move it to the top, and finally remove the old key. Each step
+//! must be rolled out to all nodes before starting the next, so that every node can always decrypt what the others
+//! send.
 
 use std::fmt;
 
@@ -15,40 +16,44 @@ use sha2::{Digest as _, Sha256};
 
 use crate::hex;
 
-/// A key of 32 bytes. `Debug` shows only its id.
+/// A 256-bit gossip encryption key.
+///
+/// The `Debug` implementation only prints the key ID.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GossipKey([u8; 32]);
 
-/// The id of a key: the first four bytes of the key's SHA-256.
+/// A key identifier, consisting of the first four bytes of the key's SHA-256 digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(pub [u8; 4]);
 
-/// A text that is no key. The error does not show the text: it may be a key with a typing error.
+/// Error returned by [`GossipKey::parse`].
+///
+/// The error deliberately omits the input, which could be a real key with a typo in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a key is 64 hexadecimal digits, such as `outpost keyring generate` prints")]
-pub struct BadKey;
+#[error("invalid gossip key: expected 64 hexadecimal digits; generate one with `outpost keyring generate`")]
+pub struct ParseKeyError;
 
-/// An error in a keyring file.
+/// Error returned when parsing a keyring file fails.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum BadKeyring {
-    /// A line is no key.
+pub enum ParseKeyringError {
+    /// A line does not contain a valid key.
     #[error("line {line}: {error}")]
     Line {
-        /// The number of the line, from 1.
+        /// Line number, starting at 1.
         line: usize,
-        /// The error in the line.
-        error: BadKey,
+        /// The underlying parse error.
+        error: ParseKeyError,
     },
-    /// The file holds no key.
-    #[error("there is no key in it; `outpost keyring generate` prints one")]
+    /// The file does not contain any keys.
+    #[error("keyring is empty; generate a key with `outpost keyring generate`")]
     Empty,
-    /// The file holds more than 8 keys.
-    #[error("there are {0} keys in it, and 8 are the most")]
+    /// The file contains more than 8 keys.
+    #[error("keyring contains {0} keys, which exceeds the limit of 8")]
     TooMany(usize),
-    /// The file holds a key twice.
-    #[error("key {0} is in it twice")]
-    Twice(KeyId),
+    /// The same key appears more than once.
+    #[error("duplicate key {0} in keyring")]
+    Duplicate(KeyId),
 }
 
 impl GossipKey {
@@ -58,27 +63,27 @@ impl GossipKey {
         Self(bytes)
     }
 
-    /// Parses 64 hexadecimal digits.
+    /// Parses a key from a string of 64 hexadecimal digits.
     ///
     /// # Errors
-    /// [`BadKey`].
-    pub fn parse(text: &str) -> Result<Self, BadKey> {
-        hex::parse(text).map(Self).ok_or(BadKey)
+    /// Returns [`ParseKeyError`] if the string has the wrong length or contains a non-hex character.
+    pub fn parse(text: &str) -> Result<Self, ParseKeyError> {
+        hex::parse(text).map(Self).ok_or(ParseKeyError)
     }
 
-    /// Returns the key as a keyring file holds it.
+    /// Returns the hex-encoded key, as it appears in a keyring file.
     #[must_use]
     pub fn secret(&self) -> String {
         hex::render(&self.0)
     }
 
-    /// Returns the key's bytes, for a cipher.
+    /// Returns the raw key material.
     #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// Returns the key's id, which may be shown.
+    /// Returns the key ID, which is safe to log.
     #[must_use]
     pub fn id(&self) -> KeyId {
         let digest: [u8; 32] = Sha256::digest(self.0).into();
@@ -98,34 +103,36 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// Parses a keyring file. The first key encrypts.
+/// Parses a keyring file. The first key returned is the one used for encryption.
 ///
 /// # Errors
-/// [`BadKeyring`].
-pub fn parse(text: &str) -> Result<Vec<GossipKey>, BadKeyring> {
+/// Returns [`ParseKeyringError`] if a key is malformed or duplicated, or if the file does not contain between 1 and 8
+/// keys.
+pub fn parse(text: &str) -> Result<Vec<GossipKey>, ParseKeyringError> {
     let mut keys: Vec<GossipKey> = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {
             continue;
         }
-        let key = GossipKey::parse(line).map_err(|error| BadKeyring::Line { line: index + 1, error })?;
+        let key = GossipKey::parse(line).map_err(|error| ParseKeyringError::Line { line: index + 1, error })?;
+        // Compare IDs rather than keys, because the ID is what selects the key when decrypting.
         if keys.iter().any(|known| known.id() == key.id()) {
-            return Err(BadKeyring::Twice(key.id()));
+            return Err(ParseKeyringError::Duplicate(key.id()));
         }
         keys.push(key);
     }
     match keys.len() {
-        0 => Err(BadKeyring::Empty),
+        0 => Err(ParseKeyringError::Empty),
         1..=8 => Ok(keys),
-        more => Err(BadKeyring::TooMany(more)),
+        more => Err(ParseKeyringError::TooMany(more)),
     }
 }
 
-/// Renders a keyring file.
+/// Serializes `keys` in the keyring file format.
 #[must_use]
 pub fn render(keys: &[GossipKey]) -> String {
-    let head = "# Keys of gossip: the first seals, all of them open. Whoever has one can join the gossip.\n";
+    let head = "# Gossip keys. The first encrypts; all can decrypt. Keep secret: any key grants access to gossip.\n";
     keys.iter().fold(head.to_owned(), |file, key| format!("{file}{}\n", key.secret()))
 }
 
@@ -145,18 +152,18 @@ mod tests {
     }
 
     #[test]
-    fn keyring_error_names_line_and_hides_keys() {
+    fn keyring_errors_report_line_number_without_leaking_keys() {
         let good = key(1).secret();
         let bad = format!("{good}\n{}\n", &good[1..]);
         let error = parse(&bad).unwrap_err();
-        assert_eq!(error, BadKeyring::Line { line: 2, error: BadKey });
+        assert_eq!(error, ParseKeyringError::Line { line: 2, error: ParseKeyError });
         assert!(!error.to_string().contains(&good[1..9]));
-        assert_eq!(parse("# nothing\n"), Err(BadKeyring::Empty));
-        assert_eq!(parse(&format!("{good}\n{good}")), Err(BadKeyring::Twice(key(1).id())));
+        assert_eq!(parse("# nothing\n"), Err(ParseKeyringError::Empty));
+        assert_eq!(parse(&format!("{good}\n{good}")), Err(ParseKeyringError::Duplicate(key(1).id())));
         let many: Vec<_> = (0..9).map(key).collect();
-        assert_eq!(parse(&render(&many)), Err(BadKeyring::TooMany(9)));
+        assert_eq!(parse(&render(&many)), Err(ParseKeyringError::TooMany(9)));
         for text in ["é".repeat(32), "g".repeat(64), String::new()] {
-            assert_eq!(GossipKey::parse(&text), Err(BadKey));
+            assert_eq!(GossipKey::parse(&text), Err(ParseKeyError));
         }
     }
 

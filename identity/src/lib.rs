@@ -1,11 +1,10 @@
-//! Identities of nodes, operators and clients, and the files that prove them. Nodes and the operator's tool share this
-//! crate.
+//! Identities and credentials for nodes, operators and clients. This crate is shared by the node and the CLI.
 //!
-//! - [`Identity`]: the name in a certificate.
-//! - [`mutual`]: TLS connections on which both sides show a certificate.
-//! - [`revocation`]: lists of revoked certificates.
-//! - [`token`]: tokens of operators.
-//! - [`keyring`]: the keys that encrypt gossip.
+//! - [`Identity`]: the SPIFFE ID in a certificate.
+//! - [`mutual`]: mutual TLS configuration and certificate verification.
+//! - [`revocation`]: certificate revocation lists (CRLs).
+//! - [`token`]: operator bearer tokens.
+//! - [`keyring`]: gossip encryption keys.
 
 mod hex;
 pub mod keyring;
@@ -14,4 +13,4 @@ mod name;
 pub mod revocation;
 pub mod token;
 
-pub use name::{BadIdentity, Identity, Role, is_segment};
+pub use name::{Identity, ParseIdentityError, Role, is_segment};

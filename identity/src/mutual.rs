@@ -1,8 +1,10 @@
-//! TLS 1.3 between the nodes and operators of a cluster. Both sides show a certificate that names an [`Identity`].
+//! Mutual TLS 1.3 for the nodes and operators of a cluster. Both sides present a certificate containing an
+//! [`Identity`].
 //!
-//! rustls compares names of hosts, but an identity is a URI. So the verifiers check only that an authority has signed the
-//! certificate, for this use and this time, and has not revoked it. [`peer`] reads the identity once the handshake is over,
-//! before any other data is exchanged.
+//! rustls matches certificates against hostnames, whereas our identities are URIs. The verifiers in this module
+//! therefore skip name verification, and only check that the certificate was signed by a trusted CA, is valid for this
+//! purpose at the current time, and has not been revoked. The identity must be checked with [`peer`] after the
+//! handshake, before any application data is exchanged.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
@@ -25,404 +27,440 @@ use rustls::{
 use webpki::{EndEntityCert, KeyUsage, RevocationOptionsBuilder, UnknownStatusPolicy};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
 
-use crate::{Identity, revocation::Lists};
+use crate::{Identity, revocation::RevocationLists};
 
-/// The certificate and key of one end of a connection, and the checks of the other end.
+/// TLS configuration for one side of a mutual TLS connection, built from its certificate, private key and trusted CAs.
 #[derive(Debug, Clone)]
 pub struct Credentials {
-    /// The holder of the certificate.
+    /// Identity that the certificate was issued to.
     pub identity: Identity,
-    /// The time, since 1970, at which the certificate expires.
+    /// Expiration time of the certificate, relative to the Unix epoch.
     pub expires: Duration,
-    /// The time, since 1970, at which the certificate should be renewed: after two thirds of its validity.
+    /// Time at which the certificate is due for renewal, relative to the Unix epoch. This is two thirds of the way
+    /// through its validity period.
     pub renew: Duration,
-    /// The configuration for accepted connections.
+    /// Server configuration that requires a client certificate.
     pub server: Arc<ServerConfig>,
-    /// The configuration for accepted connections on which a certificate is optional. A certificate that is shown has to be
-    /// valid.
-    pub lenient: Arc<ServerConfig>,
-    /// The configuration for outgoing connections.
+    /// Server configuration that makes client certificates optional. If a client does present one, it must be valid.
+    pub optional_auth: Arc<ServerConfig>,
+    /// Client configuration for outgoing connections.
     pub client: Arc<ClientConfig>,
-    signed: ServerVerifier,
+    server_verifier: ServerVerifier,
 }
 
-/// The texts that credentials are made from.
+/// Identifies one of the PEM inputs used to build [`Credentials`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    /// The chain of certificates, the holder's own first.
+pub enum CredentialsPart {
+    /// The certificate chain, starting with the leaf certificate.
     Certificate,
     /// The private key.
     Key,
-    /// The certificates of the trusted authorities.
-    Authorities,
-    /// The lists of certificates that the authorities have revoked.
+    /// The trusted CA certificates.
+    TrustAnchors,
+    /// The certificate revocation lists.
     Revocations,
 }
 
-/// An error in one of the texts.
+/// Error returned when a certificate, private key, CA bundle or CRL is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BadCredentials {
-    /// The text with the error.
-    pub part: Part,
-    /// The problem, in words.
+pub struct CredentialsError {
+    /// The input that failed validation.
+    pub part: CredentialsPart,
+    /// Human-readable description of the problem.
     pub problem: String,
 }
 
-impl fmt::Display for BadCredentials {
+impl fmt::Display for CredentialsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part = match self.part {
-            Part::Certificate => "the certificate",
-            Part::Key => "the private key",
-            Part::Authorities => "the authorities",
-            Part::Revocations => "the lists of revoked certificates",
+            CredentialsPart::Certificate => "invalid certificate",
+            CredentialsPart::Key => "invalid private key",
+            CredentialsPart::TrustAnchors => "invalid CA bundle",
+            CredentialsPart::Revocations => "invalid CRL file",
         };
         write!(f, "{part}: {}", self.problem)
     }
 }
 
-impl std::error::Error for BadCredentials {}
+impl std::error::Error for CredentialsError {}
 
 impl Credentials {
-    /// Creates credentials from three texts in PEM. Refuses a certificate that other nodes would refuse `now`, a time since
-    /// 1970.
+    /// Creates credentials from a PEM-encoded certificate chain, private key and CA bundle.
+    ///
+    /// The certificate is verified the same way a peer would verify it at time `now` (relative to the Unix epoch), so
+    /// that a bad certificate is reported up front instead of on the first connection.
     ///
     /// # Errors
-    /// [`BadCredentials`] with the part.
-    pub fn from_pem(certificate: &[u8], key: &[u8], authorities: &[u8], now: Duration) -> Result<Self, BadCredentials> {
+    /// Returns [`CredentialsError`] if any of the inputs is invalid.
+    pub fn from_pem(
+        certificate: &[u8],
+        key: &[u8],
+        authorities: &[u8],
+        now: Duration,
+    ) -> Result<Self, CredentialsError> {
         Self::with_revocations(certificate, key, authorities, None, now)
     }
 
-    /// Creates credentials as [`from_pem`](Self::from_pem) does, with lists of revoked certificates (see [`Lists`]).
+    /// Like [`from_pem`](Self::from_pem), but also checks certificates against the given CRLs (see [`RevocationLists`]).
     ///
     /// # Errors
-    /// [`BadCredentials`] with the part.
+    /// Returns [`CredentialsError`] if any of the inputs is invalid.
     pub fn with_revocations(
         certificate: &[u8],
         key: &[u8],
         authorities: &[u8],
         revocations: Option<&[u8]>,
         now: Duration,
-    ) -> Result<Self, BadCredentials> {
-        let bad = |part, problem: String| BadCredentials { part, problem };
-        let chain = certificates(certificate).map_err(|problem| bad(Part::Certificate, problem))?;
+    ) -> Result<Self, CredentialsError> {
+        let bad = |part, problem: String| CredentialsError { part, problem };
+        let chain = certificates(certificate).map_err(|problem| bad(CredentialsPart::Certificate, problem))?;
         let key = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|error| bad(Part::Key, format!("{error}; a private key in PEM is needed")))?;
-        let named = read(&chain[0]).map_err(|problem| bad(Part::Certificate, problem))?;
-        let trusted = Authorities::from_pem(authorities, revocations)?;
+            .map_err(|error| bad(CredentialsPart::Key, format!("expected a PEM-encoded private key: {error}")))?;
+        let info = parse_certificate(&chain[0]).map_err(|problem| bad(CredentialsPart::Certificate, problem))?;
+        let trusted = TrustAnchors::from_pem(authorities, revocations)?;
 
         let provider = Arc::new(aws_lc_rs::default_provider());
+        // rustls fixes whether a client certificate is required when the verifier is built, so we need one verifier for
+        // each mode.
         let clients = trusted.clients(Arc::clone(&provider));
-        let lenient = clients.clone().allow_unauthenticated().build();
-        let built = clients.build().and_then(|clients| Ok((clients, lenient?)));
-        let (clients, lenient) = built.map_err(|error| bad(Part::Authorities, error.to_string()))?;
-        let signed = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
+        let optional_auth = clients.clone().allow_unauthenticated().build();
+        let built = clients.build().and_then(|clients| Ok((clients, optional_auth?)));
+        let (clients, optional_auth) = built.map_err(|error| bad(CredentialsPart::TrustAnchors, error.to_string()))?;
+        let server_verifier = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
+        // The same certificate is used to accept and to initiate connections, so it must be valid in both roles.
         let at = UnixTime::since_unix_epoch(now);
-        let as_server = signed.verify(&chain[0], &chain[1..], at);
+        let as_server = server_verifier.verify(&chain[0], &chain[1..], at);
         let as_client = clients.verify_client_cert(&chain[0], &chain[1..], at).map(drop);
-        as_server.and(as_client).map_err(|error| bad(Part::Certificate, told(&error)))?;
+        as_server.and(as_client).map_err(|error| bad(CredentialsPart::Certificate, describe_error(&error)))?;
 
-        Self::configured(named, chain, key, &provider, signed, clients, lenient)
-            .map_err(|error| bad(Part::Key, format!("it does not go with the certificate: {error}")))
+        Self::build_configs(info, chain, key, &provider, server_verifier, clients, optional_auth)
+            .map_err(|error| bad(CredentialsPart::Key, format!("private key does not match the certificate: {error}")))
     }
 
-    fn configured(
-        CertificateFacts { identity, from, expires }: CertificateFacts,
+    fn build_configs(
+        CertificateInfo { identity, from, expires }: CertificateInfo,
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
         provider: &Arc<CryptoProvider>,
-        signed: ServerVerifier,
+        server_verifier: ServerVerifier,
         clients: Arc<dyn ClientCertVerifier>,
-        lenient: Arc<dyn ClientCertVerifier>,
+        optional_auth: Arc<dyn ClientCertVerifier>,
     ) -> Result<Self, rustls::Error> {
         let server = |clients| {
             let server = ServerConfig::builder_with_provider(Arc::clone(provider)).with_protocol_versions(&[&TLS13])?;
             let server = server.with_client_cert_verifier(clients);
             let mut server = server.with_single_cert(chain.clone(), key.clone_key())?;
             server.alpn_protocols = vec![b"h2".to_vec()];
-            // Certificates are not checked again when a session is resumed.
+            // Disable session resumption, because a resumed session skips certificate verification.
             server.send_tls13_tickets = 0;
             Ok::<_, rustls::Error>(Arc::new(server))
         };
-        let lenient = server(lenient)?;
+        let optional_auth = server(optional_auth)?;
         let server = server(clients)?;
-        let client = client(provider, signed.clone())?.with_client_auth_cert(chain, key)?;
+        let client = client(provider, server_verifier.clone())?.with_client_auth_cert(chain, key)?;
         let renew = from + expires.saturating_sub(from) * 2 / 3;
-        Ok(Self { identity, expires, renew, server, lenient, client: finished(client), signed })
+        Ok(Self {
+            identity,
+            expires,
+            renew,
+            server,
+            optional_auth,
+            client: finish_client_config(client),
+            server_verifier,
+        })
     }
 
-    /// Returns the time, since 1970, at which the lists of revoked certificates should be renewed. Returns `None` without
-    /// lists.
+    /// Returns the earliest `nextUpdate` time of the CRLs, relative to the Unix epoch, or `None` if no CRLs are
+    /// configured.
     #[must_use]
-    pub fn lists_due(&self) -> Option<Duration> {
-        self.signed.trusted.lists.as_ref().map(|lists| lists.due)
+    pub fn crl_next_update(&self) -> Option<Duration> {
+        self.server_verifier.trusted.crls.as_ref().map(|crls| crls.due)
     }
 
     #[cfg(test)]
     pub(crate) fn verifier(&self) -> &impl ServerCertVerifier {
-        &self.signed
+        &self.server_verifier
     }
 
-    /// Returns whether a chain of certificates that was shown earlier would be accepted `now`, a time since 1970.
+    /// Returns `true` if a previously presented certificate chain is still valid at time `now` (relative to the Unix
+    /// epoch).
     #[must_use]
-    pub fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool {
-        let [certificate, intermediates @ ..] = shown else { return false };
-        self.signed.verify(certificate, intermediates, UnixTime::since_unix_epoch(now)).is_ok()
+    pub fn accepts_chain(&self, presented: &[CertificateDer<'_>], now: Duration) -> bool {
+        let [certificate, intermediates @ ..] = presented else { return false };
+        self.server_verifier.verify(certificate, intermediates, UnixTime::since_unix_epoch(now)).is_ok()
     }
 }
 
-/// Creates a client's configuration without a certificate. The client trusts servers whose certificate one of `authorities`
-/// (in PEM) has signed.
+/// Creates a client configuration that does not present a certificate. Servers are verified against the PEM-encoded CA
+/// bundle in `authorities`.
 ///
 /// # Errors
-/// A description of the problem with the authorities.
+/// Returns an error message if the CA bundle is invalid.
 pub fn without_certificate(authorities: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let trusted = Authorities::from_pem(authorities, None).map_err(|bad| bad.problem)?;
-    let signed = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
-    let client = client(&provider, signed).map_err(|error| told(&error))?;
-    Ok(finished(client.with_no_client_auth()))
+    let trusted = TrustAnchors::from_pem(authorities, None).map_err(|bad| bad.problem)?;
+    let server_verifier = ServerVerifier { trusted, algorithms: provider.signature_verification_algorithms };
+    let client = client(&provider, server_verifier).map_err(|error| describe_error(&error))?;
+    Ok(finish_client_config(client.with_no_client_auth()))
 }
 
 fn client(
     provider: &Arc<CryptoProvider>,
-    signed: ServerVerifier,
+    server_verifier: ServerVerifier,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let client = ClientConfig::builder_with_provider(Arc::clone(provider)).with_protocol_versions(&[&TLS13])?;
-    Ok(client.dangerous().with_custom_certificate_verifier(Arc::new(signed)))
+    Ok(client.dangerous().with_custom_certificate_verifier(Arc::new(server_verifier)))
 }
 
-fn finished(mut client: ClientConfig) -> Arc<ClientConfig> {
+fn finish_client_config(mut client: ClientConfig) -> Arc<ClientConfig> {
     client.alpn_protocols = vec![b"h2".to_vec()];
     client.resumption = Resumption::disabled();
-    // SNI would send a name in clear text. The certificate, which is encrypted, already names the server.
+    // SNI would leak a name in plaintext, and we don't need it: the server is identified by its certificate, which TLS
+    // 1.3 encrypts.
     client.enable_sni = false;
     Arc::new(client)
 }
 
-/// The trusted authorities, and the lists of certificates that they have revoked.
+/// A set of trusted CAs along with their CRLs.
 #[derive(Debug, Clone)]
-struct Authorities {
+struct TrustAnchors {
     roots: Arc<RootCertStore>,
-    lists: Option<Lists>,
+    crls: Option<RevocationLists>,
 }
 
-impl Authorities {
-    fn from_pem(authorities: &[u8], revocations: Option<&[u8]>) -> Result<Self, BadCredentials> {
-        let bad = |part| move |problem| BadCredentials { part, problem };
-        let authorities = certificates(authorities).map_err(bad(Part::Authorities))?;
-        let lists = revocations.map(|lists| Lists::signed_by(&authorities, lists)).transpose();
-        let lists = lists.map_err(bad(Part::Revocations))?;
+impl TrustAnchors {
+    fn from_pem(authorities: &[u8], revocations: Option<&[u8]>) -> Result<Self, CredentialsError> {
+        let bad = |part| move |problem| CredentialsError { part, problem };
+        let authorities = certificates(authorities).map_err(bad(CredentialsPart::TrustAnchors))?;
+        let crls = revocations.map(|crls| RevocationLists::signed_by(&authorities, crls)).transpose();
+        let crls = crls.map_err(bad(CredentialsPart::Revocations))?;
         let mut roots = RootCertStore::empty();
         for authority in authorities {
-            roots.add(authority).map_err(|error| bad(Part::Authorities)(told(&error)))?;
+            roots.add(authority).map_err(|error| bad(CredentialsPart::TrustAnchors)(describe_error(&error)))?;
         }
-        Ok(Self { roots: Arc::new(roots), lists })
+        Ok(Self { roots: Arc::new(roots), crls })
     }
 
-    /// Returns a builder of verifiers for clients' certificates.
+    /// Returns a builder for a client certificate verifier that trusts these CAs.
     fn clients(&self, provider: Arc<CryptoProvider>) -> ClientCertVerifierBuilder {
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider);
-        match &self.lists {
-            // The whole chain is looked up, and a certificate whose authority has no list passes. `ServerVerifier::verify` does the
-            // same.
-            Some(lists) => clients.with_crls(lists.der.clone()).allow_unknown_revocation_status(),
+        match &self.crls {
+            // Check the entire chain for revocation, and accept certificates whose CA has no CRL. This must stay
+            // consistent with `ServerVerifier::verify`.
+            Some(crls) => clients.with_crls(crls.der.clone()).allow_unknown_revocation_status(),
             None => clients,
         }
     }
 }
 
-/// Returns the identity of the other end, from its certificates. The identity has to be of the same cluster as `own`.
+/// Extracts the peer's identity from its certificate chain and checks that it belongs to the same cluster as `own`.
 ///
 /// # Errors
-/// The reason why the certificates are refused, in words.
-pub fn peer(shown: Option<&[CertificateDer<'_>]>, own: &Identity) -> Result<Identity, String> {
-    let identity = identity(shown)?;
-    if !identity.is_of_cluster(own) {
+/// Returns an error message if the certificate is missing, has no valid identity, or belongs to a different cluster.
+pub fn peer(presented: Option<&[CertificateDer<'_>]>, own: &Identity) -> Result<Identity, String> {
+    let identity = identity(presented)?;
+    if !identity.is_same_cluster(own) {
         return Err(format!(
-            "the peer's certificate names {identity}, which does not belong to cluster `{}` of {}",
+            "peer certificate is for {identity}, which is not part of cluster `{}` in trust domain `{}`",
             own.cluster, own.domain
         ));
     }
     Ok(identity)
 }
 
-/// Returns the identity of the other end, for a caller that has no identity itself. The caller knows only the cluster's
-/// name, so any trust domain of the authorities passes.
+/// Extracts the peer's identity from its certificate chain and checks that it belongs to `cluster`.
+///
+/// This is for callers that have no certificate of their own and only know the cluster name. Unlike [`peer`], it
+/// accepts any trust domain.
 ///
 /// # Errors
-/// The reason why the certificates are refused, in words.
-pub fn peer_of(shown: Option<&[CertificateDer<'_>]>, cluster: &str) -> Result<Identity, String> {
-    let identity = identity(shown)?;
+/// Returns an error message if the certificate is missing, has no valid identity, or belongs to a different cluster.
+pub fn peer_in_cluster(presented: Option<&[CertificateDer<'_>]>, cluster: &str) -> Result<Identity, String> {
+    let identity = identity(presented)?;
     if identity.cluster != cluster {
-        return Err(format!("the peer's certificate names {identity}, which does not belong to cluster `{cluster}`"));
+        return Err(format!("peer certificate is for {identity}, which is not part of cluster `{cluster}`"));
     }
     Ok(identity)
 }
 
-fn identity(shown: Option<&[CertificateDer<'_>]>) -> Result<Identity, String> {
-    let certificate = shown.and_then(<[_]>::first).ok_or("it shows no certificate")?;
-    let CertificateFacts { identity, .. } =
-        read(certificate).map_err(|problem| format!("its certificate: {problem}"))?;
+fn identity(presented: Option<&[CertificateDer<'_>]>) -> Result<Identity, String> {
+    let certificate = presented.and_then(<[_]>::first).ok_or("peer did not present a certificate")?;
+    let CertificateInfo { identity, .. } =
+        parse_certificate(certificate).map_err(|problem| format!("invalid peer certificate: {problem}"))?;
     Ok(identity)
 }
 
-/// Returns the time, since 1970, at which the other end's certificate expires.
+/// Returns the expiration time of the peer's certificate, relative to the Unix epoch.
 #[must_use]
-pub fn expires(shown: Option<&[CertificateDer<'_>]>) -> Option<Duration> {
-    read(shown?.first()?).ok().map(|named| named.expires)
+pub fn expires(presented: Option<&[CertificateDer<'_>]>) -> Option<Duration> {
+    parse_certificate(presented?.first()?).ok().map(|info| info.expires)
 }
 
-/// The name and expiry in a client's certificate. Any authority that is trusted for clients may have signed the
-/// certificate.
+/// The name and expiration time extracted from a client certificate.
+///
+/// Unlike node and operator certificates, client certificates can be issued by any configured client CA and don't need
+/// to contain a SPIFFE ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// The certificate's first URI, or else its first DNS name, or else its common name.
+    /// The first URI SAN, falling back to the first DNS SAN and then to the common name.
     pub name: String,
-    /// The time, since 1970, at which the certificate expires.
+    /// Expiration time of the certificate, relative to the Unix epoch.
     pub expires: Duration,
 }
 
-/// Reads the first of the certificates that a client has shown.
+/// Parses the leaf certificate of a chain presented by a client.
 ///
 /// # Errors
-/// The reason why the certificate names nobody, in words.
-pub fn shown(certificates: &[CertificateDer<'_>]) -> Result<ClientCertificate, String> {
-    /// The most bytes of a name, since the name travels with each call.
-    const LONGEST: usize = 1024;
-    let certificate = certificates.first().ok_or("it shows no certificate")?;
+/// Returns an error message if the certificate is missing, is malformed, or does not contain a usable name.
+pub fn client_certificate(certificates: &[CertificateDer<'_>]) -> Result<ClientCertificate, String> {
+    /// Maximum name length in bytes. Names are limited because they are attached to every call.
+    const MAX_NAME_LEN: usize = 1024;
+    let certificate = certificates.first().ok_or("peer did not present a certificate")?;
     let (_, certificate) = parse_x509_certificate(certificate).map_err(|error| error.to_string())?;
-    let names = names(&certificate)?;
-    let uri = names.iter().find_map(|name| match name {
+    let alt_names = alt_names(&certificate)?;
+    let uri = alt_names.iter().find_map(|name| match name {
         GeneralName::URI(uri) => Some(*uri),
         _ => None,
     });
     let dns = || {
-        names.iter().find_map(|name| match name {
+        alt_names.iter().find_map(|name| match name {
             GeneralName::DNSName(name) => Some(*name),
             _ => None,
         })
     };
-    // A common name that looks like a URI does not count: an authority may check URIs, and sign any common name.
+    // Ignore common names that look like URIs. A CA might validate URI SANs but sign any common name, which would let a
+    // client impersonate someone else.
     let common = || certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
     let common = || common().filter(|name| !name.contains([':', '/']));
-    let name = uri.or_else(dns).or_else(common).filter(|name| !name.is_empty() && name.len() <= LONGEST);
-    let name = name.ok_or("its certificate has no URI, DNS name or common name of 1 to 1024 bytes")?.to_owned();
-    Ok(ClientCertificate { name, expires: since_1970(certificate.validity().not_after) })
+    let name = uri.or_else(dns).or_else(common).filter(|name| !name.is_empty() && name.len() <= MAX_NAME_LEN);
+    let name = name.ok_or("certificate must contain a URI, DNS name or common name of 1 to 1024 bytes")?.to_owned();
+    Ok(ClientCertificate { name, expires: unix_time(certificate.validity().not_after) })
 }
 
-/// The check of the certificates that clients show.
+/// Verifies the certificates presented by external clients.
 #[derive(Debug, Clone)]
-pub struct Clients {
-    /// The verifier for a listener's configuration.
+pub struct ClientVerifier {
+    /// The rustls verifier to install in a listener's TLS configuration.
     pub verifier: Arc<dyn ClientCertVerifier>,
-    /// The time, since 1970, at which the lists of revoked certificates should be renewed; `None` without lists.
-    pub lists_due: Option<Duration>,
+    /// Earliest `nextUpdate` time of the CRLs, relative to the Unix epoch, or `None` if no CRLs are configured.
+    pub crl_next_update: Option<Duration>,
 }
 
-impl Clients {
-    /// Creates the check from texts in PEM. One of `authorities` has to have signed a client's certificate, and not revoked
-    /// it. Clients without a certificate pass too, unless it is `required`.
+impl ClientVerifier {
+    /// Creates a verifier from a PEM-encoded CA bundle and optional CRLs.
+    ///
+    /// A client certificate is accepted if it was signed by one of the CAs and has not been revoked. If `required` is
+    /// `false`, clients may also connect without a certificate.
     ///
     /// # Errors
-    /// [`BadCredentials`] with the part.
+    /// Returns [`CredentialsError`] if the CA bundle or a CRL is invalid.
     pub fn from_pem(
         authorities: &[u8],
         revocations: Option<&[u8]>,
         provider: Arc<CryptoProvider>,
         required: bool,
-    ) -> Result<Self, BadCredentials> {
-        let trusted = Authorities::from_pem(authorities, revocations)?;
+    ) -> Result<Self, CredentialsError> {
+        let trusted = TrustAnchors::from_pem(authorities, revocations)?;
         let clients = trusted.clients(provider);
         let clients = if required { clients } else { clients.allow_unauthenticated() };
-        let bad = |error: VerifierBuilderError| BadCredentials { part: Part::Authorities, problem: error.to_string() };
-        Ok(Self { verifier: clients.build().map_err(bad)?, lists_due: trusted.lists.map(|lists| lists.due) })
+        let bad = |error: VerifierBuilderError| CredentialsError {
+            part: CredentialsPart::TrustAnchors,
+            problem: error.to_string(),
+        };
+        Ok(Self { verifier: clients.build().map_err(bad)?, crl_next_update: trusted.crls.map(|crls| crls.due) })
     }
 
-    /// Returns whether a chain of certificates that was shown earlier would be accepted `now`, a time since 1970.
+    /// Returns `true` if a previously presented certificate chain is still valid at time `now` (relative to the Unix
+    /// epoch).
     #[must_use]
-    pub fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool {
-        let [certificate, intermediates @ ..] = shown else { return false };
+    pub fn accepts_chain(&self, presented: &[CertificateDer<'_>], now: Duration) -> bool {
+        let [certificate, intermediates @ ..] = presented else { return false };
         self.verifier.verify_client_cert(certificate, intermediates, UnixTime::since_unix_epoch(now)).is_ok()
     }
 }
 
-/// Returns the alternative names of a certificate's subject.
-fn names<'a>(certificate: &'a X509Certificate<'_>) -> Result<&'a [GeneralName<'a>], String> {
-    let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
-    Ok(names.map(|extension| &extension.value.general_names[..]).unwrap_or_default())
+/// Returns the subject alternative names (SANs) of a certificate.
+fn alt_names<'a>(certificate: &'a X509Certificate<'_>) -> Result<&'a [GeneralName<'a>], String> {
+    let alt_names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
+    Ok(alt_names.map(|extension| &extension.value.general_names[..]).unwrap_or_default())
 }
 
-pub(crate) fn since_1970(time: ASN1Time) -> Duration {
+pub(crate) fn unix_time(time: ASN1Time) -> Duration {
     Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or_default())
 }
 
-/// The identity in a certificate, and the certificate's validity.
-struct CertificateFacts {
+/// The identity and validity period parsed from a certificate.
+struct CertificateInfo {
     identity: Identity,
-    /// The start of the validity. Both times are since 1970.
+    /// Start of the validity period, relative to the Unix epoch.
     from: Duration,
+    /// End of the validity period, relative to the Unix epoch.
     expires: Duration,
 }
 
-fn read(certificate: &CertificateDer<'_>) -> Result<CertificateFacts, String> {
+fn parse_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
     let (_, certificate) = parse_x509_certificate(certificate).map_err(|error| error.to_string())?;
-    let names = names(&certificate)?;
-    let uris = names.iter().filter_map(|name| match name {
+    let alt_names = alt_names(&certificate)?;
+    let uris = alt_names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => Some(*uri),
         _ => None,
     });
-    // X509-SVID.md, section 2: a certificate has exactly one URI.
+    // Section 2 of the X509-SVID specification requires exactly one URI SAN.
     let [uri] = uris.collect::<Vec<_>>()[..] else {
-        return Err("it names no URI that says whom it is for, or more than one".to_owned());
+        return Err("certificate must contain exactly one URI SAN with a SPIFFE ID".to_owned());
     };
     let identity = uri.parse::<Identity>().map_err(|error| error.to_string())?;
     let validity = certificate.validity();
-    Ok(CertificateFacts { identity, from: since_1970(validity.not_before), expires: since_1970(validity.not_after) })
+    Ok(CertificateInfo { identity, from: unix_time(validity.not_before), expires: unix_time(validity.not_after) })
 }
 
 pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Vec<_> =
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     if found.is_empty() {
-        return Err("there is no certificate in PEM".to_owned());
+        return Err("no PEM-encoded certificate found".to_owned());
     }
     Ok(found)
 }
 
-/// Describes a TLS error to the person who has to fix it.
+/// Formats a rustls error, replacing common certificate errors with more helpful messages.
 #[must_use]
-pub fn told(error: &rustls::Error) -> String {
+pub fn describe_error(error: &rustls::Error) -> String {
     use CertificateError as Bad;
     let rustls::Error::InvalidCertificate(problem) = error else { return error.to_string() };
     match problem {
-        Bad::Expired | Bad::ExpiredContext { .. } => "it has expired".to_owned(),
-        Bad::NotValidYet | Bad::NotValidYetContext { .. } => "it is not valid yet; are the clocks right?".to_owned(),
-        Bad::UnknownIssuer => "none of the authorities that are trusted has signed it".to_owned(),
-        Bad::Revoked => "it has been revoked".to_owned(),
-        Bad::BadSignature => "its signature is not that of the authority it names".to_owned(),
+        Bad::Expired | Bad::ExpiredContext { .. } => "certificate has expired".to_owned(),
+        Bad::NotValidYet | Bad::NotValidYetContext { .. } => {
+            "certificate is not valid yet; check for clock skew".to_owned()
+        }
+        Bad::UnknownIssuer => "certificate is not signed by a trusted CA".to_owned(),
+        Bad::Revoked => "certificate has been revoked".to_owned(),
+        Bad::BadSignature => "certificate signature does not match the issuing CA".to_owned(),
         Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. } => {
-            "it is not for both ends of a connection (extended key usage: serverAuth and clientAuth)".to_owned()
+            "certificate must have both the serverAuth and clientAuth extended key usages".to_owned()
         }
         _ => problem.to_string(),
     }
 }
 
-/// Describes a failed handshake, if the other end or its certificate is the cause.
+/// Returns a description of a handshake failure if it was caused by the peer or by a certificate, and `None` otherwise.
 #[must_use]
-pub fn refused(error: &io::Error) -> Option<String> {
+pub fn handshake_error(error: &io::Error) -> Option<String> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
-        bad @ rustls::Error::InvalidCertificate(_) => Some(format!("its certificate: {}", told(bad))),
-        rustls::Error::AlertReceived(alert) => Some(format!("it refuses the certificate that was shown ({alert:?})")),
-        rustls::Error::InvalidMessage(_) => Some("it does not speak TLS".to_owned()),
-        rustls::Error::NoCertificatesPresented => Some("it shows no certificate".to_owned()),
+        bad @ rustls::Error::InvalidCertificate(_) => {
+            Some(format!("invalid peer certificate: {}", describe_error(bad)))
+        }
+        rustls::Error::AlertReceived(alert) => Some(format!("peer rejected our certificate ({alert:?})")),
+        rustls::Error::InvalidMessage(_) => Some("peer is not using TLS".to_owned()),
+        rustls::Error::NoCertificatesPresented => Some("peer did not present a certificate".to_owned()),
         _ => None,
     }
 }
 
-/// A verifier that accepts servers whose certificate an authority has signed and not revoked, whatever their name.
+/// A server certificate verifier that checks the signature chain and revocation status, but not the server name.
 #[derive(Debug, Clone)]
 struct ServerVerifier {
-    trusted: Authorities,
+    trusted: TrustAnchors,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -433,34 +471,37 @@ impl ServerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        let Authorities { roots, lists } = &self.trusted;
+        let TrustAnchors { roots, crls } = &self.trusted;
         let parsed = ParsedCertificate::try_from(certificate)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
-        match lists {
-            Some(lists) => self.look_up(lists, certificate, intermediates, now),
+        match crls {
+            Some(crls) => self.check_revocation(crls, certificate, intermediates, now),
             None => Ok(()),
         }
     }
 
-    /// Checks that no certificate of a chain has been revoked. rustls checks this for clients, but not for a server whose
-    /// name is not a host's.
-    fn look_up(
+    /// Checks that no certificate in the chain has been revoked.
+    ///
+    /// rustls does this for client certificates, but its CRL support for servers is tied to hostname verification, so
+    /// we have to call webpki directly.
+    fn check_revocation(
         &self,
-        lists: &Lists,
+        crls: &RevocationLists,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
         let other = |error: webpki::Error| CertificateError::Other(OtherError(Arc::new(error)));
         let certificate = EndEntityCert::try_from(certificate).map_err(other)?;
-        let lists: Vec<_> = lists.parsed.iter().collect();
-        let revoked = RevocationOptionsBuilder::new(&lists).ok();
+        let crls: Vec<_> = crls.parsed.iter().collect();
+        // Building the options only fails if there are no CRLs, which `RevocationLists` rules out.
+        let revoked = RevocationOptionsBuilder::new(&crls).ok();
         let revoked = revoked.map(|revoked| revoked.with_status_policy(UnknownStatusPolicy::Allow).build());
         let all = self.algorithms.all;
         let roots = &self.trusted.roots.roots;
         let usage = KeyUsage::server_auth();
-        let looked = certificate.verify_for_usage(all, roots, intermediates, now, usage, revoked, None);
-        looked.map(drop).map_err(|error| match error {
+        let verified = certificate.verify_for_usage(all, roots, intermediates, now, usage, revoked, None);
+        verified.map(drop).map_err(|error| match error {
             webpki::Error::CertRevoked => CertificateError::Revoked.into(),
             error => other(error).into(),
         })
@@ -485,6 +526,7 @@ impl ServerCertVerifier for ServerVerifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        // Our configurations only enable TLS 1.3, so this is never expected to be called.
         Err(rustls::PeerIncompatible::Tls12NotOffered.into())
     }
 

@@ -1,5 +1,5 @@
-//! The identity in a certificate: a SPIFFE ID, which is the certificate's only URI (SPIFFE-ID.md and X509-SVID.md of the
-//! SPIFFE specification).
+//! Node and operator identities. An identity is a SPIFFE ID, stored as the only URI SAN of a certificate (see
+//! SPIFFE-ID.md and X509-SVID.md in the SPIFFE specification).
 //!
 //! ```text
 //! spiffe://example.org/outpost/shop/node/node-1
@@ -9,42 +9,43 @@
 
 use std::{fmt, str::FromStr};
 
-/// The holder of a certificate: a node or an operator of one cluster.
+/// The identity of a node or operator within a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Identity {
-    /// The trust domain: `example.org`.
+    /// SPIFFE trust domain, such as `example.org`.
     pub domain: String,
-    /// The cluster's name, as `cluster.name` sets it.
+    /// Cluster name, as configured by `cluster.name`.
     pub cluster: String,
-    /// The holder's role in the cluster.
+    /// Role and name of the certificate holder.
     pub role: Role,
 }
 
-/// The roles in a cluster, each with its holder's name.
+/// The role of a certificate holder, along with its name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// A node.
+    /// A cluster node.
     Node(String),
-    /// An operator of the cluster.
+    /// An operator who uses the admin API.
     Operator(String),
 }
 
-/// A text that is no [`Identity`].
+/// Error returned when a string is not a valid [`Identity`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not spiffe://DOMAIN/outpost/CLUSTER/node/NAME, nor spiffe://DOMAIN/outpost/CLUSTER/operator/NAME, with \
-     letters, digits, dashes, dots and underscores for each word in capitals"
+    "invalid SPIFFE ID `{0}`: expected spiffe://DOMAIN/outpost/CLUSTER/node/NAME or \
+     spiffe://DOMAIN/outpost/CLUSTER/operator/NAME, where each segment contains only letters, digits, dashes, dots and \
+     underscores"
 )]
-pub struct BadIdentity(pub String);
+pub struct ParseIdentityError(pub String);
 
 impl Identity {
-    /// Returns whether both identities belong to one cluster of one trust domain.
+    /// Returns `true` if both identities have the same trust domain and cluster.
     #[must_use]
-    pub fn is_of_cluster(&self, other: &Self) -> bool {
+    pub fn is_same_cluster(&self, other: &Self) -> bool {
         self.domain == other.domain && self.cluster == other.cluster
     }
 
-    /// Returns the node's name, or `None` for an operator.
+    /// Returns the node name, or `None` if this is an operator identity.
     #[must_use]
     pub fn node(&self) -> Option<&str> {
         match &self.role {
@@ -54,31 +55,31 @@ impl Identity {
     }
 }
 
-/// Returns whether a text may be a segment in the path of a SPIFFE ID. An operator's name is such a segment.
+/// Returns `true` if `text` is a valid SPIFFE ID path segment. Operator names must satisfy this.
 #[must_use]
 pub fn is_segment(text: &str) -> bool {
     let good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     !text.is_empty() && text.len() <= 253 && text != "." && text != ".." && text.bytes().all(good)
 }
 
-/// Returns whether a text may name a node: a DNS label.
+/// Returns `true` if `text` is a valid DNS label, as required for node names.
 fn is_label(text: &str) -> bool {
     let good = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     text.len() <= 63 && text.bytes().all(good) && !text.starts_with('-') && !text.ends_with('-')
 }
 
-/// Returns whether a text may be a trust domain.
+/// Returns `true` if `text` is a valid SPIFFE trust domain.
 fn is_domain(text: &str) -> bool {
     let good = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.' | b'_');
     !text.is_empty() && text.len() <= 255 && text.bytes().all(good)
 }
 
 impl FromStr for Identity {
-    type Err = BadIdentity;
+    type Err = ParseIdentityError;
 
-    fn from_str(text: &str) -> Result<Self, BadIdentity> {
+    fn from_str(text: &str) -> Result<Self, ParseIdentityError> {
         let parse = || {
-            // The specification allows at most 2048 bytes.
+            // The SPIFFE specification limits IDs to 2048 bytes.
             let rest = text.strip_prefix("spiffe://").filter(|_| text.len() <= 2048)?;
             let parts: Vec<&str> = rest.split('/').collect();
             let [domain, "outpost", cluster, role, name] = parts[..] else { return None };
@@ -92,7 +93,7 @@ impl FromStr for Identity {
             };
             Some(Self { domain: domain.to_owned(), cluster: cluster.to_owned(), role })
         };
-        parse().ok_or_else(|| BadIdentity(text.to_owned()))
+        parse().ok_or_else(|| ParseIdentityError(text.to_owned()))
     }
 }
 
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identity_round_trips_through_text() {
+    fn identity_round_trips_through_string() {
         for text in
             ["spiffe://example.org/outpost/shop/node/node-1", "spiffe://prod.example.org/outpost/Shop_2/operator/a.b"]
         {
@@ -138,7 +139,7 @@ mod tests {
             "spiffe://example.org/outpost/shop/root/node-1",
             "spiffe://example.org/outpost/shop/node/node-1?a=b",
         ] {
-            assert_eq!(text.parse::<Identity>(), Err(BadIdentity(text.to_owned())));
+            assert_eq!(text.parse::<Identity>(), Err(ParseIdentityError(text.to_owned())));
         }
         let long = format!("spiffe://example.org/outpost/shop/operator/{}", "a".repeat(2048));
         assert!(long.parse::<Identity>().is_err());

@@ -1,8 +1,8 @@
-//! The tokens that operators show in place of a certificate, and the hashes by which nodes know them.
+//! Bearer tokens that operators can use instead of a certificate. Nodes only store a hash of each token.
 //!
 //! ```text
-//! outpost_token_9c1f…07            256 random bits, which only the operator has
-//!      └── SHA-256 ──▶ 5d41…ff     in the file of `admin.operators`: does not reveal the token
+//! outpost_token_9c1f…07            256 random bits, known only to the operator
+//!      └── SHA-256 ──▶ 5d41…ff     stored in the `admin.operators` file; does not reveal the token
 //! ```
 
 use std::{fmt, str::FromStr};
@@ -12,29 +12,35 @@ use subtle::ConstantTimeEq as _;
 
 use crate::hex;
 
-/// The prefix of every token. It keeps a token from being taken for a hash, and makes a leaked token easy to find.
+/// Prefix of every operator token. It distinguishes tokens from hashes and makes leaked tokens easy to scan for.
 pub const PREFIX: &str = "outpost_token_";
 
-/// A token of an operator. `Debug` does not show it.
+/// An operator's bearer token.
+///
+/// The `Debug` implementation redacts the value.
 #[derive(Clone)]
 pub struct Token([u8; 32]);
 
-/// The SHA-256 of a token's text, [`PREFIX`] included.
+/// The SHA-256 digest of a token string, including its [`PREFIX`].
 ///
-/// A token has 256 random bits, so nobody can guess it. A hash of it needs neither salt nor a slow algorithm, as a
-/// password's does.
+/// Tokens contain 256 random bits and cannot be brute-forced, so unlike passwords they don't need a salt or a slow hash
+/// function.
 #[derive(Clone, Copy, Eq)]
 pub struct TokenHash([u8; 32]);
 
-/// A text that is no token. The error does not show the text: it may be a token with a typing error.
+/// Error returned when a string is not a valid [`Token`].
+///
+/// The error deliberately omits the input, which could be a real token with a typo in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a token is `{PREFIX}` and 64 hexadecimal digits, such as `outpost token generate` prints")]
-pub struct BadToken;
+#[error("invalid token: expected `{PREFIX}` followed by 64 hexadecimal digits, as printed by `outpost token generate`")]
+pub struct ParseTokenError;
 
-/// A text that is no hash of a token. The error does not show the text: it may be the token.
+/// Error returned when a string is not a valid [`TokenHash`].
+///
+/// The error deliberately omits the input, in case the token was pasted instead of its hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the hash of a token is 64 hexadecimal digits, such as `outpost token generate` prints")]
-pub struct BadHash;
+#[error("invalid token hash: expected 64 hexadecimal digits, as printed by `outpost token generate`")]
+pub struct ParseTokenHashError;
 
 impl Token {
     /// Creates a token from random bytes.
@@ -43,13 +49,13 @@ impl Token {
         Self(bytes)
     }
 
-    /// Returns the token as an operator shows it to a node.
+    /// Returns the secret token string that an operator sends to authenticate.
     #[must_use]
     pub fn secret(&self) -> String {
         format!("{PREFIX}{}", hex::render(&self.0))
     }
 
-    /// Returns the token's hash, which may be shown.
+    /// Returns the hash of the token, which is safe to store and log.
     #[must_use]
     pub fn hash(&self) -> TokenHash {
         TokenHash(Sha256::digest(self.secret()).into())
@@ -57,10 +63,10 @@ impl Token {
 }
 
 impl FromStr for Token {
-    type Err = BadToken;
+    type Err = ParseTokenError;
 
-    fn from_str(text: &str) -> Result<Self, BadToken> {
-        text.strip_prefix(PREFIX).and_then(hex::parse).map(Self).ok_or(BadToken)
+    fn from_str(text: &str) -> Result<Self, ParseTokenError> {
+        text.strip_prefix(PREFIX).and_then(hex::parse).map(Self).ok_or(ParseTokenError)
     }
 }
 
@@ -70,7 +76,7 @@ impl fmt::Debug for Token {
     }
 }
 
-/// Hashes are compared in constant time.
+/// Compares hashes in constant time to avoid timing attacks.
 impl PartialEq for TokenHash {
     fn eq(&self, other: &Self) -> bool {
         self.0.ct_eq(&other.0).into()
@@ -78,10 +84,10 @@ impl PartialEq for TokenHash {
 }
 
 impl FromStr for TokenHash {
-    type Err = BadHash;
+    type Err = ParseTokenHashError;
 
-    fn from_str(text: &str) -> Result<Self, BadHash> {
-        hex::parse(text).map(Self).ok_or(BadHash)
+    fn from_str(text: &str) -> Result<Self, ParseTokenHashError> {
+        hex::parse(text).map(Self).ok_or(ParseTokenHashError)
     }
 }
 
@@ -130,6 +136,6 @@ mod tests {
         assert!(!error.contains("abab"), "{error}");
     }
 
-    /// The output of `printf outpost_token_%064d 0 | sha256sum`.
+    /// Output of `printf outpost_token_%064d 0 | sha256sum`.
     const HASH_OF_ZEROS: &str = "52c6b7146254cc5818c26deb24215d3327b11fc784d1a2ff4c0bac221b884573";
 }

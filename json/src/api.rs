@@ -1,4 +1,4 @@
-//! Lists the methods of a program with their URLs, and translates their messages.
+//! The JSON API of an application: method lookup, URL routing and message transcoding.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,26 +12,28 @@ use prost_types::{Any, method_options::IdempotencyLevel};
 use crate::{
     http_body::{self, HttpBody},
     http_rule::{self, HttpRule},
-    method::Method,
-    query::Target,
-    reader::{Part, ReadOptions, Reader, UnknownNames},
+    method::JsonMethod,
+    query::ParameterTarget,
+    reader::{JsonReader, ParseTarget, ReadOptions, UnknownNames},
     schema::{MessageId, Schema},
     writer::{self, WriteOptions},
 };
 
-/// The methods of a program, as JSON clients see them.
+/// The methods that an application exposes to JSON clients, along with their HTTP rules.
 #[derive(Debug, Default)]
-pub struct Api {
+pub struct JsonApi {
     pub(crate) schema: Schema,
-    pub(crate) methods: BTreeMap<String, Arc<Method>>,
-    /// The rules of all methods, the most specific first.
+    pub(crate) methods: BTreeMap<String, Arc<JsonMethod>>,
+    /// HTTP rules for all methods, sorted from most to least specific.
     pub(crate) rules: Vec<Arc<HttpRule>>,
-    /// The services and rules that can't be offered, each with the reason.
+    /// Warnings about services and HTTP rules that could not be exposed.
     pub problems: Vec<String>,
 }
 
-impl Api {
-    /// Reads the encoded descriptors of each service. `decode` runs once for each distinct set.
+impl JsonApi {
+    /// Builds the API from a map of service names to encoded descriptor sets.
+    ///
+    /// `decode` is called once per distinct descriptor set.
     pub fn new(services: &BTreeMap<String, &[u8]>, decode: fn(&[u8]) -> Result<DescriptorPool, String>) -> Self {
         let mut api = Self::default();
         let mut pools = BTreeMap::new();
@@ -44,95 +46,108 @@ impl Api {
                         api.add(&method, ids);
                     }
                 }
-                Err(error) => api.problems.push(format!("`{service}` is served in binary only: {error}")),
+                Err(error) => api.problems.push(format!("service `{service}` is not available as JSON: {error}")),
             }
         }
-        // An `Any` may hold a well-known type that no file imports.
+        // An `Any` can contain a well-known type even if none of the files import it.
         api.schema.add(&DescriptorPool::global());
         api.rules.sort_by_key(|rule| rule.template.specificity());
         api
     }
 
-    /// Makes more messages known, which an `Any` may hold.
+    /// Registers additional message types that can appear in an `Any`.
     pub fn add_messages(&mut self, pool: &DescriptorPool) {
         self.schema.add(pool);
     }
 
-    fn add(&mut self, described: &MethodDescriptor, ids: &HashMap<String, MessageId>) {
-        let options = described.method_descriptor_proto().options.as_ref();
-        let method = Arc::new(Method {
-            path: format!("/{}/{}", described.parent_service().full_name(), described.name()),
-            input: ids[described.input().full_name()],
-            output: ids[described.output().full_name()],
-            streams_requests: described.is_client_streaming(),
-            streams_responses: described.is_server_streaming(),
+    fn add(&mut self, descriptor: &MethodDescriptor, ids: &HashMap<String, MessageId>) {
+        let options = descriptor.method_descriptor_proto().options.as_ref();
+        let method = Arc::new(JsonMethod {
+            path: format!("/{}/{}", descriptor.parent_service().full_name(), descriptor.name()),
+            input: ids[descriptor.input().full_name()],
+            output: ids[descriptor.output().full_name()],
+            streams_requests: descriptor.is_client_streaming(),
+            streams_responses: descriptor.is_server_streaming(),
             is_safe: options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::NoSideEffects),
         });
         let url = |rule: &HttpRule| (rule.verb.clone(), rule.template.segments.clone(), rule.template.verb.clone());
-        for (binding, option) in http_rule::options(described).iter().enumerate() {
+        for (binding, option) in http_rule::options(descriptor).iter().enumerate() {
             let rule = HttpRule::new(&self.schema, &method, binding, option).and_then(|rule| {
                 match self.rules.iter().find(|other| url(other) == url(&rule)) {
-                    Some(other) => Err(format!("{} has the same URL", other.method.path)),
+                    Some(other) => Err(format!("the URL is already bound to `{}`", other.method.path)),
                     None => Ok(rule),
                 }
             });
             match rule {
                 Ok(rule) => self.rules.push(Arc::new(rule)),
-                Err(problem) => self.problems.push(format!("an HTTP rule of {} is left out: {problem}", method.path)),
+                Err(problem) => self.problems.push(format!("ignoring HTTP rule for `{}`: {problem}", method.path)),
             }
         }
         self.methods.insert(method.path.clone(), method);
     }
 
-    /// Returns whether a service of this full name has a method here.
-    pub fn knows(&self, service: &str) -> bool {
+    /// Returns `true` if the API contains any method of the given fully qualified service.
+    pub fn has_service(&self, service: &str) -> bool {
         self.methods.keys().any(|path| path.split('/').nth(1) == Some(service))
     }
 
-    /// Returns the method with this path of gRPC.
-    pub fn method(&self, path: &str) -> Option<&Arc<Method>> {
+    /// Looks up a method by its gRPC path.
+    pub fn method(&self, path: &str) -> Option<&Arc<JsonMethod>> {
         self.methods.get(path)
     }
 
-    /// Returns the rule for a request. A HEAD without a rule of its own has that of GET.
+    /// Finds the HTTP rule that matches a request.
+    ///
+    /// `HEAD` requests fall back to the `GET` rule if there is no explicit `HEAD` rule.
     ///
     /// # Errors
-    /// The HTTP methods that have a rule for the path.
+    /// If no rule matches, returns the HTTP methods that are allowed for `path`.
     pub fn rule(&self, verb: &str, path: &str) -> Result<&Arc<HttpRule>, Vec<&str>> {
-        let fitting = || self.rules.iter().filter(|rule| rule.template.matches(path).is_some());
-        // A custom verb, such as `:archive`, must not pass for a part of a name under another HTTP method.
-        let custom = fitting().next().map(|rule| &rule.template.verb);
-        let matching = || fitting().filter(|rule| Some(&rule.template.verb) == custom);
+        let candidates = || self.rules.iter().filter(|rule| rule.template.matches(path).is_some());
+        // Only consider rules with the same custom verb as the best match. Otherwise a suffix such as `:archive` could
+        // be captured as part of a path variable by a rule for a different HTTP method.
+        let custom = candidates().next().map(|rule| &rule.template.verb);
+        let matching = || candidates().filter(|rule| Some(&rule.template.verb) == custom);
         let of = |verb| matching().find(|rule| rule.verb == verb || rule.verb == "*");
         let found = of(verb).or_else(|| of("GET").filter(|_| verb == "HEAD"));
         found.ok_or_else(|| matching().map(|rule| rule.verb.as_str()).collect())
     }
 
-    /// Appends the wire bytes of a request.
+    /// Transcodes a JSON request to protobuf and appends it to `out`.
     ///
     /// # Errors
-    /// A text for the client, which names the fault and its field.
-    pub fn read(&self, method: &Method, options: ReadOptions, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let input = Part::Message(self.schema.get(method.input));
-        Reader::new(&self.schema, options, out).read(input, json).map_err(|error| error.to_string())
+    /// Returns a client-facing message that describes the error and the offending field.
+    pub fn read(
+        &self,
+        method: &JsonMethod,
+        options: ReadOptions,
+        json: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let input = ParseTarget::Message(self.schema.get(method.input));
+        JsonReader::new(&self.schema, options, out).read(input, json).map_err(|error| error.to_string())
     }
 
-    /// Checks a parameter in the URL of a Connect call, which has all fields in its message.
+    /// Validates a query parameter of a Connect request. Connect does not allow request fields to be set through query
+    /// parameters.
     ///
     /// # Errors
-    /// A text for the client, if the name begins with a field of the request.
-    pub fn check_parameter(&self, method: &Method, name: &str) -> Result<(), String> {
-        match Target::of(&self.schema, self.schema.get(method.input), name, UnknownNames::Ignore) {
+    /// Returns a client-facing message if `name` refers to a request field.
+    pub fn check_parameter(&self, method: &JsonMethod, name: &str) -> Result<(), String> {
+        match ParameterTarget::of(&self.schema, self.schema.get(method.input), name, UnknownNames::Ignore) {
             Ok(None) => Ok(()),
-            _ => Err(http_rule::wrong(name, &"this URL takes no fields; set the field in the message")),
+            _ => Err(http_rule::parameter_error(
+                name,
+                &"this endpoint does not accept fields as query parameters; set the field in the request message",
+            )),
         }
     }
 
-    /// Appends the wire bytes of a request that has come by a rule.
+    /// Builds a protobuf request from a URL and body according to `rule`, and appends it to `out`.
     ///
     /// # Errors
-    /// A text for the client, which names the fault and its field.
-    pub fn read_by(
+    /// Returns a client-facing message that describes the error and the offending field.
+    pub fn read_with_rule(
         &self,
         rule: &HttpRule,
         options: ReadOptions,
@@ -143,29 +158,39 @@ impl Api {
         rule.read(&self.schema, options, url, body, out)
     }
 
-    /// Returns the body in the response of a rule that [gives bytes](HttpRule::gives_bytes).
+    /// Extracts the HTTP body from the response to a rule that [returns a raw body](HttpRule::has_raw_response).
     ///
     /// # Errors
-    /// The bytes are no response of the method.
-    pub fn body_of<'a>(&self, rule: &HttpRule, bytes: &'a [u8]) -> Result<HttpBody<&'a [u8]>, String> {
+    /// Returns an error if `bytes` cannot be decoded as the method's response type.
+    pub fn raw_response_body<'a>(&self, rule: &HttpRule, bytes: &'a [u8]) -> Result<HttpBody<&'a [u8]>, String> {
         let output = self.schema.get(rule.method.output);
         let field = rule.response_field.map(|field| output.fields[field].number);
-        http_body::decode(bytes, field).ok_or_else(|| format!("the bytes are no `{}`", output.name))
+        http_body::decode(bytes, field)
+            .ok_or_else(|| format!("failed to decode `{}`: invalid protobuf data", output.name))
     }
 
-    /// Returns the JSON of a detail of an error, or `None` if the program lacks its type.
+    /// Converts an error detail to JSON, or returns `None` if its type is unknown to the application.
     pub fn detail(&self, detail: &Any) -> Option<serde_json::Value> {
-        let any = self.schema.of_url("google.protobuf.Any").ok()?;
+        let any = self.schema.resolve_type_url("google.protobuf.Any").ok()?;
         let mut json = Vec::new();
         writer::write(&self.schema, any, None, &detail.encode_to_vec(), WriteOptions::default(), &mut json).ok()?;
         serde_json::from_slice(&json).ok()
     }
 
-    /// Appends the JSON of a response, or `only` that of one field.
+    /// Transcodes a protobuf response to JSON and appends it to `out`.
+    ///
+    /// If `only` is set, just the field at that index is written.
     ///
     /// # Errors
-    /// The bytes are no response of the method, or one of their values has no JSON form.
-    pub fn write(&self, method: &Method, only: Option<usize>, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    /// Returns an error if `bytes` cannot be decoded as the method's response type, or if it contains a value that
+    /// cannot be represented in JSON.
+    pub fn write(
+        &self,
+        method: &JsonMethod,
+        only: Option<usize>,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         writer::write(&self.schema, self.schema.get(method.output), only, bytes, WriteOptions::default(), out).map(drop)
     }
 }

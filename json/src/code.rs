@@ -1,6 +1,6 @@
-//! Names the status codes of the Connect protocol.
+//! Status code names used by the Connect protocol.
 
-/// The names of the codes, by their numbers in gRPC.
+/// Connect status code names, indexed by the numeric gRPC status code.
 pub const CODE_NAMES: [&str; 17] = [
     "ok",
     "canceled",

@@ -1,16 +1,18 @@
-//! Finds the comments of `.proto` files in their descriptors.
+//! Extracts `.proto` source comments from descriptors.
 
 use std::collections::HashMap;
 
 use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
-/// The comments of services, methods, messages, fields, enums and their values, each by its full name.
+/// Source comments for services, methods, messages, fields, enums and enum values, keyed by fully qualified name.
 #[derive(Debug, Default)]
 pub struct Comments(HashMap<String, String>);
 
 impl Comments {
-    /// Adds the comments of an encoded `FileDescriptorSet`. A set that was compiled without source information has none.
+    /// Adds the comments from an encoded `FileDescriptorSet`.
+    ///
+    /// Does nothing if the set was compiled without source info.
     pub fn add(&mut self, descriptors: &[u8]) {
         for file in FileDescriptorSet::decode(descriptors).unwrap_or_default().file {
             for location in file.source_code_info.iter().flat_map(|info| &info.location) {
@@ -33,8 +35,12 @@ fn nth<T>(list: &[T], index: i32) -> Option<&T> {
     list.get(usize::try_from(index).ok()?)
 }
 
-/// Returns the name of the item at a path. A path has pairs of a field's number in `descriptor.proto` and an index.
+/// Resolves a `SourceCodeInfo` path to the name of the item, relative to the package.
+///
+/// The path alternates between `descriptor.proto` field numbers and indices into those repeated fields.
 fn in_file(file: &FileDescriptorProto, path: &[i32]) -> Option<String> {
+    // In `FileDescriptorProto`, 4 is `message_type`, 5 is `enum_type` and 6 is `service`. Field 2 of a service is
+    // `method`.
     match *path {
         [4, index, ref rest @ ..] => in_message(nth(&file.message_type, index)?, rest),
         [5, index, ref rest @ ..] => in_enum(nth(&file.enum_type, index)?, rest),
@@ -48,6 +54,7 @@ fn in_file(file: &FileDescriptorProto, path: &[i32]) -> Option<String> {
 }
 
 fn in_message(message: &DescriptorProto, path: &[i32]) -> Option<String> {
+    // In `DescriptorProto`, 2 is `field`, 3 is `nested_type` and 4 is `enum_type`.
     let inner = match *path {
         [] => return Some(message.name().to_owned()),
         [2, index] => nth(&message.field, index)?.name().to_owned(),

@@ -1,19 +1,21 @@
-//! Says why a JSON text is no message.
+//! Errors that occur while parsing JSON into a message.
 
 use std::fmt;
 
-/// A fault in a JSON text. Each of its texts has a bounded length, whatever the JSON is.
+/// Error returned when JSON input cannot be parsed as a protobuf message.
+///
+/// All strings are truncated, so the size of the error does not depend on the size of the input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadError {
-    /// The path of the field with the fault, such as `parts[1].name`. It is empty for a fault of the whole message.
+    /// Path to the offending field, such as `parts[1].name`. Empty if the error applies to the whole message.
     pub field: String,
-    /// The description of the fault, without its position.
+    /// Description of the error, without the line and column.
     pub problem: String,
-    /// The line of the last byte that was read, from 1.
+    /// One-based line number of the last byte read.
     pub line: usize,
-    /// The column of that byte, in bytes, from 1.
+    /// One-based column of the last byte read, measured in bytes.
     pub column: usize,
-    /// The full name of the innermost message with the fault. `None` if the text is no JSON at all.
+    /// Fully qualified name of the innermost message that contains the error, or `None` for a JSON syntax error.
     pub message: Option<String>,
 }
 
@@ -29,12 +31,12 @@ impl fmt::Display for ReadError {
 impl std::error::Error for ReadError {}
 
 impl ReadError {
-    /// Describes a text whose first `valid` bytes are UTF-8, and whose next byte is not.
+    /// Creates an error for input that contains invalid UTF-8 at byte offset `valid`.
     pub(crate) fn not_utf8(json: &[u8], valid: usize) -> Self {
         let lines = || json[..=valid].split(|byte| *byte == b'\n');
         Self {
             field: String::new(),
-            problem: "the JSON is not UTF-8".to_owned(),
+            problem: "invalid UTF-8 in JSON input".to_owned(),
             line: lines().count(),
             column: lines().next_back().map_or(0, <[u8]>::len),
             message: None,
@@ -42,7 +44,7 @@ impl ReadError {
     }
 }
 
-/// Returns the text of an error without its position.
+/// Returns the error message without the line and column suffix.
 pub(crate) fn problem(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());

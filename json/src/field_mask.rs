@@ -1,22 +1,26 @@
-//! Reads a field mask from a URL, or derives that of a PATCH from the keys of its body, as grpc-gateway does.
+//! Field mask handling for HTTP rules.
 //!
-//! A service takes an update without a mask for one of all fields, and wipes those that the body lacks.
+//! A mask is either parsed from the URL or, for `PATCH` requests, derived from the keys in the body, as in
+//! grpc-gateway. Deriving it is important because services treat an update without a mask as a full replacement, and
+//! would clear every field that is missing from the body.
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 
 use crate::{
-    reader::Text,
-    schema::{Field, Form, Kind, Message, Schema},
+    reader::CowStr,
+    schema::{Field, FieldKind, JsonForm, Message, Schema},
     well_known,
 };
 
-/// Returns a mask of a URL with the names of the `.proto` file. Each name may come in either form. The mask is about the
-/// first of these messages, or of the messages in their fields, that has the path's first name.
-pub(crate) fn from_url(schema: &Schema, about: [&Message; 2], text: &str) -> String {
-    let inner = |field: &Field| if let Kind::Message(id) = field.kind { Some(schema.get(id)) } else { None };
-    let candidates = || about.into_iter().chain(about.into_iter().flat_map(|it| &it.fields).filter_map(inner));
+/// Normalizes a field mask from a URL to use `.proto` field names.
+///
+/// Both JSON names and `.proto` names are accepted. Each path is resolved against the first message that contains its
+/// leading segment, searching the two given messages and then the message types of their fields.
+pub(crate) fn from_url(schema: &Schema, messages: [&Message; 2], text: &str) -> String {
+    let inner = |field: &Field| if let FieldKind::Message(id) = field.kind { Some(schema.get(id)) } else { None };
+    let candidates = || messages.into_iter().chain(messages.into_iter().flat_map(|it| &it.fields).filter_map(inner));
     let translate = |path: &str| {
         let first = path.split('.').next().unwrap_or_default();
         let Some(mut message) = candidates().find(|message| message.find(first).is_some()) else {
@@ -26,8 +30,8 @@ pub(crate) fn from_url(schema: &Schema, about: [&Message; 2], text: &str) -> Str
         for name in &mut names {
             let Some(field) = message.find(name).map(|index| &message.fields[index]) else { break };
             *name = &field.name;
-            // What follows is a key of a map or of a `Struct`, and stays as it is.
-            let Some(next) = schema.single(field).filter(|it| it.form == Form::Object) else { break };
+            // Any remaining segments are map or `Struct` keys, which must not be renamed.
+            let Some(next) = schema.single(field).filter(|it| it.form == JsonForm::Object) else { break };
             message = next;
         }
         names.join(".")
@@ -35,41 +39,44 @@ pub(crate) fn from_url(schema: &Schema, about: [&Message; 2], text: &str) -> Str
     text.split(',').map(translate).collect::<Vec<_>>().join(",")
 }
 
-pub(crate) fn is_one(schema: &Schema, field: &Field) -> bool {
-    schema.single(field).is_some_and(|message| message.form == Form::FieldMask)
+pub(crate) fn is_field_mask(schema: &Schema, field: &Field) -> bool {
+    schema.single(field).is_some_and(|message| message.form == JsonForm::FieldMask)
 }
 
-/// Returns the mask of a request: `update_mask`, or else its only mask that is not one for reading.
+/// Returns the request's update mask field.
+///
+/// This is the field named `update_mask` or, failing that, the only mask field other than `read_mask`.
 pub(crate) fn field<'s>(schema: &Schema, request: &'s Message) -> Option<&'s Field> {
-    let masks = || request.fields.iter().filter(|field| is_one(schema, field) && field.name != "read_mask");
+    let masks = || request.fields.iter().filter(|field| is_field_mask(schema, field) && field.name != "read_mask");
     let only = masks().next().filter(|_| masks().count() == 1);
     masks().find(|field| field.name == "update_mask").or(only)
 }
 
-/// Returns the sorted paths of the fields that a JSON object names. The text must have been read as that message, which
-/// has checked its depth.
+/// Returns the sorted paths of all fields that are present in a JSON object.
+///
+/// The caller must already have parsed `json` as `message`, which enforces the nesting limit.
 pub(crate) fn paths(schema: &Schema, message: &Message, json: &[u8]) -> serde_json::Result<Vec<String>> {
     let mut paths = Vec::new();
     if !json.is_empty() {
         let mut json = serde_json::Deserializer::from_slice(json);
-        Keys { schema, message, prefix: "", paths: &mut paths }.deserialize(&mut json)?;
+        MaskPathVisitor { schema, message, prefix: "", paths: &mut paths }.deserialize(&mut json)?;
     }
     paths.sort();
     Ok(paths)
 }
 
-/// The most paths of a mask. A message that contains itself has no end of them.
+/// Maximum number of paths in a derived mask. Recursive message types have infinitely many possible paths.
 const MAX_PATHS: usize = 1000;
 
-/// The reading of the keys of one object. Its result says whether the value is `null` or `{}`.
-struct Keys<'a> {
+/// A visitor that collects field paths from the keys of an object. Yields `true` if the value is `null` or `{}`.
+struct MaskPathVisitor<'a> {
     schema: &'a Schema,
     message: &'a Message,
     prefix: &'a str,
     paths: &'a mut Vec<String>,
 }
 
-impl<'de> DeserializeSeed<'de> for Keys<'_> {
+impl<'de> DeserializeSeed<'de> for MaskPathVisitor<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
@@ -77,7 +84,7 @@ impl<'de> DeserializeSeed<'de> for Keys<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Keys<'_> {
+impl<'de> Visitor<'de> for MaskPathVisitor<'_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -91,23 +98,25 @@ impl<'de> Visitor<'de> for Keys<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
         let Self { schema, message, prefix, paths } = self;
         let mut is_empty = true;
-        while let Some(Text(name)) = map.next_key()? {
+        while let Some(CowStr(name)) = map.next_key()? {
             is_empty = false;
             let Some(field) = message.find(&name).map(|index| &message.fields[index]) else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
             let path = format!("{prefix}{}", field.name);
-            // A list, a map and a well-known type are replaced as a whole.
-            let is_leaf = match schema.single(field).filter(|message| message.form == Form::Object) {
-                Some(message) => map.next_value_seed(Keys { schema, message, prefix: &format!("{path}."), paths })?,
+            // Lists, maps and well-known types are replaced as a whole, so we don't descend into them.
+            let is_leaf = match schema.single(field).filter(|message| message.form == JsonForm::Object) {
+                Some(message) => {
+                    map.next_value_seed(MaskPathVisitor { schema, message, prefix: &format!("{path}."), paths })?
+                }
                 None => map.next_value::<IgnoredAny>().map(|_| true)?,
             };
             if is_leaf {
                 paths.push(path);
             }
             if paths.len() > MAX_PATHS {
-                return Err(Error::custom(format!("the body has more than {MAX_PATHS} fields")));
+                return Err(Error::custom(format!("request body exceeds the limit of {MAX_PATHS} fields")));
             }
         }
         Ok(is_empty)

@@ -1,4 +1,4 @@
-//! Reads and writes `google.api.HttpBody`, the message that stands for a body of any type.
+//! Encoding and decoding of `google.api.HttpBody`, which represents an arbitrary HTTP payload.
 
 use crate::{scalar::put_bytes, schema::Message, writer::occurrences};
 
@@ -8,13 +8,13 @@ const DATA: u32 = 2;
 /// The body of an HTTP request or response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HttpBody<T> {
-    /// The value of the header `content-type`, or nothing.
+    /// Value of the `content-type` header, or an empty string if there is none.
     pub content_type: String,
-    /// The bytes of the body.
+    /// The raw payload.
     pub data: T,
 }
 
-pub(crate) fn is_one(message: &Message) -> bool {
+pub(crate) fn is_http_body(message: &Message) -> bool {
     message.name == "google.api.HttpBody"
 }
 
@@ -25,10 +25,11 @@ pub(crate) fn encode(body: &HttpBody<&[u8]>) -> Vec<u8> {
     message
 }
 
-/// Reads a message that is a body, or that has one in a `field`.
+/// Decodes `message` as an `HttpBody`. If `field` is given, decodes that field of the message instead.
 pub(crate) fn decode(message: &[u8], field: Option<u32>) -> Option<HttpBody<&[u8]>> {
     let parts = field.map_or(Some(vec![message]), |field| occurrences(message, field))?;
     let mut body = HttpBody::<&[u8]>::default();
+    // A message field can occur more than once on the wire, in which case the occurrences are merged.
     for part in parts {
         if let Some(content_type) = occurrences(part, CONTENT_TYPE)?.pop() {
             body.content_type = str::from_utf8(content_type).ok()?.to_owned();

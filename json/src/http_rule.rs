@@ -1,4 +1,4 @@
-//! Reads the option `google.api.http` of a method, and builds a request from a URL and a body by such a rule.
+//! Parses the `google.api.http` method option and uses it to build requests from a URL and body.
 //!
 //! The option is specified in <https://google.aip.dev/127>.
 
@@ -9,41 +9,41 @@ use prost_reflect::{DynamicMessage, MethodDescriptor, Value};
 use crate::{
     field_mask,
     http_body::{self, HttpBody},
-    method::Method,
-    query::{self, Claims, Source, Target},
-    reader::{Part, ReadOptions, Reader, UnknownNames},
-    schema::{Field, Form, Message, Schema, Shape},
-    template::Template,
+    method::JsonMethod,
+    query::{self, AssignedFields, ParameterSource, ParameterTarget},
+    reader::{JsonReader, ParseTarget, ReadOptions, UnknownNames},
+    schema::{Cardinality, Field, JsonForm, Message, Schema},
+    template::PathTemplate,
 };
 
-/// A URL of a method.
+/// A binding from an HTTP method and URL template to a gRPC method.
 #[derive(Debug)]
 pub struct HttpRule {
-    /// The method that the URL calls.
-    pub method: Arc<Method>,
-    /// The number of the rule among those of its method. Additional bindings begin at 1.
+    /// The gRPC method to call.
+    pub method: Arc<JsonMethod>,
+    /// Index of this binding within the method: 0 for the primary rule, 1 and up for additional bindings.
     pub(crate) binding: usize,
-    /// The HTTP method, such as `GET`; `*` stands for each.
+    /// The HTTP method, such as `GET`, or `*` to match any method.
     pub(crate) verb: String,
-    pub(crate) template: Template,
-    pub(crate) body: Body,
-    /// The index of the response's field that is sent in place of the whole response.
+    pub(crate) template: PathTemplate,
+    pub(crate) body: BodyMapping,
+    /// Index of the response field to send instead of the entire response (`response_body`).
     pub response_field: Option<usize>,
-    /// Whether the body of the request is a `google.api.HttpBody`, and not JSON.
-    pub takes_bytes: bool,
-    /// Whether the body of the response is a `google.api.HttpBody`, and not JSON.
-    pub gives_bytes: bool,
+    /// Whether the request body is a raw `google.api.HttpBody` rather than JSON.
+    pub has_raw_request: bool,
+    /// Whether the response body is a raw `google.api.HttpBody` rather than JSON.
+    pub has_raw_response: bool,
 }
 
-/// The part of the request that the body has.
+/// The part of the request message that the HTTP body maps to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Body {
-    Nothing,
+pub(crate) enum BodyMapping {
+    None,
     All,
     Field(usize),
 }
 
-/// Returns the rule of a method and its additional bindings, as they are in the descriptors.
+/// Returns the method's `google.api.http` option, followed by its additional bindings.
 pub(crate) fn options(method: &MethodDescriptor) -> Vec<DynamicMessage> {
     let options = method.options();
     let Some((_, Value::Message(rule))) = options.extensions().find(|(it, _)| it.full_name() == "google.api.http")
@@ -58,57 +58,70 @@ pub(crate) fn options(method: &MethodDescriptor) -> Vec<DynamicMessage> {
 impl HttpRule {
     pub(crate) fn new(
         schema: &Schema,
-        method: &Arc<Method>,
+        method: &Arc<JsonMethod>,
         binding: usize,
         option: &DynamicMessage,
     ) -> Result<Self, String> {
         let text = |of: &DynamicMessage, name: &str| {
             Some(of.get_field_by_name(name)?.as_str()?.to_owned()).filter(|text| !text.is_empty())
         };
-        let usual = |verb: &str| Some((verb.to_ascii_uppercase(), text(option, verb)?));
+        let standard = |verb: &str| Some((verb.to_ascii_uppercase(), text(option, verb)?));
         let custom = || {
             let custom = option.get_field_by_name("custom")?;
             text(custom.as_message()?, "kind").zip(text(custom.as_message()?, "path"))
         };
         let (verb, path) = ["get", "put", "post", "delete", "patch"]
             .into_iter()
-            .find_map(usual)
+            .find_map(standard)
             .or_else(custom)
-            .ok_or("it has no path")?;
+            .ok_or("missing URL path")?;
         if method.streams_requests {
-            return Err("the method takes a stream".to_owned());
+            return Err("client-streaming methods are not supported".to_owned());
         }
-        let template = Template::parse(&path).ok_or_else(|| format!("`{path}` is not a path template"))?;
+        let template = PathTemplate::parse(&path).ok_or_else(|| format!("invalid path template `{path}`"))?;
         for (variable, _) in &template.variables {
             let field = schema.path(method.input, variable).and_then(|mut path| path.pop());
-            if !field.is_some_and(|field| matches!(field.shape, Shape::Implicit | Shape::Optional)) {
-                return Err(format!("the request has no field `{variable}` with a single value"));
+            if !field.is_some_and(|field| matches!(field.cardinality, Cardinality::Implicit | Cardinality::Optional)) {
+                return Err(format!("path variable `{variable}` does not refer to a singular request field"));
             }
         }
         let field = |of, name: &str| {
             let message = schema.get(of);
-            message.find(name).ok_or_else(|| format!("`{}` has no field `{name}`", message.name))
+            message.find(name).ok_or_else(|| format!("field `{name}` not found in `{}`", message.name))
         };
         let body = match text(option, "body").as_deref() {
-            None => Body::Nothing,
-            Some("*") => Body::All,
-            Some(name) => Body::Field(field(method.input, name)?),
+            None => BodyMapping::None,
+            Some("*") => BodyMapping::All,
+            Some(name) => BodyMapping::Field(field(method.input, name)?),
         };
         let response_field = text(option, "response_body").map(|name| field(method.output, &name)).transpose()?;
-        let is_bytes = |of, field: Option<usize>| {
+        let is_raw_body = |of, field: Option<usize>| {
             let message = schema.get(of);
-            field.map_or(Some(message), |field| schema.single(&message.fields[field])).is_some_and(http_body::is_one)
+            field
+                .map_or(Some(message), |field| schema.single(&message.fields[field]))
+                .is_some_and(http_body::is_http_body)
         };
-        let takes_bytes = match body {
-            Body::Nothing => false,
-            Body::All => is_bytes(method.input, None),
-            Body::Field(field) => is_bytes(method.input, Some(field)),
+        let has_raw_request = match body {
+            BodyMapping::None => false,
+            BodyMapping::All => is_raw_body(method.input, None),
+            BodyMapping::Field(field) => is_raw_body(method.input, Some(field)),
         };
-        let gives_bytes = is_bytes(method.output, response_field);
-        Ok(Self { method: Arc::clone(method), binding, verb, template, body, response_field, takes_bytes, gives_bytes })
+        let has_raw_response = is_raw_body(method.output, response_field);
+        Ok(Self {
+            method: Arc::clone(method),
+            binding,
+            verb,
+            template,
+            body,
+            response_field,
+            has_raw_request,
+            has_raw_response,
+        })
     }
 
-    /// Appends the request. The path's variables come after the body, so they replace what the body says.
+    /// Builds the request message and appends it to `out`.
+    ///
+    /// Path variables are encoded after the body, so they take precedence if both set the same field.
     pub(crate) fn read(
         &self,
         schema: &Schema,
@@ -119,53 +132,65 @@ impl HttpRule {
     ) -> Result<(), String> {
         let input = schema.get(self.method.input);
         let output = schema.get(self.method.output);
-        self.read_body(input, body, &mut Reader::new(schema, options, out))?;
+        self.read_body(input, body, &mut JsonReader::new(schema, options, out))?;
 
-        // An unknown value in a URL is an error, whatever the options say.
-        let mut reader = Reader::new(schema, ReadOptions { unknown: UnknownNames::Reject, ..options }, out);
-        let mut claims = Claims::default();
+        // Unknown enum values in the URL are always rejected, regardless of the options.
+        let mut reader = JsonReader::new(schema, ReadOptions { unknown: UnknownNames::Reject, ..options }, out);
+        let mut assigned = AssignedFields::default();
         let mut variables = Vec::new();
         let values = self.template.matches(url.path()).unwrap_or_default();
         for ((name, _), text) in self.template.variables.iter().zip(values) {
-            let target = Target { path: schema.path(self.method.input, name).unwrap_or_default(), key: None };
-            claims.add(schema, &target, Source::Path).map_err(|problem| wrong(name, &problem))?;
-            reader.parameter(&target.path, None, &text).map_err(|error| wrong(name, &error))?;
+            let target = ParameterTarget { path: schema.path(self.method.input, name).unwrap_or_default(), key: None };
+            assigned.add(schema, &target, ParameterSource::Path).map_err(|problem| parameter_error(name, &problem))?;
+            reader.parameter(&target.path, None, &text).map_err(|error| parameter_error(name, &error))?;
             variables.push((numbers(&target.path), text));
         }
-        if let Body::Field(field) = self.body {
-            claims.add(schema, &Target { path: vec![&input.fields[field]], key: None }, Source::Body)?;
+        if let BodyMapping::Field(field) = self.body {
+            assigned.add(
+                schema,
+                &ParameterTarget { path: vec![&input.fields[field]], key: None },
+                ParameterSource::Body,
+            )?;
         }
         let mask = self.mask(schema);
         for (name, text) in query::parameters(url.query().unwrap_or_default()) {
             let name = String::from_utf8_lossy(&name);
             let mut set = || {
-                let Some(target) = Target::of(schema, input, &name, options.unknown)? else { return Ok(()) };
+                let Some(target) = ParameterTarget::of(schema, input, &name, options.unknown)? else { return Ok(()) };
                 let text = str::from_utf8(&text).ok().filter(|_| !name.contains(char::REPLACEMENT_CHARACTER));
-                let text = text.ok_or("it is not UTF-8")?;
+                let text = text.ok_or("invalid UTF-8")?;
                 let numbers = numbers(&target.path);
                 let repeats_path = variables.iter().any(|(known, value)| *known == numbers && value == text);
-                let is_no_mask = text.is_empty() && mask.is_some_and(|(mask, _)| numbers == [mask.number]);
-                if repeats_path || is_no_mask {
+                let is_empty_mask = text.is_empty() && mask.is_some_and(|(mask, _)| numbers == [mask.number]);
+                // It is harmless to repeat a path variable with the same value, and an empty mask is treated as absent.
+                if repeats_path || is_empty_mask {
                     return Ok(());
                 }
-                if self.body == Body::All {
-                    return Err(query::IN_THE_BODY.to_owned());
+                if self.body == BodyMapping::All {
+                    return Err(query::FIELD_IN_BODY.to_owned());
                 }
-                claims.add(schema, &target, Source::Query)?;
-                let is_mask = target.path.last().is_some_and(|field| field_mask::is_one(schema, field));
-                let about = [mask.map_or(output, |(_, resource)| resource), input];
-                let paths = is_mask.then(|| field_mask::from_url(schema, about, text));
-                let hint = if text.contains(' ') { "; a `+` in a URL is a space, so write `%2B`" } else { "" };
+                assigned.add(schema, &target, ParameterSource::Query)?;
+                let is_mask = target.path.last().is_some_and(|field| field_mask::is_field_mask(schema, field));
+                let messages = [mask.map_or(output, |(_, resource)| resource), input];
+                let paths = is_mask.then(|| field_mask::from_url(schema, messages, text));
+                let hint = if text.contains(' ') {
+                    "; `+` is decoded as a space in URLs, so use `%2B` for a literal plus sign"
+                } else {
+                    ""
+                };
                 let set = reader.parameter(&target.path, target.key, paths.as_deref().unwrap_or(text));
                 set.map(drop).map_err(|error| format!("{error}{hint}"))
             };
-            set().map_err(|problem| wrong(&name, &problem))?;
+            set().map_err(|problem| parameter_error(&name, &problem))?;
         }
-        if let Some((mask, resource)) = mask.filter(|(mask, _)| !claims.has(mask)) {
+        // If the URL did not set the update mask, derive it from the fields in the body.
+        if let Some((mask, resource)) = mask.filter(|(mask, _)| !assigned.has(mask)) {
             let paths = field_mask::paths(schema, resource, body.data).map_err(|error| error.to_string())?;
+            // An empty mask would be treated as a full replacement and clear every field.
             if paths.is_empty() {
                 return Err(format!(
-                    "the body names no field of a `{}`; name some, or set `{}` in the query",
+                    "request body does not contain any `{}` fields; include the fields to update, or set the `{}` \
+                     query parameter",
                     resource.name, mask.json_name
                 ));
             }
@@ -174,31 +199,38 @@ impl HttpRule {
         Ok(())
     }
 
-    fn read_body<'s>(&self, input: &'s Message, body: &HttpBody<&[u8]>, reader: &mut Reader<'s>) -> Result<(), String> {
+    fn read_body<'s>(
+        &self,
+        input: &'s Message,
+        body: &HttpBody<&[u8]>,
+        reader: &mut JsonReader<'s>,
+    ) -> Result<(), String> {
         let field = match self.body {
-            // Some clients send an empty object with each request.
-            Body::Nothing if matches!(body.data.trim_ascii(), b"" | b"{}") => return Ok(()),
-            Body::Nothing => return Err("this URL takes no body; set the fields in the query".to_owned()),
-            Body::All => None,
-            Body::Field(field) => Some(&input.fields[field]),
+            // Some clients send an empty object with every request.
+            BodyMapping::None if matches!(body.data.trim_ascii(), b"" | b"{}") => return Ok(()),
+            BodyMapping::None => {
+                return Err("this endpoint does not accept a request body; use query parameters instead".to_owned());
+            }
+            BodyMapping::All => None,
+            BodyMapping::Field(field) => Some(&input.fields[field]),
         };
-        if self.takes_bytes {
+        if self.has_raw_request {
             reader.encoded(field, &http_body::encode(body));
         } else if !body.data.is_empty() {
             reader
-                .read(field.map_or(Part::Message(input), Part::Field), body.data)
+                .read(field.map_or(ParseTarget::Message(input), ParseTarget::Field), body.data)
                 .map_err(|error| error.to_string())?;
         }
         Ok(())
     }
 
-    /// Returns the mask of a PATCH, and the message of the body, whose fields the mask names.
+    /// For a `PATCH` rule, returns the update mask field and the message type of the body that the mask applies to.
     fn mask<'s>(&self, schema: &'s Schema) -> Option<(&'s Field, &'s Message)> {
         let input = schema.get(self.method.input);
-        let (Body::Field(field), "PATCH", false) = (self.body, self.verb.as_str(), self.takes_bytes) else {
+        let (BodyMapping::Field(field), "PATCH", false) = (self.body, self.verb.as_str(), self.has_raw_request) else {
             return None;
         };
-        let resource = schema.single(&input.fields[field]).filter(|message| message.form == Form::Object)?;
+        let resource = schema.single(&input.fields[field]).filter(|message| message.form == JsonForm::Object)?;
         Some((field_mask::field(schema, input)?, resource))
     }
 }
@@ -207,6 +239,6 @@ fn numbers(path: &[&Field]) -> Vec<u32> {
     path.iter().map(|field| field.number).collect()
 }
 
-pub(crate) fn wrong(name: &str, problem: &dyn std::fmt::Display) -> String {
+pub(crate) fn parameter_error(name: &str, problem: &dyn std::fmt::Display) -> String {
     format!("parameter `{name:.80}`: {problem}")
 }

@@ -1,15 +1,16 @@
-//! Translates between JSON and protobuf's wire format, and maps URLs to methods. Pure: all comes from descriptors.
+//! Transcoding between JSON and the protobuf wire format, and routing of URLs to gRPC methods.
 //!
-//! A node's ingress uses [`Api`], and the operator's tool uses [`Mapping`]. Both have the same reader and writer.
+//! This crate is driven entirely by descriptors and performs no I/O. The node ingress uses [`JsonApi`] and the CLI uses
+//! [`Mapping`]; both share the same reader and writer.
 //!
 //! ```text
 //! descriptors ─▶ schema ─┬─▶ reader: JSON ─▶ wire bytes
 //!                        ├─▶ writer: wire bytes ─▶ JSON
-//!                        └─▶ api: methods, and their `google.api.http` rules ─▶ openapi
+//!                        └─▶ api: methods and their `google.api.http` rules ─▶ openapi
 //! ```
-//! The mapping is protobuf's own: <https://protobuf.dev/programming-guides/json/>.
+//! The JSON format follows the standard protobuf mapping: <https://protobuf.dev/programming-guides/json/>.
 //!
-//! **Invariant:** no message is built in memory. Each direction is one pass from bytes to bytes.
+//! **Invariant:** messages are never materialized in memory. Both directions convert bytes to bytes in a single pass.
 
 mod api;
 mod code;
@@ -32,14 +33,14 @@ mod well_known;
 mod wire;
 mod writer;
 
-pub use api::Api;
+pub use api::JsonApi;
 pub use code::CODE_NAMES;
 pub use comments::Comments;
 pub use error::ReadError;
 pub use http_body::HttpBody;
 pub use http_rule::HttpRule;
 pub use mapping::{JsonText, Mapping};
-pub use method::Method;
+pub use method::JsonMethod;
 pub use openapi::openapi;
 pub use query::parameters;
 pub use reader::{ReadOptions, UnknownNames};

@@ -1,15 +1,17 @@
-//! Translates the messages of one type.
+//! JSON transcoding for a single message type.
 
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 use crate::{
     error::ReadError,
-    reader::{Part, Reader, UnknownNames},
+    reader::{JsonReader, ParseTarget, UnknownNames},
     schema::{MessageId, Schema},
     writer::{self, WriteOptions},
 };
 
-/// The JSON mapping of one type of message. It reads and writes as [`Api`](crate::Api) does, with options for people.
+/// Converts messages of a single type to and from JSON.
+///
+/// This uses the same format as [`JsonApi`](crate::JsonApi), with additional options for human-readable output.
 ///
 /// ```
 /// use outpost_json::{Mapping, UnknownNames, WriteOptions};
@@ -25,17 +27,19 @@ pub struct Mapping {
     message: MessageId,
 }
 
-/// The JSON of a message.
+/// A message serialized as JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JsonText {
-    /// The text, on one line.
+    /// The JSON output, on a single line.
     pub json: String,
-    /// The path of each value that [`WriteOptions::omit_invalid`] has left out, with the reason.
+    /// Values that were skipped because of [`WriteOptions::omit_invalid`], each formatted as `path: reason`.
     pub omitted: Vec<String>,
 }
 
 impl Mapping {
-    /// Compiles the mapping. An `Any` may hold each message of the type's pool, and each well-known type.
+    /// Compiles the mapping for a message type.
+    ///
+    /// `Any` fields can contain any message from the same descriptor pool, as well as the well-known types.
     #[must_use]
     pub fn new(message: &MessageDescriptor) -> Self {
         let mut schema = Schema::default();
@@ -44,24 +48,25 @@ impl Mapping {
         Self { schema, message: ids[message.full_name()] }
     }
 
-    /// Returns the wire bytes of a JSON text.
+    /// Converts JSON to the protobuf wire format.
     ///
     /// # Errors
-    /// The text is no JSON, or no message of this type.
+    /// Returns an error if the input is not valid JSON or does not match the message type.
     pub fn read(&self, json: &[u8], unknown: UnknownNames) -> Result<Vec<u8>, ReadError> {
         let mut bytes = Vec::new();
-        Reader::new(&self.schema, unknown.into(), &mut bytes)
-            .read(Part::Message(self.schema.get(self.message)), json)?;
+        JsonReader::new(&self.schema, unknown.into(), &mut bytes)
+            .read(ParseTarget::Message(self.schema.get(self.message)), json)?;
         Ok(bytes)
     }
 
-    /// Returns the JSON of wire bytes.
+    /// Converts an encoded protobuf message to JSON.
     ///
     /// # Errors
-    /// The bytes are no message of this type, or one of their values has no JSON form.
+    /// Returns an error if `bytes` cannot be decoded as this message type, or if it contains a value that cannot be
+    /// represented in JSON.
     pub fn write(&self, bytes: &[u8], options: WriteOptions) -> Result<JsonText, String> {
         let mut json = Vec::new();
         let omitted = writer::write(&self.schema, self.schema.get(self.message), None, bytes, options, &mut json)?;
-        Ok(JsonText { json: String::from_utf8(json).expect("the writer writes UTF-8"), omitted })
+        Ok(JsonText { json: String::from_utf8(json).expect("JSON output is always valid UTF-8"), omitted })
     }
 }

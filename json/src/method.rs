@@ -1,24 +1,24 @@
-//! Describes a method as JSON clients see it.
+//! Metadata about the methods that are exposed to JSON clients.
 
 use crate::schema::MessageId;
 
-/// A method of a service.
+/// A gRPC method that can be called with JSON.
 #[derive(Debug)]
-pub struct Method {
-    /// The path of gRPC: `/shop.v1.Cart/Add`.
+pub struct JsonMethod {
+    /// The gRPC path, such as `/shop.v1.Cart/Add`.
     pub path: String,
     pub(crate) input: MessageId,
     pub(crate) output: MessageId,
-    /// Whether the method takes a stream.
+    /// Whether the method accepts a stream of requests.
     pub streams_requests: bool,
-    /// Whether the method answers with a stream.
+    /// Whether the method returns a stream of responses.
     pub streams_responses: bool,
-    /// Whether the method has `option idempotency_level = NO_SIDE_EFFECTS;`.
+    /// Whether the method is annotated with `option idempotency_level = NO_SIDE_EFFECTS;`.
     pub is_safe: bool,
 }
 
-impl Method {
-    /// Returns whether the method takes one message, and answers with one.
+impl JsonMethod {
+    /// Returns `true` if the method has a single request and a single response.
     pub fn is_unary(&self) -> bool {
         !self.streams_requests && !self.streams_responses
     }

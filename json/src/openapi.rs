@@ -1,7 +1,8 @@
-//! Describes a program's JSON API in OpenAPI 3.1.
+//! Generates an OpenAPI 3.1 document for an application's JSON API.
 //!
-//! **Invariant:** a generated client can call each listed operation. So the document lacks streams, Connect's GET, and
-//! paths with `**`, for which OpenAPI has no words. It lacks maps in a query too, about which generators disagree.
+//! **Invariant:** every operation in the document can be called from a generated client. For this reason, the document
+//! omits streaming methods, Connect `GET` requests and paths containing `**`, none of which OpenAPI can express.
+//! Map-typed query parameters are also omitted because generators encode them inconsistently.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,31 +12,42 @@ use std::{
 use serde_json::{Map, Value, json};
 
 use crate::{
-    api::Api,
+    api::JsonApi,
     code::CODE_NAMES,
     comments::Comments,
-    http_rule::{Body, HttpRule},
-    method::Method,
-    schema::{Field, Form, Integer, Kind, Message, MessageId, Schema, Shape},
-    template::Segment,
+    http_rule::{BodyMapping, HttpRule},
+    method::JsonMethod,
+    schema::{Cardinality, Field, FieldKind, Integer, JsonForm, Message, MessageId, Schema},
+    template::PathSegment,
 };
 
 const JSON: &str = "application/json";
 const BYTES: &str = "application/octet-stream";
 const CONNECT_ERROR: &str = "connect.Error";
 const RULE_ERROR: &str = "rule.Error";
-/// The most fields in the name of a listed query parameter. Messages may contain themselves.
+/// Maximum nesting depth of documented query parameters. A limit is needed because messages can be recursive.
 const QUERY_DEPTH: usize = 3;
 
-/// Returns the document with each unary method whose path `is_public` accepts.
-pub fn openapi(api: &Api, is_public: impl Fn(&str) -> bool, comments: &Comments, title: &str, version: &str) -> Value {
-    let mut document =
-        Document { schema: &api.schema, comments, paths: json!({}), components: Map::new(), ids: BTreeSet::new() };
-    // Rules come first, and so get the plain names in generated clients.
+/// Generates an OpenAPI document for all unary methods whose gRPC path satisfies `is_public`.
+pub fn openapi(
+    api: &JsonApi,
+    is_public: impl Fn(&str) -> bool,
+    comments: &Comments,
+    title: &str,
+    version: &str,
+) -> Value {
+    let mut document = OpenApiBuilder {
+        schema: &api.schema,
+        comments,
+        paths: json!({}),
+        components: Map::new(),
+        ids: BTreeSet::new(),
+    };
+    // Add HTTP rules before Connect endpoints, so that they get the operation IDs without a numeric suffix.
     let mut shapes = BTreeMap::new();
-    let is_listed = |method: &Method| method.is_unary() && is_public(&method.path);
+    let is_listed = |method: &JsonMethod| method.is_unary() && is_public(&method.path);
     let is_callable =
-        |rule: &&Arc<HttpRule>| is_listed(&rule.method) && !rule.template.segments.contains(&Segment::Many);
+        |rule: &&Arc<HttpRule>| is_listed(&rule.method) && !rule.template.segments.contains(&PathSegment::Many);
     let mut rules: Vec<_> = api.rules.iter().filter(is_callable).collect();
     rules.sort_by_key(|rule| rule.binding);
     for rule in rules {
@@ -46,7 +58,8 @@ pub fn openapi(api: &Api, is_public: impl Fn(&str) -> bool, comments: &Comments,
         document.connect(method);
     }
     let services: BTreeSet<&str> = methods().map(|method| names(method).0).collect();
-    let tags: Vec<_> = services.into_iter().map(|name| described(json!({"name": name}), comments.of(name))).collect();
+    let tags: Vec<_> =
+        services.into_iter().map(|name| with_description(json!({"name": name}), comments.of(name))).collect();
     json!({
         "openapi": "3.1.0",
         "info": {"title": title, "version": version},
@@ -56,13 +69,13 @@ pub fn openapi(api: &Api, is_public: impl Fn(&str) -> bool, comments: &Comments,
     })
 }
 
-/// Returns the full name of a method's service, and the method's own name.
-fn names(method: &Method) -> (&str, &str) {
+/// Splits a method's path into the fully qualified service name and the method name.
+fn names(method: &JsonMethod) -> (&str, &str) {
     method.path[1..].split_once('/').unwrap_or_default()
 }
 
-/// Adds paragraphs to the description of an item.
-fn described<'a>(mut item: Value, paragraphs: impl IntoIterator<Item = &'a str>) -> Value {
+/// Sets the `description` of an item to the given paragraphs, skipping empty ones.
+fn with_description<'a>(mut item: Value, paragraphs: impl IntoIterator<Item = &'a str>) -> Value {
     let paragraphs: Vec<&str> = paragraphs.into_iter().filter(|text| !text.is_empty()).collect();
     if !paragraphs.is_empty() {
         item["description"] = paragraphs.join("\n\n").into();
@@ -91,7 +104,9 @@ fn any() -> Value {
     json!({"type": "object", "properties": {"@type": {"type": "string"}}, "additionalProperties": true})
 }
 
-/// Returns the schema of an integer. One of 64 bits is a string, which has a pattern in place of bounds.
+/// Returns the schema for an integer type.
+///
+/// 64-bit integers are encoded as strings, so they are constrained by a pattern rather than a range.
 fn integer(integer: Integer) -> Value {
     let range = integer.range();
     let format = format!("{}int{}", if integer.signed { "" } else { "u" }, integer.bits);
@@ -104,7 +119,7 @@ fn integer(integer: Integer) -> Value {
     }
 }
 
-struct Document<'s> {
+struct OpenApiBuilder<'s> {
     schema: &'s Schema,
     comments: &'s Comments,
     paths: Value,
@@ -128,21 +143,21 @@ fn bytes() -> Value {
     json!({"type": "string", "contentEncoding": "base64"})
 }
 
-impl<'s> Document<'s> {
-    /// Returns an operation without its request. `error` is the name of the schema of its errors.
-    fn operation(&mut self, method: &Method, response: &Value, error: &str) -> Value {
+impl<'s> OpenApiBuilder<'s> {
+    /// Builds an operation without parameters or a request body. `error` is the schema name for error responses.
+    fn operation(&mut self, method: &JsonMethod, response: &Value, error: &str) -> Value {
         let (service, name) = names(method);
         let mut numbered = std::iter::once(String::new()).chain((2..).map(|number| format!("_{number}")));
         let id = numbered
             .find_map(|suffix| Some(format!("{service}.{name}{suffix}")).filter(|id| self.ids.insert(id.clone())));
         let operation = json!({"operationId": id, "summary": name, "tags": [service], "responses": {
-            "200": {"description": "The response.", "content": response},
-            "default": {"description": "An error.", "content": content(JSON, &reference(error))},
+            "200": {"description": "Successful response.", "content": response},
+            "default": {"description": "Error response.", "content": content(JSON, &reference(error))},
         }});
-        described(operation, self.comments.of(&format!("{service}.{name}")))
+        with_description(operation, self.comments.of(&format!("{service}.{name}")))
     }
 
-    fn connect(&mut self, method: &Method) {
+    fn connect(&mut self, method: &JsonMethod) {
         self.components.entry(CONNECT_ERROR).or_insert_with(connect_error);
         let request = content(JSON, &self.message(method.input));
         let response = content(JSON, &self.message(method.output));
@@ -155,12 +170,16 @@ impl<'s> Document<'s> {
         self.comments.of(&format!("{}.{}", message.name, field.name))
     }
 
-    /// Adds a rule. OpenAPI forbids paths that differ only in names, so `shapes` has the first names of each path.
-    fn rule(&mut self, rule: &HttpRule, shapes: &mut BTreeMap<(Vec<Segment>, String), Vec<String>>) {
+    /// Adds the operation for an HTTP rule.
+    ///
+    /// OpenAPI forbids paths that differ only in their parameter names, so `shapes` records the names that were first
+    /// used for each path, and later rules reuse them.
+    fn rule(&mut self, rule: &HttpRule, shapes: &mut BTreeMap<(Vec<PathSegment>, String), Vec<String>>) {
         let schema = self.schema;
         let template = &rule.template;
         let method = &rule.method;
         let verb = rule.verb.to_ascii_lowercase();
+        // OpenAPI cannot describe custom HTTP methods or the `*` wildcard.
         if !["get", "put", "post", "delete", "patch", "head", "options"].contains(&verb.as_str()) {
             return;
         }
@@ -168,16 +187,17 @@ impl<'s> Document<'s> {
         let mut path = String::new();
         let mut parameters = Vec::new();
         for (index, segment) in template.segments.iter().enumerate() {
-            if let Segment::Literal(literal) = segment {
+            if let PathSegment::Literal(literal) = segment {
                 path += &format!("/{literal}");
                 continue;
             }
+            // A wildcard only corresponds to a request field if a variable captures exactly this segment.
             let whole = template.variables.iter().find(|(_, range)| *range == (index..index + 1)).map(|(name, _)| name);
             if names.len() == parameters.len() {
                 let collection = path.rsplit('/').next().filter(|last| !last.contains('{')).unwrap_or_default();
-                // Generators take a dot for the way into an object.
+                // Replace punctuation, because generators interpret a dot as access to a nested property.
                 let name = whole.cloned().unwrap_or_else(|| format!("{collection}Id"));
-                let name = name.replace(|sign: char| !sign.is_ascii_alphanumeric(), "_");
+                let name = name.replace(|ch: char| !ch.is_ascii_alphanumeric(), "_");
                 names.push(if names.contains(&name) { format!("{name}{index}") } else { name });
             }
             let field = whole.and_then(|name| schema.path(method.input, name)?.pop());
@@ -185,7 +205,7 @@ impl<'s> Document<'s> {
             let value = field.map_or(json!({"type": "string"}), |field| self.field(field));
             let parameter = json!({"name": name, "in": "path", "required": true, "schema": value});
             let comment = field.and_then(|field| self.comment(schema.get(method.input), field));
-            parameters.push(described(parameter, comment));
+            parameters.push(with_description(parameter, comment));
             path += &format!("/{{{name}}}");
         }
         let input = schema.get(method.input);
@@ -194,19 +214,19 @@ impl<'s> Document<'s> {
         let mut bound: Vec<_> =
             template.variables.iter().filter_map(|(name, _)| schema.path(method.input, name)).map(dotted).collect();
         let body = match rule.body {
-            Body::Nothing => None,
-            _ if rule.takes_bytes => Some(binary()),
-            Body::All => Some(content(JSON, &self.message(method.input))),
-            Body::Field(field) => Some(content(JSON, &self.field(&input.fields[field]))),
+            BodyMapping::None => None,
+            _ if rule.has_raw_request => Some(binary()),
+            BodyMapping::All => Some(content(JSON, &self.message(method.input))),
+            BodyMapping::Field(field) => Some(content(JSON, &self.field(&input.fields[field]))),
         };
-        if let Body::Field(field) = rule.body {
+        if let BodyMapping::Field(field) = rule.body {
             bound.push(input.fields[field].json_name.clone());
         }
-        if rule.body != Body::All {
+        if rule.body != BodyMapping::All {
             self.query(method.input, "", &bound, &mut parameters);
         }
         let response = match rule.response_field {
-            _ if rule.gives_bytes => binary(),
+            _ if rule.has_raw_response => binary(),
             Some(field) => content(JSON, &self.field(&schema.get(method.output).fields[field])),
             None => content(JSON, &self.message(method.output)),
         };
@@ -219,28 +239,30 @@ impl<'s> Document<'s> {
         self.paths[path + &template.verb][verb] = operation;
     }
 
-    /// Lists the fields that a query can set.
+    /// Adds a parameter for each field that can be set in the query string.
     fn query(&mut self, of: MessageId, prefix: &str, bound: &[String], parameters: &mut Vec<Value>) {
         let schema = self.schema;
         for field in &schema.get(of).fields {
             let name = format!("{prefix}{}", field.json_name);
             let is_text = match field.kind {
                 _ if bound.contains(&name) => false,
-                Kind::Message(id) => match schema.get(id).form {
-                    Form::Object if field.shape == Shape::Optional && name.split('.').count() < QUERY_DEPTH => {
+                FieldKind::Message(id) => match schema.get(id).form {
+                    JsonForm::Object
+                        if field.cardinality == Cardinality::Optional && name.split('.').count() < QUERY_DEPTH =>
+                    {
                         self.query(id, &format!("{name}."), bound, parameters);
                         false
                     }
-                    Form::Object | Form::Any | Form::Value => false,
-                    Form::Unwrapped => schema.get(id).fields[0].shape == Shape::Implicit,
-                    Form::Timestamp | Form::Duration | Form::FieldMask => true,
+                    JsonForm::Object | JsonForm::Any | JsonForm::Value => false,
+                    JsonForm::Unwrapped => schema.get(id).fields[0].cardinality == Cardinality::Implicit,
+                    JsonForm::Timestamp | JsonForm::Duration | JsonForm::FieldMask => true,
                 },
-                Kind::Group(_) | Kind::Null => false,
+                FieldKind::Group(_) | FieldKind::Null => false,
                 _ => true,
             };
             if is_text {
                 let parameter = json!({"name": name, "in": "query", "schema": self.field(field)});
-                parameters.push(described(parameter, self.comment(schema.get(of), field)));
+                parameters.push(with_description(parameter, self.comment(schema.get(of), field)));
             }
         }
     }
@@ -248,52 +270,54 @@ impl<'s> Document<'s> {
     fn message(&mut self, id: MessageId) -> Value {
         let message = self.schema.get(id);
         match message.form {
-            Form::Object => {}
-            Form::Unwrapped => return self.field(&message.fields[0]),
-            Form::Value => return json!({}),
-            Form::Any => return any(),
-            Form::Timestamp => return json!({"type": "string", "format": "date-time"}),
-            Form::Duration => return json!({"type": "string", "pattern": r"^-?[0-9]+(\.[0-9]{1,9})?s$"}),
-            Form::FieldMask => return json!({"type": "string", "format": "field-mask"}),
+            JsonForm::Object => {}
+            JsonForm::Unwrapped => return self.field(&message.fields[0]),
+            JsonForm::Value => return json!({}),
+            JsonForm::Any => return any(),
+            JsonForm::Timestamp => return json!({"type": "string", "format": "date-time"}),
+            JsonForm::Duration => return json!({"type": "string", "pattern": r"^-?[0-9]+(\.[0-9]{1,9})?s$"}),
+            JsonForm::FieldMask => return json!({"type": "string", "format": "field-mask"}),
         }
         if !self.components.contains_key(&message.name) {
-            // The name is taken first, since a message may contain itself.
+            // Insert a placeholder first, so that recursive messages don't cause infinite recursion.
             self.components.insert(message.name.clone(), Value::Null);
             let property = |field: &Field| {
-                let rivals = message.fields.iter().filter(|it| it.oneof == field.oneof).map(|it| it.json_name.as_str());
-                let oneof =
-                    field.oneof.map(|_| format!("At most one of {} is set.", rivals.collect::<Vec<_>>().join(", ")));
+                let members =
+                    message.fields.iter().filter(|it| it.oneof == field.oneof).map(|it| it.json_name.as_str());
+                let oneof = field
+                    .oneof
+                    .map(|_| format!("At most one of {} can be set.", members.collect::<Vec<_>>().join(", ")));
                 let paragraphs = self.comment(message, field).into_iter().chain(oneof.as_deref());
-                (field.json_name.clone(), described(self.field(field), paragraphs))
+                (field.json_name.clone(), with_description(self.field(field), paragraphs))
             };
             let properties: Map<_, _> = message.fields.iter().map(property).collect();
             let object = json!({"type": "object", "properties": properties});
-            self.components[&message.name] = described(object, self.comments.of(&message.name));
+            self.components[&message.name] = with_description(object, self.comments.of(&message.name));
         }
         reference(&message.name)
     }
 
     fn field(&mut self, field: &Field) -> Value {
-        match field.shape {
-            Shape::Implicit | Shape::Optional => self.value(&field.kind),
-            Shape::List => json!({"type": "array", "items": self.value(&field.kind)}),
-            Shape::Map(entry) => {
+        match field.cardinality {
+            Cardinality::Implicit | Cardinality::Optional => self.value(&field.kind),
+            Cardinality::List => json!({"type": "array", "items": self.value(&field.kind)}),
+            Cardinality::Map(entry) => {
                 json!({"type": "object", "additionalProperties": self.field(&self.schema.get(entry).fields[1])})
             }
         }
     }
 
-    fn value(&mut self, kind: &Kind) -> Value {
+    fn value(&mut self, kind: &FieldKind) -> Value {
         let float = |format| json!({"anyOf": [{"type": "number", "format": format}, {"type": "string", "enum": ["NaN", "Infinity", "-Infinity"]}]});
         match kind {
-            Kind::Double => float("double"),
-            Kind::Float => float("float"),
-            Kind::Integer(kind) => integer(*kind),
-            Kind::Bool => json!({"type": "boolean"}),
-            Kind::String => json!({"type": "string"}),
-            Kind::Bytes => bytes(),
-            Kind::Null => json!({"type": "null"}),
-            Kind::Enum(values) => {
+            FieldKind::Double => float("double"),
+            FieldKind::Float => float("float"),
+            FieldKind::Integer(kind) => integer(*kind),
+            FieldKind::Bool => json!({"type": "boolean"}),
+            FieldKind::String => json!({"type": "string"}),
+            FieldKind::Bytes => bytes(),
+            FieldKind::Null => json!({"type": "null"}),
+            FieldKind::Enum(values) => {
                 let names: Vec<String> = values.values().map(|value| value.name().to_owned()).collect();
                 let name = values.full_name();
                 let line =
@@ -301,10 +325,10 @@ impl<'s> Document<'s> {
                 let list: String = names.iter().filter_map(line).collect();
                 let paragraphs = self.comments.of(name).into_iter().chain([list.trim_end()]);
                 self.components
-                    .insert(name.to_owned(), described(json!({"type": "string", "enum": names}), paragraphs));
+                    .insert(name.to_owned(), with_description(json!({"type": "string", "enum": names}), paragraphs));
                 reference(name)
             }
-            Kind::Message(id) | Kind::Group(id) => self.message(*id),
+            FieldKind::Message(id) | FieldKind::Group(id) => self.message(*id),
         }
     }
 }

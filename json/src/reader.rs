@@ -1,4 +1,4 @@
-//! Turns JSON into protobuf's wire format.
+//! Transcodes JSON to the protobuf wire format.
 
 use std::{
     borrow::Cow,
@@ -16,35 +16,39 @@ use serde_json::value::RawValue;
 use crate::{
     error::{ReadError, problem},
     scalar::{self, put_bytes, put_number},
-    schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
+    schema::{Cardinality, Field, FieldKind, JsonForm, MAX_DEPTH, Message, Schema},
     well_known,
     wire::{put_key, put_varint},
 };
 
-/// The most `Any`s within one another. The text of each is scanned again, since its type may come last.
-const MAX_ANYS: usize = 16;
+/// Maximum nesting depth of `Any` values.
+///
+/// The contents are rescanned at every level, because `@type` can be the last key in the object.
+const MAX_ANY_DEPTH: usize = 16;
 
-pub(crate) const NOT_IN_A_URL: &str = "a URL can't set a field of this type; call the method with a body";
+pub(crate) const UNSUPPORTED_IN_URL: &str = "fields of this type cannot be set in a URL; send a request body instead";
 
-/// The treatment of a field or an enum's value whose name the schema lacks.
+/// Controls how unknown field names and enum value names are handled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UnknownNames {
-    /// Leave both out, as Connect's servers do. An enum then has its first value, which nobody has asked for.
+    /// Ignores both unknown fields and unknown enum values, as Connect servers do.
+    ///
+    /// Note that the enum field then takes its default value, which may not be what the client intended.
     Ignore,
-    /// Leave a field out, since the client may be newer than the server. Fail at a value of an enum.
+    /// Ignores unknown fields, since the client may be newer than the server, but rejects unknown enum values.
     #[default]
     IgnoreFields,
-    /// Fail at both.
+    /// Rejects both unknown fields and unknown enum values.
     Reject,
 }
 
-/// The rules for reading a request.
+/// Options for parsing a JSON request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// The treatment of names that the schema lacks.
+    /// How to handle names that are not defined in the schema.
     pub unknown: UnknownNames,
-    /// The size in bytes at which the output is given up. A short JSON can stand for a long message.
+    /// Maximum size of the encoded message in bytes. A small JSON input can expand into a much larger message.
     pub max: usize,
 }
 
@@ -54,44 +58,44 @@ impl From<UnknownNames> for ReadOptions {
     }
 }
 
-/// The part of a message that a JSON value stands for.
+/// The part of a message that a JSON value is parsed into.
 #[derive(Clone, Copy)]
-pub(crate) enum Part<'s> {
-    /// The fields of a message, without a key and a length.
+pub(crate) enum ParseTarget<'s> {
+    /// The contents of a message, without a tag or length prefix.
     Message(&'s Message),
-    /// A field, or `null` for none.
+    /// A field that may be `null`, in which case it is left unset.
     Field(&'s Field),
-    /// A field that must be there: a value, a list or a map.
+    /// A required value, list or map for a field.
     Present(&'s Field),
-    /// A single value of a field.
+    /// A single field value, such as one list element.
     Value(&'s Field),
 }
 
-/// The reader of one message. It appends to `out`.
-pub(crate) struct Reader<'s> {
+/// Parses a single message from JSON and appends its wire encoding to `out`.
+pub(crate) struct JsonReader<'s> {
     schema: &'s Schema,
     options: ReadOptions,
     out: &'s mut Vec<u8>,
     depth: usize,
-    anys: usize,
-    /// The way to a fault, the innermost field first.
-    fault: Vec<String>,
-    /// The innermost message with a fault.
-    faulty: Option<&'s Message>,
+    any_depth: usize,
+    /// Path to the field that caused an error, innermost segment first.
+    error_path: Vec<String>,
+    /// The innermost message in which an error occurred.
+    error_message: Option<&'s Message>,
 }
 
-impl<'s> Reader<'s> {
+impl<'s> JsonReader<'s> {
     pub(crate) fn new(schema: &'s Schema, options: ReadOptions, out: &'s mut Vec<u8>) -> Self {
-        Self { schema, options, out, depth: 0, anys: 0, fault: Vec::new(), faulty: None }
+        Self { schema, options, out, depth: 0, any_depth: 0, error_path: Vec::new(), error_message: None }
     }
 
-    /// Reads a JSON text.
-    pub(crate) fn read(&mut self, part: Part<'s>, json: &[u8]) -> Result<(), ReadError> {
+    /// Parses a JSON document into the given part of the message.
+    pub(crate) fn read(&mut self, part: ParseTarget<'s>, json: &[u8]) -> Result<(), ReadError> {
         let json = str::from_utf8(json).map_err(|error| ReadError::not_utf8(json, error.valid_up_to()))?;
         let Err(error) = self.parse(part, json) else { return Ok(()) };
-        let path: String = self.fault.drain(..).rev().collect();
-        let outermost = if let Part::Message(message) = part { Some(message) } else { None };
-        let message = self.faulty.take().or(outermost).filter(|_| error.is_data());
+        let path: String = self.error_path.drain(..).rev().collect();
+        let outermost = if let ParseTarget::Message(message) = part { Some(message) } else { None };
+        let message = self.error_message.take().or(outermost).filter(|_| error.is_data());
         Err(ReadError {
             field: format!("{:.200}", path.trim_start_matches('.')),
             problem: problem(&error),
@@ -101,26 +105,26 @@ impl<'s> Reader<'s> {
         })
     }
 
-    fn parse(&mut self, part: Part<'s>, json: &str) -> serde_json::Result<()> {
+    fn parse(&mut self, part: ParseTarget<'s>, json: &str) -> serde_json::Result<()> {
         let mut json = serde_json::Deserializer::from_str(json);
-        // `nest` has the limit. serde_json's own would count each list too.
+        // The depth limit is enforced in `nest`. serde_json's limit would also count arrays as levels.
         json.disable_recursion_limit();
-        Seed(self, part).deserialize(&mut json).and_then(|_| json.end())
+        ValueSeed(self, part).deserialize(&mut json).and_then(|_| json.end())
     }
 
-    /// Sets the last field of a path from a text of a URL. A map gets an entry with that `key`.
+    /// Sets the last field in `path` from a URL parameter value. For a map field, inserts an entry under `key`.
     pub(crate) fn parameter(&mut self, path: &[&'s Field], key: Option<&str>, text: &str) -> serde_json::Result<bool> {
         let Some((field, rest)) = path.split_first() else { return Ok(false) };
-        let (Kind::Message(id) | Kind::Group(id)) = field.kind else {
-            // People write URLs, and Python writes `True`.
+        let (FieldKind::Message(id) | FieldKind::Group(id)) = field.kind else {
+            // Be lenient with booleans, since URLs are often handwritten and Python formats `true` as `True`.
             return match (&field.kind, text) {
-                (Kind::Bool, "1" | "True" | "TRUE") => self.scalar(field, "true"),
-                (Kind::Bool, "0" | "False" | "FALSE") => self.scalar(field, "false"),
-                // Generated code would take an unknown number for the first value, which stands for no filter.
-                (Kind::Enum(values), _)
+                (FieldKind::Bool, "1" | "True" | "TRUE") => self.scalar(field, "true"),
+                (FieldKind::Bool, "0" | "False" | "FALSE") => self.scalar(field, "false"),
+                // Generated code maps an unknown number to the default variant, which usually means "no filter".
+                (FieldKind::Enum(values), _)
                     if scalar::is_number(text) && text.parse().ok().and_then(|it| values.get_value(it)).is_none() =>
                 {
-                    Err(Error::custom(scalar::no_value(&field.kind, text)))
+                    Err(Error::custom(scalar::unknown_enum_value(&field.kind, text)))
                 }
                 _ => self.scalar(field, text),
             };
@@ -132,20 +136,23 @@ impl<'s> Reader<'s> {
                 reader.scalar(&message.fields[0], key)?;
                 reader.parameter(&[&message.fields[1]], None, text)
             }
-            ([], None, Form::Unwrapped) if message.fields[0].shape == Shape::Implicit => {
+            ([], None, JsonForm::Unwrapped) if message.fields[0].cardinality == Cardinality::Implicit => {
                 reader.parameter(&[&message.fields[0]], None, text)
             }
-            ([], None, Form::Object) if field.shape == Shape::Optional => {
-                Err(Error::custom(format!("a `{}` has no form as a text; name one of its fields", message.name)))
+            ([], None, JsonForm::Object) if field.cardinality == Cardinality::Optional => Err(Error::custom(format!(
+                "message type `{}` cannot be parsed from a string; set its fields individually",
+                message.name
+            ))),
+            ([], None, JsonForm::Object | JsonForm::Unwrapped | JsonForm::Any) => {
+                Err(Error::custom(UNSUPPORTED_IN_URL))
             }
-            ([], None, Form::Object | Form::Unwrapped | Form::Any) => Err(Error::custom(NOT_IN_A_URL)),
-            // The rule has translated the names.
-            ([], None, Form::FieldMask) => reader.put_paths(text.split_terminator(',')),
-            ([], None, _) => Seed(reader, Part::Message(message)).visit_str(text),
+            // The caller has already normalized the paths to `.proto` names.
+            ([], None, JsonForm::FieldMask) => reader.put_paths(text.split_terminator(',')),
+            ([], None, _) => ValueSeed(reader, ParseTarget::Message(message)).visit_str(text),
         })
     }
 
-    /// Sets a field of the type `google.protobuf.FieldMask`.
+    /// Sets a `google.protobuf.FieldMask` field.
     pub(crate) fn mask(&mut self, field: &Field, paths: &[String]) -> serde_json::Result<bool> {
         self.nest(field, |reader| reader.put_paths(paths.iter().map(String::as_str)))
     }
@@ -153,14 +160,14 @@ impl<'s> Reader<'s> {
     fn put_paths<'p>(&mut self, paths: impl Iterator<Item = &'p str>) -> serde_json::Result<bool> {
         for path in paths {
             if path.is_empty() {
-                return Err(Error::custom("one of its paths is empty"));
+                return Err(Error::custom("field mask contains an empty path"));
             }
             put_bytes(1, path.as_bytes(), self.out);
         }
         Ok(true)
     }
 
-    /// Appends the wire bytes of a message, as a field or as the whole.
+    /// Appends an already encoded message, either as the value of `field` or as the top-level message.
     pub(crate) fn encoded(&mut self, field: Option<&Field>, message: &[u8]) {
         match field {
             Some(field) => put_bytes(field.number, message, self.out),
@@ -171,35 +178,40 @@ impl<'s> Reader<'s> {
     fn scalar<E: Error>(&mut self, field: &Field, text: &str) -> Result<bool, E> {
         let is_known = scalar::read(field, text, self.out).map_err(E::custom)?;
         if !is_known && self.options.unknown != UnknownNames::Ignore {
-            return Err(E::custom(scalar::no_value(&field.kind, text)));
+            return Err(E::custom(scalar::unknown_enum_value(&field.kind, text)));
         }
-        self.has_room().map(|()| is_known)
+        self.check_size().map(|()| is_known)
     }
 
-    fn has_room<E: Error>(&self) -> Result<(), E> {
-        if self.out.len() > self.options.max { Err(E::custom("the message is too large")) } else { Ok(()) }
+    fn check_size<E: Error>(&self) -> Result<(), E> {
+        if self.out.len() > self.options.max {
+            Err(E::custom("encoded message exceeds the size limit"))
+        } else {
+            Ok(())
+        }
     }
 
-    /// Skips the value of a name that is no field of the message.
+    /// Skips the value of an unknown field, or returns an error if unknown fields are rejected.
     fn skip<'de, A: MapAccess<'de>>(&self, message: &Message, name: &str, map: &mut A) -> Result<(), A::Error> {
-        // Go writes an `Any` that holds an `Empty` with `"value": {}`.
-        let is_of_any = self.anys > 0 && (name == "@type" || name == "value" && message.fields.is_empty());
-        if self.options.unknown == UnknownNames::Reject && !is_of_any {
-            return Err(Error::custom("there is no such field"));
+        // Go serializes an `Any` that contains an `Empty` with `"value": {}`.
+        let is_any_key = self.any_depth > 0 && (name == "@type" || name == "value" && message.fields.is_empty());
+        if self.options.unknown == UnknownNames::Reject && !is_any_key {
+            return Err(Error::custom("unknown field"));
         }
         map.next_value::<IgnoredAny>().map(drop)
     }
 
-    /// Writes a field around what `content` writes. Writes nothing if `content` returns `false`.
+    /// Writes a nested message field whose body is produced by `content`. The field is omitted if `content` returns
+    /// `false`.
     fn nest<E: Error>(&mut self, field: &Field, content: impl FnOnce(&mut Self) -> Result<bool, E>) -> Result<bool, E> {
         if self.depth == MAX_DEPTH {
-            return Err(E::custom(format!("messages are nested more than {MAX_DEPTH} deep")));
+            return Err(E::custom(format!("message nesting exceeds the limit of {MAX_DEPTH} levels")));
         }
-        self.has_room()?;
+        self.check_size()?;
         let before = self.out.len();
-        let is_group = matches!(field.kind, Kind::Group(_));
+        let is_group = matches!(field.kind, FieldKind::Group(_));
         put_key(field.number, field.wire_type, self.out);
-        // Most lengths fit into one byte.
+        // The length isn't known yet. Reserve one byte, which is usually enough, and widen the prefix below if not.
         self.out.extend((!is_group).then_some(0));
         let start = self.out.len();
         self.depth += 1;
@@ -218,16 +230,16 @@ impl<'s> Reader<'s> {
         Ok(is_set)
     }
 
-    /// Reads a number, a boolean or an enum from its text, so that no digit is lost.
+    /// Parses a number, boolean or enum from its raw JSON token, which avoids any loss of precision.
     fn token<E: Error>(&mut self, field: &Field, token: &str) -> Result<bool, E> {
         match (&field.kind, token.starts_with('"')) {
-            (Kind::Enum(_) | Kind::Null, false)
-                if !scalar::is_number(token) && (token, &field.kind) != ("null", &Kind::Null) =>
+            (FieldKind::Enum(_) | FieldKind::Null, false)
+                if !scalar::is_number(token) && (token, &field.kind) != ("null", &FieldKind::Null) =>
             {
-                Err(E::custom(format!("`{token:.40}` is not the name or the number of an enum's value")))
+                Err(E::custom(format!("invalid value `{token:.40}`, expected an enum name or number")))
             }
-            (Kind::Bool, _) | (_, false) => self.scalar(field, token),
-            (_, true) => self.scalar(field, &serde_json::from_str::<Text<'_>>(token).map_err(E::custom)?.0),
+            (FieldKind::Bool, _) | (_, false) => self.scalar(field, token),
+            (_, true) => self.scalar(field, &serde_json::from_str::<CowStr<'_>>(token).map_err(E::custom)?.0),
         }
     }
 
@@ -235,8 +247,8 @@ impl<'s> Reader<'s> {
         let mut fields = IndexSet::default();
         let mut oneofs = IndexSet::default();
         let mut next = 0;
-        while let Some(Text(name)) = map.next_key()? {
-            // Most clients write the fields in their order.
+        while let Some(CowStr(name)) = map.next_key()? {
+            // Most clients send fields in order, so try the next field before doing a hash lookup.
             let is_next = message.fields.get(next).is_some_and(|field| field.json_name == name);
             let read = match is_next.then_some(next).or_else(|| message.find(&name)) {
                 None => self.skip(message, &name, &mut map),
@@ -244,43 +256,45 @@ impl<'s> Reader<'s> {
                     next = index + 1;
                     let field = &message.fields[index];
                     self.member(field, &mut map).and_then(|is_set| match field.oneof {
-                        _ if !fields.insert(index) => Err(Error::custom("it is given twice")),
+                        _ if !fields.insert(index) => Err(Error::custom("specified more than once")),
                         Some(oneof) if is_set && !oneofs.insert(oneof) => {
-                            Err(Error::custom("another field of its oneof is set"))
+                            Err(Error::custom("another field in the same oneof is already set"))
                         }
                         _ => Ok(()),
                     })
                 }
             };
             read.inspect_err(|_| {
-                self.fault.push(format!(".{name}"));
-                self.faulty.get_or_insert(message);
+                self.error_path.push(format!(".{name}"));
+                self.error_message.get_or_insert(message);
             })?;
         }
         Ok(true)
     }
 
-    /// Reads the value of a field. Returns whether it sets the field.
+    /// Parses a field value. Returns `true` if the field was set.
     #[inline(always)]
     fn member<'de, A: MapAccess<'de>>(&mut self, field: &'s Field, map: &mut A) -> Result<bool, A::Error> {
+        // Fast paths for the most common scalar types.
         match &field.kind {
-            Kind::String if field.is_scalar() => {
-                let Some(Text(text)) = map.next_value()? else { return Ok(false) };
+            FieldKind::String if field.is_scalar() => {
+                let Some(CowStr(text)) = map.next_value()? else { return Ok(false) };
                 put_bytes(field.number, text.as_bytes(), self.out);
             }
-            kind @ (Kind::Bool | Kind::Integer(_)) if field.is_scalar() => {
+            kind @ (FieldKind::Bool | FieldKind::Integer(_)) if field.is_scalar() => {
                 let token = map.next_value::<&RawValue>()?.get();
                 let bits = match (kind, token) {
                     (_, "null") => return Ok(false),
-                    (Kind::Integer(integer), _) => integer.read_short(token),
+                    (FieldKind::Integer(integer), _) => integer.read_short(token),
                     _ => token.parse::<bool>().ok().map(u64::from),
                 };
+                // Quoted, negative, long and invalid values are left to the general parser.
                 let Some(bits) = bits else { return self.token(field, token) };
                 put_number(field, bits, self.out);
             }
-            _ => return map.next_value_seed(Seed(self, Part::Field(field))),
+            _ => return map.next_value_seed(ValueSeed(self, ParseTarget::Field(field))),
         }
-        self.has_room().map(|()| true)
+        self.check_size().map(|()| true)
     }
 
     fn entries<'de, A: MapAccess<'de>>(
@@ -290,16 +304,17 @@ impl<'s> Reader<'s> {
         mut map: A,
     ) -> Result<bool, A::Error> {
         let mut keys = HashSet::new();
-        while let Some(Text(key)) = map.next_key()? {
+        while let Some(CowStr(key)) = map.next_key()? {
             let read = self.nest(field, |reader| {
                 let start = reader.out.len();
                 reader.scalar(&entry.fields[0], &key)?;
+                // Compare keys in encoded form, since the same integer key can be spelled in several ways.
                 if !keys.insert(reader.out[start..].to_vec()) {
-                    return Err(Error::custom("it is given twice"));
+                    return Err(Error::custom("duplicate map key"));
                 }
-                map.next_value_seed(Seed(reader, Part::Value(&entry.fields[1])))
+                map.next_value_seed(ValueSeed(reader, ParseTarget::Value(&entry.fields[1])))
             });
-            read.inspect_err(|_| self.fault.push(format!("[{key:?}]")))?;
+            read.inspect_err(|_| self.error_path.push(format!("[{key:?}]")))?;
         }
         Ok(true)
     }
@@ -313,30 +328,31 @@ impl<'s> Reader<'s> {
             value: Option<&'a RawValue>,
         }
         match json.strip_prefix('{').map(str::trim_start) {
-            None => return Err(Error::custom("an Any is an object with an `@type`")),
+            None => return Err(Error::custom("invalid `Any` value, expected an object with an `@type` field")),
             Some("}") => return Ok(true),
-            Some(_) if self.anys == MAX_ANYS => {
-                return Err(Error::custom(format!("more than {MAX_ANYS} Anys are nested")));
+            Some(_) if self.any_depth == MAX_ANY_DEPTH => {
+                return Err(Error::custom(format!("`Any` nesting exceeds the limit of {MAX_ANY_DEPTH} levels")));
             }
             Some(_) => {}
         }
         let Any { url, value } = serde_json::from_str(json)?;
-        let message = self.schema.of_url(&url).map_err(Error::custom)?;
-        let json = if message.form == Form::Object { json } else { value.map_or("null", RawValue::get) };
+        let message = self.schema.resolve_type_url(&url).map_err(Error::custom)?;
+        // The fields of a regular message appear next to `@type`, whereas a well-known type is nested under `value`.
+        let json = if message.form == JsonForm::Object { json } else { value.map_or("null", RawValue::get) };
         put_bytes(1, url.as_bytes(), self.out);
-        self.anys += 1;
-        self.nest(&any.fields[1], |reader| reader.parse(Part::Message(message), json).map(|()| true))?;
-        self.anys -= 1;
+        self.any_depth += 1;
+        self.nest(&any.fields[1], |reader| reader.parse(ParseTarget::Message(message), json).map(|()| true))?;
+        self.any_depth -= 1;
         Ok(true)
     }
 }
 
-/// A string that is copied only if it has escapes.
+/// A string that borrows from the input unless it contains escape sequences.
 #[derive(Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
+pub(crate) struct CowStr<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
 
-/// A set of indexes, of which the first 64 need no allocation.
+/// A set of indices that does not allocate for values below 64.
 #[derive(Default)]
 struct IndexSet(u64, BTreeSet<usize>);
 
@@ -351,7 +367,7 @@ impl IndexSet {
     }
 }
 
-/// The fields of `google.protobuf.Value`, by index.
+/// Field indices of `google.protobuf.Value`.
 mod value {
     pub(super) const NULL: usize = 0;
     pub(super) const NUMBER: usize = 1;
@@ -361,102 +377,115 @@ mod value {
     pub(super) const LIST: usize = 5;
 }
 
-/// The reading of one JSON value. Its result says whether a field was set.
-struct Seed<'r, 's>(&'r mut Reader<'s>, Part<'s>);
+/// A [`DeserializeSeed`] that transcodes one JSON value. Yields `true` if a field was set.
+struct ValueSeed<'r, 's>(&'r mut JsonReader<'s>, ParseTarget<'s>);
 
-impl<'s> Seed<'_, 's> {
-    /// Returns a field of `Value`, if that is the part. No other part takes values of each type.
-    fn of_value<E: Error>(&self, index: usize, found: Unexpected<'_>) -> Result<&'s Field, E> {
+impl<'s> ValueSeed<'_, 's> {
+    /// Returns the `google.protobuf.Value` field at `index`, or a type error if a different type is being parsed.
+    fn value_field<E: Error>(&self, index: usize, found: Unexpected<'_>) -> Result<&'s Field, E> {
         match self.1 {
-            Part::Message(message) if message.form == Form::Value => Ok(&message.fields[index]),
+            ParseTarget::Message(message) if message.form == JsonForm::Value => Ok(&message.fields[index]),
             _ => Err(E::invalid_type(found, self)),
         }
     }
 
     fn put<E: Error>(self, index: usize, bits: u64, found: Unexpected<'_>) -> Result<bool, E> {
-        put_number(self.of_value(index, found)?, bits, self.0.out);
+        put_number(self.value_field(index, found)?, bits, self.0.out);
         Ok(true)
     }
 
-    /// Reads the `Struct` or the `ListValue` of a `Value`.
-    fn wrapped<E: Error>(self, field: &Field, read: impl FnOnce(Seed<'_, 's>) -> Result<bool, E>) -> Result<bool, E> {
-        let Kind::Message(id) = field.kind else { return Ok(false) };
-        let part = Part::Present(&self.0.schema.get(id).fields[0]);
-        self.0.nest(field, |reader| read(Seed(reader, part)))
+    /// Parses the `Struct` or `ListValue` nested in a `Value`.
+    fn wrapped<E: Error>(
+        self,
+        field: &Field,
+        read: impl FnOnce(ValueSeed<'_, 's>) -> Result<bool, E>,
+    ) -> Result<bool, E> {
+        let FieldKind::Message(id) = field.kind else { return Ok(false) };
+        let part = ParseTarget::Present(&self.0.schema.get(id).fields[0]);
+        self.0.nest(field, |reader| read(ValueSeed(reader, part)))
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
+impl<'de> DeserializeSeed<'de> for ValueSeed<'_, '_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
         let schema = self.0.schema;
         match self.1 {
-            Part::Field(_) => json.deserialize_option(self),
-            Part::Present(Field { shape: Shape::List, .. }) => json.deserialize_seq(self),
-            Part::Present(Field { shape: Shape::Map(_), .. }) => json.deserialize_map(self),
-            Part::Present(field) | Part::Value(field) => match field.kind {
-                Kind::Message(id) | Kind::Group(id) => {
-                    self.0.nest(field, |reader| Seed(reader, Part::Message(schema.get(id))).deserialize(json))
-                }
-                Kind::String | Kind::Bytes => json.deserialize_str(self),
+            ParseTarget::Field(_) => json.deserialize_option(self),
+            ParseTarget::Present(Field { cardinality: Cardinality::List, .. }) => json.deserialize_seq(self),
+            ParseTarget::Present(Field { cardinality: Cardinality::Map(_), .. }) => json.deserialize_map(self),
+            ParseTarget::Present(field) | ParseTarget::Value(field) => match field.kind {
+                FieldKind::Message(id) | FieldKind::Group(id) => self
+                    .0
+                    .nest(field, |reader| ValueSeed(reader, ParseTarget::Message(schema.get(id))).deserialize(json)),
+                FieldKind::String | FieldKind::Bytes => json.deserialize_str(self),
                 _ => self.0.token(field, <&RawValue>::deserialize(json)?.get()),
             },
-            Part::Message(message) => match message.form {
-                Form::Object => json.deserialize_map(self),
-                Form::Unwrapped => Seed(self.0, Part::Present(&message.fields[0])).deserialize(json),
-                Form::Value => json.deserialize_any(self),
-                Form::Any => self
+            ParseTarget::Message(message) => match message.form {
+                JsonForm::Object => json.deserialize_map(self),
+                JsonForm::Unwrapped => ValueSeed(self.0, ParseTarget::Present(&message.fields[0])).deserialize(json),
+                JsonForm::Value => json.deserialize_any(self),
+                JsonForm::Any => self
                     .0
                     .any(message, <&RawValue>::deserialize(json)?.get())
-                    // A position within the `Any` would mislead. Without one, the error gets that of the outer text.
+                    // The position is relative to the `Any` and would be misleading. Strip it so that serde_json fills
+                    // in the position in the outer document.
                     .map_err(|error| Error::custom(problem(&error))),
-                Form::Timestamp | Form::Duration | Form::FieldMask => json.deserialize_str(self),
+                JsonForm::Timestamp | JsonForm::Duration | JsonForm::FieldMask => json.deserialize_str(self),
             },
         }
     }
 }
 
-impl<'de> Visitor<'de> for Seed<'_, '_> {
+impl<'de> Visitor<'de> for ValueSeed<'_, '_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.1 {
-            Part::Message(Message { form: Form::Timestamp, .. }) => r#"a time such as "2030-01-31T12:00:00Z""#,
-            Part::Message(Message { form: Form::Duration, .. }) => r#"a duration such as "1.5s""#,
-            Part::Message(Message { form: Form::FieldMask, .. }) => r#"paths such as "title,author.lastName""#,
-            Part::Message(_) | Part::Present(Field { shape: Shape::Map(_), .. }) => "an object",
-            Part::Present(Field { shape: Shape::List, .. }) => "a list",
-            Part::Field(_) | Part::Present(_) | Part::Value(_) => "a string",
+            ParseTarget::Message(Message { form: JsonForm::Timestamp, .. }) => {
+                r#"a timestamp such as "2030-01-31T12:00:00Z""#
+            }
+            ParseTarget::Message(Message { form: JsonForm::Duration, .. }) => r#"a duration such as "1.5s""#,
+            ParseTarget::Message(Message { form: JsonForm::FieldMask, .. }) => {
+                r#"a field mask such as "title,author.lastName""#
+            }
+            ParseTarget::Message(_) | ParseTarget::Present(Field { cardinality: Cardinality::Map(_), .. }) => {
+                "an object"
+            }
+            ParseTarget::Present(Field { cardinality: Cardinality::List, .. }) => "an array",
+            ParseTarget::Field(_) | ParseTarget::Present(_) | ParseTarget::Value(_) => "a string",
         })
     }
 
-    /// `null` sets no field, unless the field's type has a value for it.
+    /// Leaves the field unset, unless its type can represent `null` (`NullValue` and `Value`).
     fn visit_none<E: Error>(self) -> Result<bool, E> {
-        let Part::Field(field @ Field { shape: Shape::Implicit | Shape::Optional, .. }) = self.1 else {
+        let ParseTarget::Field(field @ Field { cardinality: Cardinality::Implicit | Cardinality::Optional, .. }) =
+            self.1
+        else {
             return Ok(false);
         };
         let schema = self.0.schema;
         match field.kind {
-            Kind::Null => self.0.scalar(field, "null"),
-            Kind::Message(id) if schema.get(id).form == Form::Value => {
-                self.0.nest(field, |reader| Seed(reader, Part::Message(schema.get(id))).visit_unit())
+            FieldKind::Null => self.0.scalar(field, "null"),
+            FieldKind::Message(id) if schema.get(id).form == JsonForm::Value => {
+                self.0.nest(field, |reader| ValueSeed(reader, ParseTarget::Message(schema.get(id))).visit_unit())
             }
             _ => Ok(false),
         }
     }
 
     fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
-        let Part::Field(field) = self.1 else { return Err(Error::invalid_type(Unexpected::Option, &self)) };
-        Seed(self.0, Part::Present(field)).deserialize(json)
+        let ParseTarget::Field(field) = self.1 else { return Err(Error::invalid_type(Unexpected::Option, &self)) };
+        ValueSeed(self.0, ParseTarget::Present(field)).deserialize(json)
     }
 
     fn visit_unit<E: Error>(self) -> Result<bool, E> {
         self.put(value::NULL, 0, Unexpected::Unit)
     }
 
-    fn visit_bool<E: Error>(self, truth: bool) -> Result<bool, E> {
-        self.put(value::BOOL, truth.into(), Unexpected::Bool(truth))
+    fn visit_bool<E: Error>(self, flag: bool) -> Result<bool, E> {
+        self.put(value::BOOL, flag.into(), Unexpected::Bool(flag))
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<bool, E> {
@@ -473,34 +502,36 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<bool, E> {
         let message = match self.1 {
-            Part::Field(field) | Part::Present(field) | Part::Value(field) => return self.0.scalar(field, text),
-            Part::Message(message) => message,
+            ParseTarget::Field(field) | ParseTarget::Present(field) | ParseTarget::Value(field) => {
+                return self.0.scalar(field, text);
+            }
+            ParseTarget::Message(message) => message,
         };
         let out = &mut *self.0.out;
-        let time = |time: well_known::Time, out: &mut Vec<u8>| {
+        let time = |time: well_known::SecondsAndNanos, out: &mut Vec<u8>| {
             prost::encoding::int64::encode(1, &time.seconds, out);
             prost::encoding::int32::encode(2, &time.nanos, out);
         };
         let read = match message.form {
-            Form::Timestamp => well_known::read_timestamp(text).map(|read| time(read, out)),
-            Form::Duration => well_known::read_duration(text).map(|read| time(read, out)),
-            Form::FieldMask => text
+            JsonForm::Timestamp => well_known::read_timestamp(text).map(|read| time(read, out)),
+            JsonForm::Duration => well_known::read_duration(text).map(|read| time(read, out)),
+            JsonForm::FieldMask => text
                 .split_terminator(',')
                 .try_for_each(|path| well_known::read_path(path).map(|path| put_bytes(1, path.as_bytes(), out))),
-            Form::Value => return self.0.scalar(&message.fields[value::STRING], text),
-            Form::Object | Form::Unwrapped | Form::Any => None,
+            JsonForm::Value => return self.0.scalar(&message.fields[value::STRING], text),
+            JsonForm::Object | JsonForm::Unwrapped | JsonForm::Any => None,
         };
         read.map(|()| true).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<bool, A::Error> {
-        let Part::Present(field) = self.1 else {
-            let field = self.of_value(value::LIST, Unexpected::Seq)?;
+        let ParseTarget::Present(field) = self.1 else {
+            let field = self.value_field(value::LIST, Unexpected::Seq)?;
             return self.wrapped(field, |seed| seed.visit_seq(list));
         };
         for index in 0_usize.. {
-            let next = list.next_element_seed(Seed(self.0, Part::Value(field)));
-            if next.inspect_err(|_| self.0.fault.push(format!("[{index}]")))?.is_none() {
+            let next = list.next_element_seed(ValueSeed(self.0, ParseTarget::Value(field)));
+            if next.inspect_err(|_| self.0.error_path.push(format!("[{index}]")))?.is_none() {
                 break;
             }
         }
@@ -509,12 +540,12 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<bool, A::Error> {
         match self.1 {
-            Part::Message(message) if message.form == Form::Object => self.0.object(message, map),
-            Part::Present(field @ Field { shape: Shape::Map(entry), .. }) => {
+            ParseTarget::Message(message) if message.form == JsonForm::Object => self.0.object(message, map),
+            ParseTarget::Present(field @ Field { cardinality: Cardinality::Map(entry), .. }) => {
                 self.0.entries(field, self.0.schema.get(*entry), map)
             }
             _ => {
-                let field = self.of_value(value::STRUCT, Unexpected::Map)?;
+                let field = self.value_field(value::STRUCT, Unexpected::Map)?;
                 self.wrapped(field, |seed| seed.visit_map(map))
             }
         }

@@ -1,40 +1,40 @@
-//! Compiles descriptors into tables, so that a translation looks up no names of types.
+//! Compiles descriptors into lookup tables, so that transcoding does not have to resolve types by name.
 
 use std::collections::HashMap;
 
 use prost::encoding::WireType;
 use prost_reflect::{DescriptorPool, EnumDescriptor, Kind as DescriptorKind, MessageDescriptor};
 
-/// The most messages within one another. Decoders of protobuf have the same limit.
+/// Maximum message nesting depth. This matches the limit used by protobuf decoders.
 pub(crate) const MAX_DEPTH: usize = 100;
 
-/// The index of a message in its schema.
+/// Index of a message type in a [`Schema`].
 pub(crate) type MessageId = usize;
 
-/// The messages of a program.
+/// All message types known to an application.
 #[derive(Debug, Default)]
 pub(crate) struct Schema {
     messages: Vec<Message>,
-    /// The message of each full name, for `Any`. The first definition wins.
+    /// Message types by fully qualified name, used to resolve `Any`. If a name is defined twice, the first one wins.
     named: HashMap<String, MessageId>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) name: String,
-    pub(crate) form: Form,
-    /// The fields and extensions, in the order of their numbers.
+    pub(crate) form: JsonForm,
+    /// Fields and extensions, sorted by field number.
     pub(crate) fields: Vec<Field>,
     pub(crate) has_oneofs: bool,
-    /// The index of each field, by its name and by its JSON name.
+    /// Maps both `.proto` names and JSON names to indices into `fields`.
     names: HashMap<String, usize, foldhash::fast::FixedState>,
 }
 
-/// The JSON of a message: an object, or the special form of a well-known type.
+/// The JSON representation of a message. Well-known types have special forms; all others are objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum JsonForm {
     Object,
-    /// The JSON of its only field: wrappers, `Struct` and `ListValue`.
+    /// Represented by the value of its only field. Used for wrapper types, `Struct` and `ListValue`.
     Unwrapped,
     Value,
     Any,
@@ -45,31 +45,31 @@ pub(crate) enum Form {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Field {
-    /// The name in the `.proto` file.
+    /// The field name as declared in the `.proto` file.
     pub(crate) name: String,
     pub(crate) json_name: String,
-    /// The JSON name in quotes, with a colon.
+    /// The preformatted object key: the quoted JSON name followed by a colon.
     pub(crate) key: String,
     pub(crate) number: u32,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FieldKind,
     pub(crate) wire_type: WireType,
-    pub(crate) shape: Shape,
-    /// The index of the field's `oneof`, if that has other fields too.
+    pub(crate) cardinality: Cardinality,
+    /// Index of the containing `oneof`, if it has more than one field.
     pub(crate) oneof: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
-    /// A single value, whose default counts as not set.
+pub(crate) enum Cardinality {
+    /// A singular field with implicit presence, meaning that the default value is treated as unset.
     Implicit,
     Optional,
     List,
-    /// A list of entries with a key and a value.
+    /// A map field, encoded as a list of key-value entries of the given message type.
     Map(MessageId),
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Double,
     Float,
     Integer(Integer),
@@ -87,18 +87,18 @@ pub(crate) enum Kind {
 pub(crate) struct Integer {
     pub(crate) bits: u32,
     pub(crate) signed: bool,
-    pub(crate) encoding: Encoding,
+    pub(crate) encoding: IntegerEncoding,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub(crate) enum IntegerEncoding {
     Varint,
     ZigZag,
     Fixed,
 }
 
 impl Schema {
-    /// Adds all messages of a pool, and returns their ids by name.
+    /// Adds all message types in `pool` and returns their IDs, keyed by name.
     pub(crate) fn add(&mut self, pool: &DescriptorPool) -> HashMap<String, MessageId> {
         let names = pool.all_messages().map(|message| message.full_name().to_owned());
         let ids: HashMap<_, _> = names.zip(self.messages.len()..).collect();
@@ -113,27 +113,31 @@ impl Schema {
         &self.messages[id]
     }
 
-    /// Returns the message of a field that holds a single one.
+    /// Returns the type of a singular message field, or `None` for any other kind of field.
     pub(crate) fn single(&self, field: &Field) -> Option<&Message> {
-        match (&field.kind, field.shape) {
-            (Kind::Message(id) | Kind::Group(id), Shape::Optional) => Some(self.get(*id)),
+        match (&field.kind, field.cardinality) {
+            (FieldKind::Message(id) | FieldKind::Group(id), Cardinality::Optional) => Some(self.get(*id)),
             _ => None,
         }
     }
 
-    /// Returns the message of an `Any`. Its name follows the last slash of the URL, or is all of it.
-    pub(crate) fn of_url(&self, url: &str) -> Result<&Message, String> {
+    /// Resolves the type URL of an `Any`. The type name is the part after the last slash, if there is one.
+    pub(crate) fn resolve_type_url(&self, url: &str) -> Result<&Message, String> {
         let id = url.rsplit('/').next().and_then(|name| self.named.get(name));
-        id.map(|id| self.get(*id)).ok_or_else(|| format!("this program has no message `{url:.200}`"))
+        id.map(|id| self.get(*id)).ok_or_else(|| format!("unknown message type `{url:.200}`"))
     }
 
-    /// Returns the fields along a path such as `book.author.name`.
+    /// Resolves a dotted path such as `book.author.name` to the sequence of fields along it.
     pub(crate) fn path(&self, from: MessageId, path: &str) -> Option<Vec<&Field>> {
         let mut next = Some(from);
         let step = |(depth, name)| {
             let message = self.get(next.filter(|_| depth < MAX_DEPTH)?);
             let field = &message.fields[message.find(name)?];
-            next = if let (Kind::Message(id), Shape::Optional) = (&field.kind, field.shape) { Some(*id) } else { None };
+            next = if let (FieldKind::Message(id), Cardinality::Optional) = (&field.kind, field.cardinality) {
+                Some(*id)
+            } else {
+                None
+            };
             Some(field)
         };
         path.split('.').enumerate().map(step).collect()
@@ -143,49 +147,53 @@ impl Schema {
 impl Message {
     fn of(message: &MessageDescriptor, ids: &HashMap<String, MessageId>) -> Self {
         let own = message.fields().map(|field| {
-            let kind = Kind::of(field.kind(), field.is_group(), ids);
-            let shape = match kind {
-                Kind::Message(entry) if field.is_map() => Shape::Map(entry),
-                _ if field.is_list() => Shape::List,
-                _ if field.supports_presence() => Shape::Optional,
-                _ => Shape::Implicit,
+            let kind = FieldKind::of(field.kind(), field.is_group(), ids);
+            let cardinality = match kind {
+                FieldKind::Message(entry) if field.is_map() => Cardinality::Map(entry),
+                _ if field.is_list() => Cardinality::List,
+                _ if field.supports_presence() => Cardinality::Optional,
+                _ => Cardinality::Implicit,
             };
+            // A `oneof` with a single field, such as the one synthesized for a proto3 `optional`, can never have a
+            // conflict.
             let shared = field.containing_oneof().filter(|oneof| oneof.fields().len() > 1);
             let oneof = shared.and_then(|shared| message.oneofs().position(|oneof| oneof == shared));
-            Field { oneof, ..Field::new(field.name(), field.json_name(), field.number(), kind, shape) }
+            Field { oneof, ..Field::new(field.name(), field.json_name(), field.number(), kind, cardinality) }
         });
         let extensions = message.extensions().map(|field| {
-            let shape = if field.is_list() { Shape::List } else { Shape::Optional };
+            let cardinality = if field.is_list() { Cardinality::List } else { Cardinality::Optional };
             Field::new(
                 field.full_name(),
                 field.json_name(),
                 field.number(),
-                Kind::of(field.kind(), field.is_group(), ids),
-                shape,
+                FieldKind::of(field.kind(), field.is_group(), ids),
+                cardinality,
             )
         });
         let mut fields: Vec<Field> = own.chain(extensions).collect();
         fields.sort_by_key(|field| field.number);
         let indexed = || fields.iter().zip(0..);
         let names = indexed().filter_map(|(field, at)| Some((message.get_field(field.number)?.name().to_owned(), at)));
+        // JSON names are inserted last, so they take precedence if one matches the `.proto` name of another field.
         let names = names.chain(indexed().map(|(field, at)| (field.json_name.clone(), at))).collect();
+        // Check the field count as well as the name, because the fields of well-known types are accessed by index.
         let form = match (message.full_name().strip_prefix("google.protobuf.").unwrap_or_default(), fields.len()) {
-            ("Any", 2) => Form::Any,
-            ("Value", 6) => Form::Value,
-            ("Timestamp", 2) => Form::Timestamp,
-            ("Duration", 2) => Form::Duration,
-            ("FieldMask", 1) => Form::FieldMask,
-            (name, 1) if name == "Struct" || name.ends_with("Value") => Form::Unwrapped,
-            _ => Form::Object,
+            ("Any", 2) => JsonForm::Any,
+            ("Value", 6) => JsonForm::Value,
+            ("Timestamp", 2) => JsonForm::Timestamp,
+            ("Duration", 2) => JsonForm::Duration,
+            ("FieldMask", 1) => JsonForm::FieldMask,
+            (name, 1) if name == "Struct" || name.ends_with("Value") => JsonForm::Unwrapped,
+            _ => JsonForm::Object,
         };
         let has_oneofs = fields.iter().any(|field| field.oneof.is_some());
         Self { name: message.full_name().to_owned(), form, fields, has_oneofs, names }
     }
 
-    /// Returns the index of a field, by its number.
+    /// Returns the index of the field with the given number.
     #[inline]
-    pub(crate) fn numbered(&self, number: u32) -> Option<usize> {
-        // Most messages count their fields from 1, without gaps.
+    pub(crate) fn find_by_number(&self, number: u32) -> Option<usize> {
+        // Most messages number their fields consecutively from 1, so try that before searching.
         let guess = (number as usize).wrapping_sub(1);
         if self.fields.get(guess).is_some_and(|field| field.number == number) {
             return Some(guess);
@@ -193,14 +201,14 @@ impl Message {
         self.fields.binary_search_by_key(&number, |field| field.number).ok()
     }
 
-    /// Returns the index of a field, by either of its names.
+    /// Returns the index of the field with the given `.proto` name or JSON name.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.names.get(name).copied()
     }
 }
 
 impl Field {
-    fn new(name: &str, json_name: &str, number: u32, kind: Kind, shape: Shape) -> Self {
+    fn new(name: &str, json_name: &str, number: u32, kind: FieldKind, cardinality: Cardinality) -> Self {
         let key = format!("{}:", serde_json::Value::from(json_name));
         let wire_type = kind.wire_type();
         Self {
@@ -210,35 +218,35 @@ impl Field {
             number,
             kind,
             wire_type,
-            shape,
+            cardinality,
             oneof: None,
         }
     }
 
-    /// Returns whether the field has one value, which is no message. Most fields do, so they take few steps.
+    /// Returns `true` for singular non-message fields, which are the common case and have a fast path.
     #[inline]
     pub(crate) fn is_scalar(&self) -> bool {
-        matches!(self.shape, Shape::Implicit | Shape::Optional)
-            && !matches!(self.kind, Kind::Message(_) | Kind::Group(_))
+        matches!(self.cardinality, Cardinality::Implicit | Cardinality::Optional)
+            && !matches!(self.kind, FieldKind::Message(_) | FieldKind::Group(_))
     }
 }
 
-impl Kind {
+impl FieldKind {
     fn of(kind: DescriptorKind, is_group: bool, ids: &HashMap<String, MessageId>) -> Self {
         let integer = |bits, signed, encoding| Self::Integer(Integer { bits, signed, encoding });
         match kind {
             DescriptorKind::Double => Self::Double,
             DescriptorKind::Float => Self::Float,
-            DescriptorKind::Int32 => integer(32, true, Encoding::Varint),
-            DescriptorKind::Int64 => integer(64, true, Encoding::Varint),
-            DescriptorKind::Uint32 => integer(32, false, Encoding::Varint),
-            DescriptorKind::Uint64 => integer(64, false, Encoding::Varint),
-            DescriptorKind::Sint32 => integer(32, true, Encoding::ZigZag),
-            DescriptorKind::Sint64 => integer(64, true, Encoding::ZigZag),
-            DescriptorKind::Fixed32 => integer(32, false, Encoding::Fixed),
-            DescriptorKind::Fixed64 => integer(64, false, Encoding::Fixed),
-            DescriptorKind::Sfixed32 => integer(32, true, Encoding::Fixed),
-            DescriptorKind::Sfixed64 => integer(64, true, Encoding::Fixed),
+            DescriptorKind::Int32 => integer(32, true, IntegerEncoding::Varint),
+            DescriptorKind::Int64 => integer(64, true, IntegerEncoding::Varint),
+            DescriptorKind::Uint32 => integer(32, false, IntegerEncoding::Varint),
+            DescriptorKind::Uint64 => integer(64, false, IntegerEncoding::Varint),
+            DescriptorKind::Sint32 => integer(32, true, IntegerEncoding::ZigZag),
+            DescriptorKind::Sint64 => integer(64, true, IntegerEncoding::ZigZag),
+            DescriptorKind::Fixed32 => integer(32, false, IntegerEncoding::Fixed),
+            DescriptorKind::Fixed64 => integer(64, false, IntegerEncoding::Fixed),
+            DescriptorKind::Sfixed32 => integer(32, true, IntegerEncoding::Fixed),
+            DescriptorKind::Sfixed64 => integer(64, true, IntegerEncoding::Fixed),
             DescriptorKind::Bool => Self::Bool,
             DescriptorKind::String => Self::String,
             DescriptorKind::Bytes => Self::Bytes,
@@ -251,8 +259,10 @@ impl Kind {
 
     fn wire_type(&self) -> WireType {
         match self {
-            Self::Double | Self::Integer(Integer { bits: 64, encoding: Encoding::Fixed, .. }) => WireType::SixtyFourBit,
-            Self::Float | Self::Integer(Integer { encoding: Encoding::Fixed, .. }) => WireType::ThirtyTwoBit,
+            Self::Double | Self::Integer(Integer { bits: 64, encoding: IntegerEncoding::Fixed, .. }) => {
+                WireType::SixtyFourBit
+            }
+            Self::Float | Self::Integer(Integer { encoding: IntegerEncoding::Fixed, .. }) => WireType::ThirtyTwoBit,
             Self::Integer(_) | Self::Bool | Self::Enum(_) | Self::Null => WireType::Varint,
             Self::String | Self::Bytes | Self::Message(_) => WireType::LengthDelimited,
             Self::Group(_) => WireType::StartGroup,

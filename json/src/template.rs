@@ -1,30 +1,31 @@
-//! Parses and matches the path templates of `google.api.http`: `/v1/{name=shelves/*/books/*}:publish`.
+//! Parsing and matching of `google.api.http` path templates, such as `/v1/{name=shelves/*/books/*}:publish`.
 
 use std::ops::Range;
 
 use percent_encoding::percent_decode_str;
 
 #[derive(Debug)]
-pub(crate) struct Template {
-    pub(crate) segments: Vec<Segment>,
-    /// The path of each variable's field, and the variable's segments.
+pub(crate) struct PathTemplate {
+    pub(crate) segments: Vec<PathSegment>,
+    /// The field path of each variable and the range of segments that it captures.
     pub(crate) variables: Vec<(String, Range<usize>)>,
-    /// The custom verb with its colon, or nothing.
+    /// The custom verb including the leading colon, or an empty string if there is none.
     pub(crate) verb: String,
 }
 
-/// A segment of a template. The more specific segment is the lesser one.
+/// A path template segment. More specific segments sort first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Segment {
+pub(crate) enum PathSegment {
     Literal(String),
-    /// `*`
+    /// The `*` wildcard, which matches exactly one segment.
     One,
-    /// `**`
+    /// The `**` wildcard, which matches zero or more segments.
     Many,
 }
 
-impl Template {
+impl PathTemplate {
     pub(crate) fn parse(text: &str) -> Option<Self> {
+        // A colon only starts a custom verb if it is in the last segment and outside of any variable.
         let verb = text.rfind(':').filter(|colon| !text[*colon..].contains(['/', '}'])).unwrap_or(text.len());
         let (mut rest, verb) = text.split_at(verb);
         let mut segments = Vec::new();
@@ -45,10 +46,10 @@ impl Template {
             let start = segments.len();
             for segment in pattern.split('/') {
                 segments.push(match segment {
-                    "*" => Segment::One,
-                    "**" if !segments.contains(&Segment::Many) => Segment::Many,
+                    "*" => PathSegment::One,
+                    "**" if !segments.contains(&PathSegment::Many) => PathSegment::Many,
                     _ if segment.contains(['{', '}', '*']) => return None,
-                    _ => Segment::Literal(segment.to_owned()),
+                    _ => PathSegment::Literal(segment.to_owned()),
                 });
             }
             variables.extend(field.map(|field| (field.to_owned(), start..segments.len())));
@@ -57,29 +58,30 @@ impl Template {
         Some(Self { segments, variables, verb: verb.to_owned() })
     }
 
-    /// Returns a key by which the more specific of two templates sorts first.
+    /// Returns a sort key that orders more specific templates first.
     pub(crate) fn specificity(&self) -> impl Ord + use<> {
-        let many = self.segments.iter().position(|segment| *segment == Segment::Many);
+        let many = self.segments.iter().position(|segment| *segment == PathSegment::Many);
         let (head, tail) = self.segments.split_at(many.map_or(self.segments.len(), |many| many + 1));
         (self.verb.is_empty(), head.to_vec(), std::cmp::Reverse(tail.len()), tail.to_vec())
     }
 
-    /// Returns the value of each variable, if the path matches.
+    /// Matches `path` against the template and returns the captured variable values.
     pub(crate) fn matches(&self, path: &str) -> Option<Vec<String>> {
         let parts: Vec<&str> = path.strip_prefix('/')?.strip_suffix(&self.verb)?.split('/').collect();
-        let many = self.segments.iter().position(|segment| *segment == Segment::Many);
-        // The number of parts that `**` takes.
+        let many = self.segments.iter().position(|segment| *segment == PathSegment::Many);
+        // Number of path segments consumed by `**`.
         let taken = (parts.len() + 1).checked_sub(self.segments.len()).filter(|taken| many.is_some() || *taken == 1)?;
+        // Segments that follow `**` are shifted by the number of path segments that it consumed.
         let at = |index: usize| if many.is_some_and(|many| many < index) { index + taken - 1 } else { index };
         let fits = self.segments.iter().enumerate().all(|(index, segment)| match segment {
-            Segment::Literal(literal) => literal == parts[at(index)],
-            Segment::One => !parts[at(index)].is_empty(),
-            Segment::Many => true,
+            PathSegment::Literal(literal) => literal == parts[at(index)],
+            PathSegment::One => !parts[at(index)].is_empty(),
+            PathSegment::Many => true,
         });
         let value = |(_, range): &(String, Range<usize>)| {
             let mut text = parts[at(range.start)..at(range.end)].join("/");
-            // In a variable of several segments, an escaped slash stays escaped.
-            if self.segments[range.clone()] != [Segment::One] {
+            // Slashes must stay percent-encoded in multi-segment variables, so escape them again before decoding.
+            if self.segments[range.clone()] != [PathSegment::One] {
                 text = text.replace("%2F", "%252F").replace("%2f", "%252f");
             }
             Some(percent_decode_str(&text).decode_utf8().ok()?.into_owned())

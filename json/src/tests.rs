@@ -4,14 +4,14 @@ use proptest::prelude::*;
 use prost_reflect::DescriptorPool;
 
 use crate::{
-    api::Api,
+    api::JsonApi,
     comments::Comments,
     http_body::HttpBody,
     mapping::Mapping,
-    method::Method,
+    method::JsonMethod,
     openapi::openapi,
     reader::{ReadOptions, UnknownNames},
-    template::Template,
+    template::PathTemplate,
     writer::WriteOptions,
 };
 
@@ -22,9 +22,9 @@ fn descriptors(dir: &std::path::Path, file: &str) -> Vec<u8> {
     compiler.include_imports(true).open_file(file).unwrap().encode_file_descriptor_set()
 }
 
-fn compile(dir: &std::path::Path, file: &str, service: &str) -> Api {
+fn compile(dir: &std::path::Path, file: &str, service: &str) -> JsonApi {
     let set = descriptors(dir, file);
-    Api::new(&[(service.to_owned(), &*set)].into(), |set| Ok(DescriptorPool::decode(set).unwrap()))
+    JsonApi::new(&[(service.to_owned(), &*set)].into(), |set| Ok(DescriptorPool::decode(set).unwrap()))
 }
 
 fn book() -> Mapping {
@@ -32,10 +32,10 @@ fn book() -> Mapping {
     Mapping::new(&pool.get_message_by_name("library.v1.Book").unwrap())
 }
 
-static API: LazyLock<Api> =
+static API: LazyLock<JsonApi> =
     LazyLock::new(|| compile(PROTOS.as_ref(), "library/v1/library.proto", "library.v1.Library"));
 
-fn get() -> &'static Method {
+fn get() -> &'static JsonMethod {
     API.method("/library.v1.Library/Get").unwrap()
 }
 
@@ -49,13 +49,13 @@ fn write(bytes: &[u8]) -> Result<String, String> {
     API.write(get(), None, bytes, &mut out).map(|()| String::from_utf8(out).unwrap())
 }
 
-/// Returns the two sides of each line `LEFT => RIGHT`. A line without an arrow is both.
+/// Parses a table of `LEFT => RIGHT` lines. A line without an arrow is used for both sides.
 fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
     table.trim().lines().map(str::trim).map(|line| line.split_once(" => ").unwrap_or((line, line)))
 }
 
 #[test]
-fn json_comes_back_in_its_canonical_form() {
+fn round_trip_produces_canonical_json() {
     let table = r#"
         {"int32":-2147483648,"int64":"-9223372036854775808","uint32":4294967295,"uint64":"18446744073709551615"}
         {"sint32":-1,"sint64":"9223372036854775807","fixed32":4294967295,"sfixed32":-2,"sfixed64":"-3"}
@@ -85,13 +85,13 @@ fn json_comes_back_in_its_canonical_form() {
 }
 
 #[test]
-fn a_fault_names_its_field() {
+fn errors_include_field_path() {
     let table = r#"
-        {"name":"a","name":"b"} => field `name`: it is given twice
-        {"inPrint":true,"in_print":true} => field `in_print`: it is given twice
-        {"byName":{"a":1,"a":1}} => field `byName["a"]`: it is given twice
-        {"isbn":"","original":{}} => field `original`: another field of its oneof is set
-        {"parts":[{},{"uint32":-1}]} => field `parts[1].uint32`: `-1` is not a whole number from 0 to 4294967295 at line 1
+        {"name":"a","name":"b"} => field `name`: specified more than once
+        {"inPrint":true,"in_print":true} => field `in_print`: specified more than once
+        {"byName":{"a":1,"a":1}} => field `byName["a"]`: duplicate map key
+        {"isbn":"","original":{}} => field `original`: another field in the same oneof is already set
+        {"parts":[{},{"uint32":-1}]} => field `parts[1].uint32`: invalid value `-1`, expected an integer between 0 and 4294967295 at line 1
         {"int64":9.223372036854775808e18} => field `int64`
         {"int32":1.5} => field `int32`
         {"int32":" 1"} => field `int32`
@@ -100,41 +100,41 @@ fn a_fault_names_its_field() {
         {"single":1e39} => field `single`
         {"inPrint":"true"} => field `inPrint`
         {"color":true} => field `color`
-        {"color":"red"} => field `color`: its enum has no value `red` (it has COLOR_UNSPECIFIED, RED, CRIMSON, INFRARED)
-        {"byName":{"c":"NEW"}} => field `byName["c"]`: its enum has no value `NEW`
+        {"color":"red"} => field `color`: unknown enum value `red`, expected one of COLOR_UNSPECIFIED, RED, CRIMSON, INFRARED
+        {"byName":{"c":"NEW"}} => field `byName["c"]`: unknown enum value `NEW`
         {"name":1} => field `name`: invalid type: integer `1`, expected a string
         {"tags":[null]} => field `tags[0]`
-        {"cover":"!"} => field `cover`: `!` is not base64
+        {"cover":"!"} => field `cover`: invalid value `!`, expected base64
         {"time":"2016-12-31T23:59:60Z"} => field `time`
         {"time":"2016-12-31T23:59:59.0000000001Z"} => field `time`
         {"duration":"0.0000000001s"} => field `duration`
         {"mask":"in_print"} => field `mask`
-        {"any":{"@type":"x/Other"}} => field `any`: this program has no message `x/Other`
+        {"any":{"@type":"x/Other"}} => field `any`: unknown message type `x/Other`
         {"any":{"name":"n"}} => field `any`: missing field `@type`
         [] => invalid type: sequence, expected an object
         {} {} => trailing characters"#;
-    for (json, fault) in rows(table) {
-        assert!(read(json).is_err_and(|error| error.starts_with(fault)), "{json}: {:?}", read(json));
+    for (json, expected) in rows(table) {
+        assert!(read(json).is_err_and(|error| error.starts_with(expected)), "{json}: {:?}", read(json));
     }
 }
 
 #[test]
-fn unknown_names_are_refused_on_request() {
+fn unknown_names_can_be_rejected() {
     let book = book();
     let table = r#"
-        {"sequel":{"nmae":1}} => field `sequel.nmae`: there is no such field at line 1 column 17
-        {"@type":"x"} => field `@type`: there is no such field
-        {"colors":["RED","NEW"]} => field `colors[1]`: its enum has no value `NEW`
-        {"any":{"@type":"library.v1.Book","nmae":{}}} => field `any.nmae`: there is no such field at line 1 column 4"#;
-    for (json, fault) in rows(table) {
+        {"sequel":{"nmae":1}} => field `sequel.nmae`: unknown field at line 1 column 17
+        {"@type":"x"} => field `@type`: unknown field
+        {"colors":["RED","NEW"]} => field `colors[1]`: unknown enum value `NEW`
+        {"any":{"@type":"library.v1.Book","nmae":{}}} => field `any.nmae`: unknown field at line 1 column 4"#;
+    for (json, expected) in rows(table) {
         let error = book.read(json.as_bytes(), UnknownNames::Reject).unwrap_err().to_string();
-        assert!(error.starts_with(fault), "{json}: {error}");
+        assert!(error.starts_with(expected), "{json}: {error}");
         assert!(book.read(json.as_bytes(), UnknownNames::Ignore).is_ok(), "{json}");
     }
 }
 
 #[test]
-fn defaults_are_written_on_request() {
+fn emit_defaults_writes_default_values() {
     let field = Mapping::new(&DescriptorPool::global().get_message_by_name("google.protobuf.Field").unwrap());
     let bytes = field.read(br#"{"number":0,"name":"n"}"#, UnknownNames::Reject).unwrap();
     let text = field.write(&bytes, WriteOptions { emit_defaults: true, ..WriteOptions::default() }).unwrap();
@@ -144,7 +144,7 @@ fn defaults_are_written_on_request() {
 }
 
 #[test]
-fn only_values_without_a_json_form_are_omitted() {
+fn omit_invalid_skips_only_unrepresentable_values() {
     let book = book();
     let mut part = read(r#"{"name":"n","values":[1]}"#).unwrap();
     prost::encoding::message::encode(35, &prost_types::Value { kind: None }, &mut part);
@@ -160,14 +160,14 @@ fn only_values_without_a_json_form_are_omitted() {
     assert_eq!(paths, ["parts[1].values[1]", "parts[1].time"]);
 
     prost::encoding::bytes::encode(2, &vec![0xff], &mut bytes);
-    assert_eq!(book.write(&bytes, options).unwrap_err(), "the bytes are no `library.v1.Book`");
+    assert_eq!(book.write(&bytes, options).unwrap_err(), "failed to decode `library.v1.Book`: invalid protobuf data");
 }
 
 #[test]
-fn messages_nest_a_hundred_deep() {
+fn nesting_is_limited_to_100_levels() {
     let nested = |depth| format!("{}{{}}{}", r#"{"parts":["#.repeat(depth), "]}".repeat(depth));
     assert_eq!(write(&read(&nested(100)).unwrap()).unwrap(), nested(100));
-    assert!(read(&nested(101)).unwrap_err().contains("more than 100 deep"));
+    assert!(read(&nested(101)).unwrap_err().contains("limit of 100 levels"));
 }
 
 #[test]
@@ -182,16 +182,16 @@ fn concatenated_messages_are_merged() {
 }
 
 #[test]
-fn a_mask_whose_path_would_change_is_refused() {
+fn mask_path_that_does_not_round_trip_is_rejected() {
     for path in ["a_", "foo_3_bar", "fooBar"] {
         let mut bytes = Vec::new();
         prost::encoding::message::encode(32, &prost_types::FieldMask { paths: vec![path.to_owned()] }, &mut bytes);
-        assert!(write(&bytes).unwrap_err().contains("has no JSON name"), "{path}");
+        assert!(write(&bytes).unwrap_err().contains("cannot be represented in JSON"), "{path}");
     }
 }
 
 #[test]
-fn a_message_that_grows_too_large_is_given_up_early() {
+fn oversized_message_aborts_early() {
     let options = ReadOptions { unknown: UnknownNames::default(), max: 100 };
     for field in ["values", "ratings"] {
         let mut out = Vec::new();
@@ -201,7 +201,7 @@ fn a_message_that_grows_too_large_is_given_up_early() {
     }
 }
 
-/// Checks each line `VERB URL BODY => METHOD TEXT`. The text is the start of the request's JSON, or of the error.
+/// Checks a table of `VERB URL BODY => METHOD TEXT` lines, where `TEXT` is a prefix of the resulting JSON or error.
 fn check_rules(unknown: UnknownNames, table: &str) {
     for (request, expected) in rows(table) {
         let parts: Vec<&str> = request.split(' ').chain([""]).collect();
@@ -209,7 +209,7 @@ fn check_rules(unknown: UnknownNames, table: &str) {
         let body = HttpBody { content_type: String::new(), data: parts[2].as_bytes() };
         let mut bytes = Vec::new();
         let rule = API.rule(parts[0], url.path()).unwrap();
-        let read = API.read_by(rule, unknown.into(), &url, &body, &mut bytes);
+        let read = API.read_with_rule(rule, unknown.into(), &url, &body, &mut bytes);
         let (Ok(text) | Err(text)) = read.and_then(|()| write(&bytes));
         let found = format!("{} {text}", rule.method.path.rsplit('/').next().unwrap());
         assert!(found.starts_with(expected), "{request}: {found}");
@@ -217,7 +217,7 @@ fn check_rules(unknown: UnknownNames, table: &str) {
 }
 
 #[test]
-fn a_rule_builds_the_request_from_path_query_and_body() {
+fn rule_builds_request_from_path_query_and_body() {
     let table = r#"
         GET /v1/shelves/a%20b/books/c%2Fd => Get {"name":"shelves/a b/books/c%2Fd"}
         GET /v1/books/7?int64=7&tags=a&tags=b+c&sequel.in_print=True&x=1 => Get {"sequel":{"inPrint":true},"tags":["a","b c"],"int64":"7"}
@@ -235,54 +235,54 @@ fn a_rule_builds_the_request_from_path_query_and_body() {
 }
 
 #[test]
-fn a_parameter_that_names_a_field_is_used_or_refused() {
+fn field_parameters_are_never_ignored() {
     let table = r#"
-        GET /v1/books/x => Get parameter `int64`: `x` is not a whole number
-        GET /v1/books/7?int64=8 => Get parameter `int64`: the path gives this field another value
-        GET /v1/books/7?color=REDD => Get parameter `color`: its enum has no value `REDD`
-        GET /v1/books/7?colors=RED&colors=X => Get parameter `colors`: its enum has no value `X`
-        GET /v1/books/7?byName[a]=X => Get parameter `byName[a]`: its enum has no value `X`
-        GET /v1/books/7?in_print=true&inPrint=false => Get parameter `inPrint`: it is given twice
-        GET /v1/books/7?sold=1&sold.value=2 => Get parameter `sold.value`: it is given twice
-        GET /v1/books/7?sold.value=1&sold=2 => Get parameter `sold`: it is given twice
-        GET /v1/books/7?byName[a]=RED&by_name.a=0 => Get parameter `by_name.a`: it is given twice
-        GET /v1/books/7?isbn=1&original.name=a => Get parameter `original.name`: `isbn` is set, another field of its oneof
-        GET /v1/books/7?sequel.nmae=a => Get parameter `sequel.nmae`: `library.v1.Book` has no field `nmae`
-        GET /v1/books/7?In-Print=true => Get parameter `In-Print`: `library.v1.Book` has no field `In-Print`; write `inPrint`
-        GET /v1/books/7?byName=a => Get parameter `byName`: it is a map; write `byName[KEY]=VALUE`
-        GET /v1/books/7?byNumber[x]=a => Get parameter `byNumber[x]`: `x` is not a whole number
-        GET /v1/books/7?tags[]=a => Get parameter `tags[]`: a URL can't name a part of a list
-        GET /v1/books/7?parts.name=a => Get parameter `parts.name`: a URL can't set a field of this type
-        GET /v1/books/7?name.first=a => Get parameter `name.first`: `name` has no part `.first`
-        GET /v1/books/7?sequel=a => Get parameter `sequel`: a `library.v1.Book` has no form as a text
-        GET /v1/books/7?int32!=3 => Get parameter `int32!`: `library.v1.Book` has no field `int32!`; write `int32`
-        GET /v1/books/7?color=99 => Get parameter `color`: its enum has no value `99`
-        GET /v1/books/7?mask=name,,tags => Get parameter `mask`: one of its paths is empty
-        GET /v1/books/7?struct.a=1 => Get parameter `struct.a`: a URL can't set a field of this type
-        GET /v1/books/7?name=%FF => Get parameter `name`: it is not UTF-8
-        GET /v1/books/7 {"name":"a"} => Get this URL takes no body
-        POST /v1/books/a:publish?uint32=1 {} => Publish parameter `uint32`: the body has this field
-        PUT /v1/sequels/a?sequel.int32=1 {} => Update parameter `sequel.int32`: the body has this field"#;
+        GET /v1/books/x => Get parameter `int64`: invalid value `x`, expected an integer
+        GET /v1/books/7?int64=8 => Get parameter `int64`: value conflicts with the one in the URL path
+        GET /v1/books/7?color=REDD => Get parameter `color`: unknown enum value `REDD`
+        GET /v1/books/7?colors=RED&colors=X => Get parameter `colors`: unknown enum value `X`
+        GET /v1/books/7?byName[a]=X => Get parameter `byName[a]`: unknown enum value `X`
+        GET /v1/books/7?in_print=true&inPrint=false => Get parameter `inPrint`: specified more than once
+        GET /v1/books/7?sold=1&sold.value=2 => Get parameter `sold.value`: specified more than once
+        GET /v1/books/7?sold.value=1&sold=2 => Get parameter `sold`: specified more than once
+        GET /v1/books/7?byName[a]=RED&by_name.a=0 => Get parameter `by_name.a`: specified more than once
+        GET /v1/books/7?isbn=1&original.name=a => Get parameter `original.name`: conflicts with `isbn`, which belongs to the same oneof
+        GET /v1/books/7?sequel.nmae=a => Get parameter `sequel.nmae`: field `nmae` not found in `library.v1.Book`
+        GET /v1/books/7?In-Print=true => Get parameter `In-Print`: field `In-Print` not found in `library.v1.Book`; did you mean `inPrint`?
+        GET /v1/books/7?byName=a => Get parameter `byName`: missing map key; use `byName[KEY]=VALUE`
+        GET /v1/books/7?byNumber[x]=a => Get parameter `byNumber[x]`: invalid value `x`, expected an integer
+        GET /v1/books/7?tags[]=a => Get parameter `tags[]`: repeated fields cannot be indexed in a URL
+        GET /v1/books/7?parts.name=a => Get parameter `parts.name`: fields of this type cannot be set in a URL
+        GET /v1/books/7?name.first=a => Get parameter `name.first`: unexpected `.first` after field `name`
+        GET /v1/books/7?sequel=a => Get parameter `sequel`: message type `library.v1.Book` cannot be parsed from a string
+        GET /v1/books/7?int32!=3 => Get parameter `int32!`: field `int32!` not found in `library.v1.Book`; did you mean `int32`?
+        GET /v1/books/7?color=99 => Get parameter `color`: unknown enum value `99`
+        GET /v1/books/7?mask=name,,tags => Get parameter `mask`: field mask contains an empty path
+        GET /v1/books/7?struct.a=1 => Get parameter `struct.a`: fields of this type cannot be set in a URL
+        GET /v1/books/7?name=%FF => Get parameter `name`: invalid UTF-8
+        GET /v1/books/7 {"name":"a"} => Get this endpoint does not accept a request body
+        POST /v1/books/a:publish?uint32=1 {} => Publish parameter `uint32`: this field must be set in the request body
+        PUT /v1/sequels/a?sequel.int32=1 {} => Update parameter `sequel.int32`: this field must be set in the request body"#;
     check_rules(UnknownNames::Ignore, table);
     let strict = r#"
-        GET /v1/books/7?x=1 => Get parameter `x`: `library.v1.Book` has no field `x`
+        GET /v1/books/7?x=1 => Get parameter `x`: field `x` not found in `library.v1.Book`
         GET /v1/books/7?$alt=json => Get {"int64":"7"}"#;
     check_rules(UnknownNames::Reject, strict);
 }
 
 #[test]
-fn a_mask_in_a_url_gets_the_names_of_the_fields_and_keeps_its_keys() {
+fn url_mask_normalizes_field_names_but_not_keys() {
     let url = "/v1/books/tags?mask=sequel.inPrint,other+name,byName.myKey,struct.fooBar,noSuch,*".parse().unwrap();
     let mut bytes = Vec::new();
     let rule = API.rule("GET", "/v1/books/tags").unwrap();
-    API.read_by(rule, UnknownNames::default().into(), &url, &HttpBody::default(), &mut bytes).unwrap();
+    API.read_with_rule(rule, UnknownNames::default().into(), &url, &HttpBody::default(), &mut bytes).unwrap();
     let mask = crate::writer::occurrences(&bytes, 32).unwrap()[0];
     let paths = <prost_types::FieldMask as prost::Message>::decode(mask).unwrap().paths;
     assert_eq!(paths, ["sequel.in_print", "renamed", "by_name.myKey", "struct.fooBar", "no_such", "*"]);
 }
 
 #[test]
-fn a_patch_without_a_mask_gets_one_from_its_body() {
+fn patch_without_mask_derives_it_from_body() {
     let patch = "PATCH /v1/shelves/1/books/2";
     let sequel = r#"Update {"sequel":{"name":"shelves/1/books/2""#;
     let table = format!(
@@ -291,15 +291,15 @@ fn a_patch_without_a_mask_gets_one_from_its_body() {
         {patch}?mask= {{"int32":3}} => {sequel},"int32":3}},"mask":"int32"}}
         {patch} {{"tags":[],"in_print":false,"x":1,"time":null}} => {sequel}}},"mask":"inPrint,tags,time"}}
         {patch} {{"sequel":{{"sequel":{{}},"byName":{{}}}}}} => {sequel},"sequel":{{"sequel":{{}}}}}},"mask":"sequel.byName,sequel.sequel"}}
-        {patch} {{"sequel":{{"nmae":"a"}}}} => Update the body names no field of a `library.v1.Book`; name some, or set `mask`
-        {patch} => Update the body names no field
+        {patch} {{"sequel":{{"nmae":"a"}}}} => Update request body does not contain any `library.v1.Book` fields; include the fields to update, or set the `mask`
+        {patch} => Update request body does not contain any
         PUT /v1/sequels/a {{"int32":3}} => Update {{"sequel":{{"name":"a","int32":3}}}}"#
     );
     check_rules(UnknownNames::default(), &table);
 }
 
 #[test]
-fn openapi_has_the_comments_and_only_unary_operations() {
+fn openapi_includes_comments_and_only_unary_operations() {
     let mut compiler = protox::Compiler::new([PROTOS]).unwrap();
     let mut comments = Comments::default();
     comments.add(
@@ -307,8 +307,8 @@ fn openapi_has_the_comments_and_only_unary_operations() {
     );
     let document = openapi(&API, |_| true, &comments, "library", "1");
     let book = &document["components"]["schemas"]["library.v1.Book"];
-    assert_eq!(book["description"], "A message with a field of each type.");
-    assert_eq!(document["tags"][0]["description"], "Each method answers with the bytes of its request.");
+    assert_eq!(book["description"], "A message with one field of every type.");
+    assert_eq!(document["tags"][0]["description"], "Every method echoes its request.");
     assert_eq!(book["properties"]["uint32"]["maximum"], u32::MAX);
     let paths = document["paths"].as_object().unwrap();
     assert!(paths.contains_key("/v1/sequels/{sequel_name}"));
@@ -318,28 +318,33 @@ fn openapi_has_the_comments_and_only_unary_operations() {
 }
 
 #[test]
-fn a_wrong_rule_is_reported_and_the_others_stay() {
+fn invalid_rules_are_reported_and_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let rules = ["/a/{x}", "/a/*", "/b/{y}", "c"].into_iter().zip(0..);
     let methods: String = rules
         .map(|(path, n)| format!("rpc M{n}(R) returns (R) {{ option (google.api.http).get = '{path}'; }}"))
         .collect();
     let file = format!(
-        "syntax = 'proto3'; import 'google/api/annotations.proto'; message R {{ string x = 1; }} service S {{ {methods} }}"
+        "syntax = 'proto3'; import 'google/api/annotations.proto'; message R {{ string x = 1; }} service S {{ \
+         {methods} }}"
     );
     std::fs::write(dir.path().join("s.proto"), file).unwrap();
     let api = compile(dir.path(), "s.proto", "S");
     let problems: Vec<_> = api.problems.iter().map(|problem| problem.split_once(": ").unwrap().1).collect();
     assert_eq!(
         problems,
-        ["/S/M0 has the same URL", "the request has no field `y` with a single value", "`c` is not a path template"]
+        [
+            "the URL is already bound to `/S/M0`",
+            "path variable `y` does not refer to a singular request field",
+            "invalid path template `c`"
+        ]
     );
     assert_eq!(api.rule("GET", "/a/1").unwrap().method.path, "/S/M0");
 }
 
 proptest! {
     #[test]
-    fn damaged_bytes_give_an_error_or_json_that_reads_back(changes: [(prop::sample::Index, u8); 2]) {
+    fn corrupt_input_fails_or_produces_valid_json(changes: [(prop::sample::Index, u8); 2]) {
         let json = r#"{"parts":[{"sint32":-5}],"byNumber":{"1":{}},"value":[{"a":1}],"legacy":{"part":{}},"duration":"1.5s"}"#;
         let mut bytes = read(json).unwrap();
         for (at, byte) in changes {
@@ -351,8 +356,8 @@ proptest! {
     }
 
     #[test]
-    fn a_match_has_each_variable(template in r"(/(a|\*|\*\*|\{x\}|\{y=a/\*\*\})){1,4}(:v)?", path in "(/[ab]?){1,5}(:v)?") {
-        if let Some(template) = Template::parse(&template) && let Some(values) = template.matches(&path) {
+    fn match_captures_every_variable(template in r"(/(a|\*|\*\*|\{x\}|\{y=a/\*\*\})){1,4}(:v)?", path in "(/[ab]?){1,5}(:v)?") {
+        if let Some(template) = PathTemplate::parse(&template) && let Some(values) = template.matches(&path) {
             prop_assert_eq!(values.len(), template.variables.len());
         }
     }

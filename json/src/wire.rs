@@ -1,4 +1,6 @@
-//! Reads and writes the keys and the varints of protobuf. Most have one byte, and prost takes a call for each.
+//! Encoding and decoding of protobuf tags and varints.
+//!
+//! Most tags and varints fit in a single byte, so that case is handled inline to avoid a function call into prost.
 
 use prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
 
@@ -23,11 +25,11 @@ pub(crate) fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     }
 }
 
-/// Takes the number of a field, and its wire type.
+/// Consumes a tag and returns its field number and wire type.
 #[inline(always)]
 pub(crate) fn take_key(rest: &mut &[u8]) -> Option<(u32, WireType)> {
     match **rest {
-        // No field has the number 0.
+        // Tags below 8 would have field number 0, which is invalid.
         [key @ 8..0x80, ref tail @ ..] => {
             *rest = tail;
             Some((u32::from(key >> 3), WireType::try_from(u64::from(key & 7)).ok()?))
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_forms_agree_with_prost() {
+    fn fast_paths_match_prost() {
         for value in 0..300 {
             let mut bytes = Vec::new();
             put_varint(value, &mut bytes);

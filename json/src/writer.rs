@@ -1,7 +1,9 @@
-//! Turns protobuf's wire format into JSON. Fields and the keys of maps are sorted, so equal messages give equal texts.
+//! Transcodes the protobuf wire format to JSON.
 //!
-//! The wire format allows any order and any repetition of fields. So the writer first lists a message's records on a stack,
-//! and then writes all records of each field together.
+//! Fields and map keys are sorted, so equal messages always produce identical output.
+//!
+//! On the wire, fields can appear in any order and any number of times. The writer therefore first scans a message's
+//! records onto a stack, and then writes them grouped by field.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -10,43 +12,46 @@ use prost::encoding::{DecodeContext, WireType, skip_field};
 
 use crate::{
     scalar::{self, put_json},
-    schema::{Field, Form, Kind, MAX_DEPTH, Message, Schema, Shape},
-    well_known::{self, Time},
+    schema::{Cardinality, Field, FieldKind, JsonForm, MAX_DEPTH, Message, Schema},
+    well_known::{self, SecondsAndNanos},
     wire::{take_key, take_varint},
 };
 
-/// The choices of a person who reads a message. The default is what programs expect.
+/// Options for producing human-readable JSON. The defaults produce the canonical form that clients expect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// Whether a field without presence is written although it has its default value.
+    /// Whether to include fields with implicit presence even if they have their default value.
     pub emit_defaults: bool,
-    /// Whether a well-known type without a JSON form is left out, such as a time that no calendar has. It is an error otherwise.
+    /// Whether to skip well-known type values that cannot be represented in JSON, such as out-of-range timestamps,
+    /// instead of returning an error.
     pub omit_invalid: bool,
 }
 
-/// A value on the wire: a number or bytes. The default is that of each type.
+/// A single wire value, stored in either `bits` or `bytes`. The default record is the zero value for every type.
 #[derive(Clone, Copy, Default)]
-struct Record<'a> {
-    /// The index of the field in its message.
+struct WireRecord<'a> {
+    /// Index of the field within its message.
     field: usize,
     bits: u64,
     bytes: &'a [u8],
 }
 
-/// Some records on the stack.
-type Records = Range<usize>;
+/// A range of records on the writer's stack.
+type RecordRange = Range<usize>;
 
-struct Writer<'a> {
+struct JsonWriter<'a> {
     schema: &'a Schema,
-    stack: Vec<Record<'a>>,
+    stack: Vec<WireRecord<'a>>,
     out: &'a mut Vec<u8>,
     depth: usize,
     options: WriteOptions,
-    /// The path of each value that was left out, with the reason.
+    /// Values that were skipped, each formatted as `path: reason`.
     omitted: Vec<String>,
 }
 
-/// Appends the JSON of a message, or `only` that of one field. Returns what `options` had it leave out.
+/// Appends a message to `out` as JSON. If `only` is set, just the field at that index is written.
+///
+/// Returns the values that were skipped because of [`WriteOptions::omit_invalid`].
 pub(crate) fn write(
     schema: &Schema,
     message: &Message,
@@ -55,8 +60,8 @@ pub(crate) fn write(
     options: WriteOptions,
     out: &mut Vec<u8>,
 ) -> Result<Vec<String>, String> {
-    let mut writer = Writer { schema, stack: Vec::with_capacity(32), out, depth: 0, options, omitted: Vec::new() };
-    writer.stack.push(Record { bytes, ..Record::default() });
+    let mut writer = JsonWriter { schema, stack: Vec::with_capacity(32), out, depth: 0, options, omitted: Vec::new() };
+    writer.stack.push(WireRecord { bytes, ..WireRecord::default() });
     match only {
         None => writer.message(message, 0..1)?,
         Some(field) => {
@@ -67,18 +72,20 @@ pub(crate) fn write(
     Ok(writer.omitted.iter().map(|note| note.trim_start_matches('.').to_owned()).collect())
 }
 
-impl<'a> Writer<'a> {
-    /// Lists the records of a message by field. A message that comes in several `parts` is merged.
-    fn scan(&mut self, message: &Message, parts: Records) -> Result<Records, String> {
+impl<'a> JsonWriter<'a> {
+    /// Pushes a message's records onto the stack, sorted by field. Multiple `parts` are merged into one message.
+    fn scan(&mut self, message: &Message, parts: RecordRange) -> Result<RecordRange, String> {
         let start = self.stack.len();
         for part in parts {
-            self.push(message, self.stack[part].bytes).ok_or_else(|| format!("the bytes are no `{}`", message.name))?;
+            self.push(message, self.stack[part].bytes)
+                .ok_or_else(|| format!("failed to decode `{}`: invalid protobuf data", message.name))?;
         }
         if message.has_oneofs {
             self.drop_replaced(message, start);
         }
         let records = &mut self.stack[start..];
         if !records.is_sorted_by_key(|record| record.field) {
+            // The sort must be stable to preserve list order and last-value-wins semantics.
             records.sort_by_key(|record| record.field);
         }
         Ok(start..self.stack.len())
@@ -88,22 +95,26 @@ impl<'a> Writer<'a> {
         while !rest.is_empty() {
             let (number, wire_type) = take_key(&mut rest)?;
             let record = take(number, wire_type, &mut rest)?;
-            let Some(field) = message.numbered(number) else { continue };
-            let Field { wire_type: expected, shape, .. } = message.fields[field];
+            let Some(field) = message.find_by_number(number) else { continue };
+            let Field { wire_type: expected, cardinality, .. } = message.fields[field];
             if wire_type == expected {
-                self.stack.push(Record { field, ..record });
-            } else if shape == Shape::List && wire_type == WireType::LengthDelimited {
+                self.stack.push(WireRecord { field, ..record });
+            } else if cardinality == Cardinality::List && wire_type == WireType::LengthDelimited {
+                // Parsers must accept the packed encoding for repeated scalars, however the field was declared.
                 let mut packed = record.bytes;
                 while !packed.is_empty() {
-                    self.stack.push(Record { field, ..take(number, expected, &mut packed)? });
+                    self.stack.push(WireRecord { field, ..take(number, expected, &mut packed)? });
                 }
             }
         }
         Some(())
     }
 
-    /// Removes each record of a `oneof` that a record of another of its fields follows.
+    /// Discards `oneof` records that are superseded by a later record for a different field in the same `oneof`.
     fn drop_replaced(&mut self, message: &Message, start: usize) {
+        // Walk backwards, so that the first record seen for a `oneof` determines the winning field. Once a different
+        // field appears, all earlier records are dropped, including those of the winner, because that field cleared
+        // them.
         let mut winners = std::collections::BTreeMap::new();
         let mut records = self.stack.split_off(start);
         records.reverse();
@@ -116,54 +127,56 @@ impl<'a> Writer<'a> {
         self.stack.extend(records.into_iter().rev());
     }
 
-    /// Returns the records of one field.
-    fn of(&self, field: usize, records: &Records) -> Records {
+    /// Returns the subrange of `records` that belongs to `field`.
+    fn of(&self, field: usize, records: &RecordRange) -> RecordRange {
         let before = |field| records.start + self.stack[records.clone()].partition_point(|record| record.field < field);
         before(field)..before(field + 1)
     }
 
-    /// Returns the record that counts for a single value.
-    fn last(&self, records: Records) -> Record<'a> {
+    /// Returns the effective record for a singular field: the last one, or the default if there are none.
+    fn last(&self, records: RecordRange) -> WireRecord<'a> {
         self.stack[records].last().copied().unwrap_or_default()
     }
 
-    fn message(&mut self, message: &Message, parts: Records) -> Result<(), String> {
+    fn message(&mut self, message: &Message, parts: RecordRange) -> Result<(), String> {
         if self.depth > MAX_DEPTH {
-            return Err(format!("messages are nested more than {MAX_DEPTH} deep"));
+            return Err(format!("message nesting exceeds the limit of {MAX_DEPTH} levels"));
         }
         self.depth += 1;
         let records = self.scan(message, parts)?;
         match message.form {
-            Form::Object => {
+            JsonForm::Object => {
                 self.out.push(b'{');
                 self.members(message, records.clone())?;
             }
-            Form::Unwrapped => self.field(&message.fields[0], records.clone())?,
-            Form::Any => self.any(&records)?,
-            Form::Value => {
-                let Record { field, bits, .. } = self.last(records.clone());
-                if records.is_empty() || message.fields[field].kind == Kind::Double && !f64::from_bits(bits).is_finite()
+            JsonForm::Unwrapped => self.field(&message.fields[0], records.clone())?,
+            JsonForm::Any => self.any(&records)?,
+            JsonForm::Value => {
+                let WireRecord { field, bits, .. } = self.last(records.clone());
+                if records.is_empty()
+                    || message.fields[field].kind == FieldKind::Double && !f64::from_bits(bits).is_finite()
                 {
-                    return Err("a `google.protobuf.Value` has no kind, or a number that is not finite".to_owned());
+                    return Err("invalid `google.protobuf.Value`: kind is unset or number is not finite".to_owned());
                 }
                 self.value(&message.fields[field], records.clone())?;
             }
-            Form::Timestamp | Form::Duration => {
+            JsonForm::Timestamp | JsonForm::Duration => {
                 let seconds = self.last(self.of(0, &records)).bits.cast_signed();
                 let nanos = self.last(self.of(1, &records)).bits as i32;
-                let write = if message.form == Form::Duration {
+                let write = if message.form == JsonForm::Duration {
                     well_known::write_duration
                 } else {
                     well_known::write_timestamp
                 };
-                let invalid = || format!("{seconds} s and {nanos} ns are no valid `{}`", message.name);
-                put_json(&write(Time { seconds, nanos }).ok_or_else(invalid)?, self.out);
+                let invalid =
+                    || format!("`{}` value is out of range (seconds: {seconds}, nanos: {nanos})", message.name);
+                put_json(&write(SecondsAndNanos { seconds, nanos }).ok_or_else(invalid)?, self.out);
             }
-            Form::FieldMask => {
+            JsonForm::FieldMask => {
                 let paths = self.stack[records.clone()].iter().map(|record| {
                     let path = scalar::text(record.bytes)?;
                     well_known::write_path(path)
-                        .ok_or_else(|| format!("the path `{path:.80}` of a field mask has no JSON name"))
+                        .ok_or_else(|| format!("field mask path `{path:.80}` cannot be represented in JSON"))
                 });
                 put_json(&paths.collect::<Result<Vec<_>, _>>()?.join(","), self.out);
             }
@@ -173,12 +186,13 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes the fields that are set, and closes the object.
-    fn members(&mut self, message: &Message, records: Records) -> Result<(), String> {
+    /// Writes the populated fields of a message, followed by the closing brace.
+    fn members(&mut self, message: &Message, records: RecordRange) -> Result<(), String> {
         let mut next_field = 0;
         let mut first = records.start;
         for at in records.clone() {
             let last = self.stack[at];
+            // Advance to the last record of this field, so that all of its records are written together.
             if at + 1 < records.end && self.stack[at + 1].field == last.field {
                 continue;
             }
@@ -186,7 +200,8 @@ impl<'a> Writer<'a> {
             if self.options.emit_defaults {
                 self.defaults(&message.fields[next_field..last.field])?;
             }
-            let is_default = field.shape == Shape::Implicit && matches!(last, Record { bits: 0, bytes: [], .. });
+            let is_default =
+                field.cardinality == Cardinality::Implicit && matches!(last, WireRecord { bits: 0, bytes: [], .. });
             if !is_default || self.options.emit_defaults {
                 self.member(field, first..at + 1)?;
             }
@@ -200,15 +215,18 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes fields that are not on the wire.
+    /// Writes default values for fields that are absent from the encoded message.
     fn defaults(&mut self, fields: &[Field]) -> Result<(), String> {
-        fields.iter().filter(|field| field.shape != Shape::Optional).try_for_each(|field| self.member(field, 0..0))
+        fields
+            .iter()
+            .filter(|field| field.cardinality != Cardinality::Optional)
+            .try_for_each(|field| self.member(field, 0..0))
     }
 
     #[inline(always)]
-    fn member(&mut self, field: &Field, records: Records) -> Result<(), String> {
+    fn member(&mut self, field: &Field, records: RecordRange) -> Result<(), String> {
         if field.is_scalar() {
-            let Record { bits, bytes, .. } = self.last(records);
+            let WireRecord { bits, bytes, .. } = self.last(records);
             self.out.extend_from_slice(field.key.as_bytes());
             scalar::write(&field.kind, bits, bytes, self.out)?;
             self.out.push(b',');
@@ -221,20 +239,24 @@ impl<'a> Writer<'a> {
         self.item(&field.kind, || format!(".{}", field.json_name), write)
     }
 
-    /// Writes a member of an object or an element of a list, and a comma. `step` names it in the path of what is left out.
+    /// Writes an object member or array element, followed by a comma.
+    ///
+    /// `step` returns the item's path segment, which is used to report skipped values.
     fn item(
         &mut self,
-        kind: &Kind,
+        kind: &FieldKind,
         step: impl Fn() -> String,
         write: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
         let start = self.out.len();
         let depth = self.depth;
         let known = self.omitted.len();
-        let is_well_known = |schema: &Schema| matches!(kind, Kind::Message(id) if schema.get(*id).form != Form::Object);
+        let is_well_known =
+            |schema: &Schema| matches!(kind, FieldKind::Message(id) if schema.get(*id).form != JsonForm::Object);
         match write(self) {
             Ok(()) => self.out.push(b','),
             Err(problem) if self.options.omit_invalid && is_well_known(self.schema) => {
+                // Undo the partial write. A failed call to `message` returns without restoring the depth.
                 self.out.truncate(start);
                 self.depth = depth;
                 self.omitted.truncate(known);
@@ -242,17 +264,18 @@ impl<'a> Writer<'a> {
             }
             Err(problem) => return Err(problem),
         }
+        // Paths are built from the inside out as the recursion unwinds, so nothing is formatted in the common case.
         for note in &mut self.omitted[known..] {
             note.insert_str(0, &step());
         }
         Ok(())
     }
 
-    fn field(&mut self, field: &Field, records: Records) -> Result<(), String> {
-        match field.shape {
-            Shape::Implicit | Shape::Optional => self.value(field, records),
-            Shape::Map(entry) => self.map(self.schema.get(entry), records),
-            Shape::List => {
+    fn field(&mut self, field: &Field, records: RecordRange) -> Result<(), String> {
+        match field.cardinality {
+            Cardinality::Implicit | Cardinality::Optional => self.value(field, records),
+            Cardinality::Map(entry) => self.map(self.schema.get(entry), records),
+            Cardinality::List => {
                 self.out.push(b'[');
                 for (index, record) in records.enumerate() {
                     self.item(&field.kind, || format!("[{index}]"), |writer| writer.value(field, record..record + 1))?;
@@ -263,24 +286,24 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn value(&mut self, field: &Field, records: Records) -> Result<(), String> {
+    fn value(&mut self, field: &Field, records: RecordRange) -> Result<(), String> {
         match &field.kind {
-            Kind::Message(id) | Kind::Group(id) => self.message(self.schema.get(*id), records),
+            FieldKind::Message(id) | FieldKind::Group(id) => self.message(self.schema.get(*id), records),
             kind => {
-                let Record { bits, bytes, .. } = self.last(records);
+                let WireRecord { bits, bytes, .. } = self.last(records);
                 scalar::write(kind, bits, bytes, self.out)
             }
         }
     }
 
-    fn map(&mut self, entry: &Message, records: Records) -> Result<(), String> {
+    fn map(&mut self, entry: &Message, records: RecordRange) -> Result<(), String> {
         let kind = &entry.fields[0].kind;
         let mut entries = Vec::with_capacity(records.len());
-        // The last entry of a key counts.
+        // The last entry for a key wins. Iterate in reverse so that it is the one that `dedup_by_key` retains.
         for record in records.rev() {
             let fields = self.scan(entry, record..record + 1)?;
-            let Record { bits, bytes, .. } = self.last(self.of(0, &fields));
-            let number = if let Kind::Integer(integer) = kind { integer.value(bits) } else { (bits != 0).into() };
+            let WireRecord { bits, bytes, .. } = self.last(self.of(0, &fields));
+            let number = if let FieldKind::Integer(integer) = kind { integer.value(bits) } else { (bits != 0).into() };
             entries.push(((number, bytes), self.of(1, &fields)));
         }
         entries.sort_by_key(|(key, _)| *key);
@@ -288,8 +311,8 @@ impl<'a> Writer<'a> {
         self.out.push(b'{');
         for ((number, bytes), value) in entries {
             let key: Cow<'_, str> = match kind {
-                Kind::String => scalar::text(bytes)?.into(),
-                Kind::Bool => (number != 0).to_string().into(),
+                FieldKind::String => scalar::text(bytes)?.into(),
+                FieldKind::Bool => (number != 0).to_string().into(),
                 _ => number.to_string().into(),
             };
             let write = |writer: &mut Self| {
@@ -303,18 +326,18 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn any(&mut self, records: &Records) -> Result<(), String> {
+    fn any(&mut self, records: &RecordRange) -> Result<(), String> {
         let url = scalar::text(self.last(self.of(0, records)).bytes)?;
         let value = self.last(self.of(1, records));
         self.out.push(b'{');
         if !url.is_empty() || !value.bytes.is_empty() {
-            let message = self.schema.of_url(url)?;
+            let message = self.schema.resolve_type_url(url)?;
             let part = self.stack.len()..self.stack.len() + 1;
             self.stack.push(value);
             self.out.extend_from_slice(br#""@type":"#);
             put_json(url, self.out);
             self.out.push(b',');
-            if message.form == Form::Object {
+            if message.form == JsonForm::Object {
                 return self.scan(message, part).and_then(|records| self.members(message, records));
             }
             self.out.extend_from_slice(br#""value":"#);
@@ -324,14 +347,14 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Puts a bracket in the place of the last comma.
+    /// Writes a closing bracket, replacing the trailing comma if there is one.
     fn close(&mut self, bracket: u8) {
         self.out.pop_if(|last| *last == b',');
         self.out.push(bracket);
     }
 }
 
-/// Returns the bytes of each record of one field. `None` if the bytes are no message.
+/// Returns the payload of every occurrence of `field`, or `None` if `message` is malformed.
 pub(crate) fn occurrences(mut message: &[u8], field: u32) -> Option<Vec<&[u8]>> {
     let mut found = Vec::new();
     while !message.is_empty() {
@@ -344,10 +367,10 @@ pub(crate) fn occurrences(mut message: &[u8], field: u32) -> Option<Vec<&[u8]>> 
     Some(found)
 }
 
-/// Takes the value of a record whose key was read.
+/// Consumes the value that follows a tag.
 #[inline(always)]
-fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<Record<'a>> {
-    let mut record = Record::default();
+fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<WireRecord<'a>> {
+    let mut record = WireRecord::default();
     match wire_type {
         WireType::Varint => record.bits = take_varint(rest)?,
         WireType::SixtyFourBit => record.bits = rest.try_get_u64_le().ok()?,
@@ -359,6 +382,7 @@ fn take<'a>(number: u32, wire_type: WireType, rest: &mut &'a [u8]) -> Option<Rec
         WireType::StartGroup | WireType::EndGroup => {
             let group = *rest;
             skip_field(wire_type, number, rest, DecodeContext::default()).ok()?;
+            // Exclude the end-group tag, which `skip_field` has also consumed.
             record.bytes = &group[..group.len() - rest.len() - prost::encoding::key_len(number)];
         }
     }

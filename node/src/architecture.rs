@@ -1,9 +1,12 @@
-//! Checks a program against the rules of its architecture. Pure: a graph, rules and a date in, findings out.
+//! Architecture rules, as checked by `APP check`.
+//!
+//! This module performs no I/O. It takes the dependency graph, the rules and the current date, and returns a list of
+//! findings.
 //!
 //! ```text
-//! the factories' types ─┐
-//! auth.policy ──────────┼─▶ violations ─▶ baseline: excuses the known ones ─▶ findings
-//! architecture.toml ────┘
+//! factory signatures ─┐
+//! auth.policy ────────┼─▶ violations ─▶ baseline (filters out known violations) ─▶ findings
+//! architecture.toml ──┘
 //! ```
 
 mod baseline;
@@ -20,30 +23,30 @@ use outpost_proto::{
 use serde::{Deserialize, Serialize};
 
 use baseline::Exception;
-pub(crate) use baseline::{Day, excuses};
+pub(crate) use baseline::{UtcDate, render_exceptions};
 
-/// The facts about a program that the rules speak of.
+/// The dependency graph and access rules of a program.
 #[derive(Debug, Default)]
-pub(crate) struct Structure {
-    /// The modules that each module declares as dependencies.
+pub(crate) struct ProgramStructure {
+    /// Declared dependencies of each module.
     pub(crate) calls: BTreeMap<ModuleName, BTreeSet<ModuleName>>,
-    /// The dependencies for which `auth.policy` refuses each call.
-    pub(crate) refused: BTreeSet<(ModuleName, ModuleName)>,
-    /// Each publisher whose events `auth.policy` keeps from a subscriber, with that module and its method.
-    pub(crate) refused_events: Vec<(ModuleName, ModuleName, String)>,
-    /// The modules that some client may call.
+    /// Dependencies for which `auth.policy` denies every call, as `(caller, callee)`.
+    pub(crate) denied_calls: BTreeSet<(ModuleName, ModuleName)>,
+    /// Subscriptions that `auth.policy` denies, as `(publisher, subscriber, method)`.
+    pub(crate) denied_events: Vec<(ModuleName, ModuleName, String)>,
+    /// Modules with at least one method that clients can call.
     pub(crate) open: BTreeSet<ModuleName>,
 }
 
-/// The content of `architecture.toml`.
+/// The parsed contents of `architecture.toml`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct Rules {
+pub(crate) struct ArchitectureRules {
     allow_cycles: bool,
     max_fan_out: Option<usize>,
     max_fan_in: Option<usize>,
     internal: BTreeSet<ModuleName>,
-    /// The layers, the top one first.
+    /// Layers, ordered from top to bottom.
     layer: Vec<Layer>,
     exception: Vec<Exception>,
 }
@@ -55,120 +58,132 @@ struct Layer {
     modules: BTreeSet<ModuleName>,
 }
 
-/// A reason for the check to fail.
+/// A rule violation or an invalid exception. Any finding fails the check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Finding {
+pub(crate) struct CheckFinding {
     pub(crate) rule: &'static str,
-    /// A module, or a dependency: `cart -> checkout`.
+    /// The offending module or dependency, such as `cart` or `cart -> checkout`.
     pub(crate) at: String,
-    /// The number that is above its limit, if the rule has one.
+    /// The actual count, for rules that impose a numeric limit.
     pub(crate) count: Option<usize>,
     pub(crate) problem: String,
     pub(crate) remedy: String,
 }
 
-impl Finding {
+impl CheckFinding {
     fn new(rule: &'static str, at: impl ToString, problem: impl ToString, remedy: impl ToString) -> Self {
         Self { rule, at: at.to_string(), count: None, problem: problem.to_string(), remedy: remedy.to_string() }
     }
 }
 
-impl Rules {
-    /// Reads rules.
+impl ArchitectureRules {
+    /// Parses rules from TOML.
     ///
     /// # Errors
-    /// The text says what is wrong, and where.
+    /// Returns the parser's message, including the location, if `text` is not a valid rules file.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())
     }
 
-    /// Returns the violations, whether or not an exception excuses them.
+    /// Returns all rule violations, including those covered by an exception.
     ///
     /// # Errors
-    /// The rules name a module that does not exist, or put a module into two layers.
-    pub(crate) fn violations(&self, program: &Structure) -> Result<Vec<Finding>, String> {
+    /// Returns an error if the rules refer to an unknown module or assign a module to more than one layer.
+    pub(crate) fn violations(&self, program: &ProgramStructure) -> Result<Vec<CheckFinding>, String> {
         let mut levels = BTreeMap::new();
         for (level, Layer { name, modules }) in self.layer.iter().enumerate() {
             for module in modules {
                 if let Some((_, other)) = levels.insert(module, (level, name)) {
-                    return Err(format!("module `{module}` is in the layers `{other}` and `{name}`; keep one"));
+                    return Err(format!(
+                        "module `{module}` is listed in both layer `{other}` and layer `{name}`; remove it from one \
+                         of them"
+                    ));
                 }
             }
         }
         if let Some(unknown) = levels.keys().copied().chain(&self.internal).find(|it| !program.calls.contains_key(*it))
         {
-            return Err(format!("there is no module `{unknown}`; the modules are: {}", names(program.calls.keys())));
+            return Err(format!("module `{unknown}` not found (available modules: {})", names(program.calls.keys())));
         }
         let mut found = Vec::new();
         for (from, callees) in &program.calls {
             if !self.layer.is_empty() && !levels.contains_key(from) {
-                found.push(Finding::new(
+                found.push(CheckFinding::new(
                     "layer",
                     from,
-                    "the module is in no layer",
-                    "add it to the `modules` of a [[layer]]",
+                    "module is not assigned to a layer",
+                    "add it to the `modules` list of a `[[layer]]`",
                 ));
             }
             if self.internal.contains(from) && program.open.contains(from) {
                 let remedy = format!(
-                    "remove `.public()` or `.public_methods(..)` from its registration, or set `clients = []` under [{from}] in auth.policy"
+                    "remove `.public()` or `.public_methods(..)` from its registration, or set `clients = []` under \
+                     `[{from}]` in the `auth.policy` file"
                 );
-                found.push(Finding::new(
+                found.push(CheckFinding::new(
                     "internal",
                     from,
-                    "the module must be internal, but clients may call it",
+                    "module is listed as internal, but clients can call it",
                     remedy,
                 ));
             }
             let callers = program.calls.iter().filter(|(_, callees)| callees.contains(from)).map(|(caller, _)| caller);
-            found.extend(too_many("max_fan_out", self.max_fan_out, from, "calls", callees.iter().collect()));
-            found.extend(too_many("max_fan_in", self.max_fan_in, from, "is called by", callers.collect()));
+            found.extend(check_limit("max_fan_out", self.max_fan_out, from, "calls", callees.iter().collect()));
+            found.extend(check_limit("max_fan_in", self.max_fan_in, from, "is called by", callers.collect()));
             for to in callees {
                 let mut add = |rule, problem: String, or: String| {
-                    let remedy = format!("remove the handle of {to} from the factory of {from}, or {or}");
-                    found.push(Finding::new(rule, format!("{from} -> {to}"), problem, remedy));
+                    let remedy = format!("remove the `{to}` handle from the `{from}` factory, or {or}");
+                    found.push(CheckFinding::new(rule, format!("{from} -> {to}"), problem, remedy));
                 };
+                // Layers are numbered from the top, so a larger index means a lower layer.
                 if let Some(((_, lower), (_, upper))) =
                     levels.get(from).zip(levels.get(to)).filter(|(from, to)| from.0 > to.0)
                 {
-                    let problem = format!("layer `{lower}` may not call layer `{upper}`, which is above it");
-                    add("layer", problem, format!("move what {from} needs into a module of `{lower}` or below"));
+                    let problem = format!("layer `{lower}` cannot depend on the higher layer `{upper}`");
+                    add(
+                        "layer",
+                        problem,
+                        format!("move the code that `{from}` needs to a module in layer `{lower}` or below"),
+                    );
                 }
+                // This dependency is part of a cycle if the callee can reach the caller again.
                 if let Some(back) = path(&program.calls, to, from).filter(|_| !self.allow_cycles) {
-                    let problem = format!("the modules call each other in a circle: {from} -> {}", chain(&back));
+                    let problem = format!("dependency cycle: {from} -> {}", chain(&back));
                     add(
                         "cycle",
                         problem,
-                        "another handle of the circle; a new module can take what they share".to_owned(),
+                        "break the cycle elsewhere, for example by extracting the shared code into a new module"
+                            .to_owned(),
                     );
                 }
-                if program.refused.contains(&(from.clone(), to.clone())) {
-                    let problem = format!("auth.policy lets {from} call no method of {to}");
-                    add("policy", problem, format!("add \"{from}\" to `modules` under [{to}] in that file"));
+                if program.denied_calls.contains(&(from.clone(), to.clone())) {
+                    let problem = format!("`auth.policy` denies all calls from `{from}` to `{to}`");
+                    add("policy", problem, format!("add \"{from}\" to `modules` under `[{to}]` in the policy file"));
                 }
             }
         }
-        for (from, to, method) in &program.refused_events {
-            let problem = format!("auth.policy keeps the events of {from} from {method}");
-            let remedy = format!("add \"{from}\" to `modules` under [{to}] in that file");
-            found.push(Finding::new("policy", format!("{from} -> {to}"), problem, remedy));
+        for (from, to, method) in &program.denied_events {
+            let problem = format!("`auth.policy` denies delivery of events from `{from}` to `{method}`");
+            let remedy = format!("add \"{from}\" to `modules` under `[{to}]` in the policy file");
+            found.push(CheckFinding::new("policy", format!("{from} -> {to}"), problem, remedy));
         }
         Ok(found)
     }
 }
 
-fn too_many(
+/// Returns a finding if `module` has more than `max` callers or callees.
+fn check_limit(
     rule: &'static str,
     max: Option<usize>,
     module: &ModuleName,
     verb: &str,
     others: Vec<&ModuleName>,
-) -> Option<Finding> {
+) -> Option<CheckFinding> {
     let count = others.len();
     let max = max.filter(|max| others.len() > *max)?;
-    let problem = format!("the module {verb} {count} modules, and {max} are allowed: {}", names(others));
-    Some(Finding {
+    let problem = format!("module {verb} {count} modules, which exceeds the limit of {max}: {}", names(others));
+    Some(CheckFinding {
         count: Some(count),
-        ..Finding::new(rule, module, problem, "remove a dependency, or split the module")
+        ..CheckFinding::new(rule, module, problem, "remove a dependency or split the module")
     })
 }

@@ -1,14 +1,14 @@
-//! Carries the messages of live topics to their subscribers, on any node. Nothing is saved.
+//! In-memory pub/sub that delivers broadcast messages to subscribers on any node. Messages are not persisted.
 //!
 //! ```text
-//! send ─▶ topic ─┬─▶ inbox of each subscriber here
-//!                └─▶ feed of each node with a subscriber ═══▶ follower ─▶ topic ─▶ inboxes there
-//!                                                       ◀═══ the keys that have subscribers there
+//! send ─▶ topic ─┬─▶ inbox of each local subscriber
+//!                └─▶ feed of each subscribed node ═══▶ follower ─▶ topic ─▶ remote inboxes
+//!                                                 ◀═══ keys that the node subscribes to
 //! ```
-//! The subscriber's node owns a subscription, and tells each other node anew whenever it connects.
+//! Subscriptions are owned by the subscriber's node, which resends them to a peer every time it connects.
 //!
-//! **Invariant (INV-19):** a subscriber gets each message that is sent after its subscription, or a gap after the one that
-//! it has missed. The unread messages of all subscribers on a node share one limit.
+//! **Invariant (INV-19):** a subscriber receives every message sent after it subscribed, and any missed message is
+//! followed by a gap notification. All subscribers on a node share a single memory limit for unread messages.
 
 mod backlog;
 pub(crate) mod feed;

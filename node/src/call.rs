@@ -1,4 +1,4 @@
-//! Finds the instance that serves a call, on every path that the call can take.
+//! Routes each call to the module instance that serves it.
 //!
 //! ```text
 //! handle ───────────────┐             ┌─▶ the service trait's method             (direct: no encoding, no queue, no task)
@@ -8,21 +8,21 @@
 //! handle ──▶ slot ─▶ fast path ─▶ shared stream ═══▶ host ─▶ the trait's method  (the same, without HTTP)
 //! ```
 //!
-//! **Invariant:** whatever path a call takes, it has the same result, status, deadline, cancellation and metadata. All
-//! paths share the rooms [`context`](crate::context) and [`host`](crate::host) and the [`steps`] around a module,
-//! and each try ends in an [`attempt::Attempt`].
+//! A call has the same result, status, deadline, cancellation behavior and metadata regardless of the path it takes
+//! (INV-5). To guarantee this, all paths share the [`context`](crate::context) and [`host`](crate::host) layers and the
+//! common [`steps`], and every attempt produces an [`attempt::Attempt`].
 //!
-//! The method says what happens to a call whose answer was lost: [`retry`] decides whether the call is made again,
-//! [`dedupe`](crate::host::dedupe) keeps answers, so that no call is executed twice, and [`stream::resume`] continues a
-//! stream.
+//! If a response is lost, the method's options determine what happens next. [`retry`] decides whether the call is
+//! retried, [`dedupe`](crate::host::dedupe) caches responses so that a retried call is not executed twice, and
+//! [`stream::resume`] resumes an interrupted response stream.
 
 pub(crate) mod activity;
 pub(crate) mod attempt;
 pub(crate) mod balance;
 pub(crate) mod call_response;
+pub(crate) mod cancellation;
 pub(crate) mod channel;
 pub(crate) mod dispatch;
-pub(crate) mod ending;
 mod external;
 pub(crate) mod fast_path;
 pub(crate) mod handle;

@@ -1,4 +1,4 @@
-//! Runs the command line that every application gets.
+//! The command-line interface built into every application.
 
 mod check;
 mod command;
@@ -26,68 +26,75 @@ use crate::{
     config::{ConfigSources, Configuration, Settings, default_file},
     module::{Program, StartError},
     node::{Node, app::App, cluster::NodeFailure},
-    observe::export::Variables,
+    observe::export::OtelEnv,
 };
 
-/// The codes that an application exits with.
+/// Process exit codes.
 mod exit {
     pub(crate) const FAILED: u8 = 1;
-    /// The code that clap uses for invalid arguments.
+    /// Exit code for usage errors. This is the same code that clap uses for invalid arguments.
     pub(crate) const USAGE: u8 = 2;
     pub(crate) const NOT_STARTED: u8 = 3;
-    /// Another, newer process has the node's name.
+    /// A newer process has started under the same node name.
     pub(crate) const SUPERSEDED: u8 = 4;
-    /// The node's gossip or its placement log has ended.
-    pub(crate) const CUT_OFF: u8 = 5;
-    /// A module was stuck.
+    /// The node lost contact with the cluster because gossip or the placement log terminated.
+    pub(crate) const DISCONNECTED: u8 = 5;
+    /// A module blocked its thread for longer than `supervision.stuck_threshold`.
     pub(crate) const STUCK: u8 = 6;
-    /// The node stopped when asked to, and could not save all state.
+    /// The node shut down on request, but failed to save some state.
     pub(crate) const STATE_LOST: u8 = 7;
-    /// The offset that is added to a signal's number, as in shells.
+    /// Base exit code for termination by a signal. The signal number is added to it, following the shell convention.
     pub(crate) const SIGNAL: u8 = 128;
 }
 
-/// The environment variable of the setting `cluster.epoch_offset`.
+/// Environment variable for the `cluster.epoch_offset` setting.
 const EPOCH_OFFSET: &str = "OUTPOST_CLUSTER__EPOCH_OFFSET";
 
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true, after_help = EXAMPLES)]
-struct Cli {
+struct AppCli {
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<BuiltinCommand>,
     #[command(flatten)]
-    flags: Flags,
+    flags: GlobalFlags,
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  APP                                    runs all modules in this process
-  APP --listen 127.0.0.1:8000            on another port
-  APP --set log.filter=debug             any setting, by its key
-  OUTPOST_INGRESS__LISTEN=[::1]:7000 APP the same by the environment: two underscores are a dot
-  APP modules -o mermaid                 a picture of who calls whom
-  APP modules --callers-of cart          the modules that depend on one
-  APP check                              holds the modules against architecture.toml
-  APP openapi > openapi.json             describes the JSON API for clients
-  APP config                             every setting in force, and where it was set
+  APP                                     # Run all modules in this process
+  APP --listen 127.0.0.1:8000             # Listen on a different port
+  APP --set log.filter=debug              # Override any setting
+  OUTPOST_INGRESS__LISTEN=[::1]:7000 APP  # Override a setting from the environment (`__` separates keys)
+  APP modules -o mermaid                  # Print the dependency graph as a Mermaid diagram
+  APP modules --callers-of cart           # List the modules that depend on `cart`
+  APP check                               # Check the modules against architecture.toml
+  APP openapi > openapi.json              # Generate an OpenAPI document for the JSON API
+  APP config                              # Show the effective settings and where they were set
 
-Exit codes: 0 stopped when asked to; 1 failed while running; 2 wrong arguments or settings;
-3 did not start; 4 another process took the node's name; 5 its gossip or its placement log ended; 6 a module was stuck;
-7 stopped, and could not save all state; 128 + N ended by signal N while starting, or by a second signal N.";
+Exit codes:
+  0      Clean shutdown
+  1      Runtime failure
+  2      Invalid arguments or settings
+  3      Failed to start
+  4      Another process took over the node name
+  5      Gossip or the placement log terminated
+  6      A module was stuck
+  7      Shut down, but failed to save some state
+  128+N  Received signal N during startup, or as a second signal during shutdown";
 
 #[derive(Debug, Subcommand)]
-enum Command {
-    /// Runs all modules in this process (the default).
+enum BuiltinCommand {
+    /// Run all modules in this process (default).
     Run,
-    /// Lists modules, their services and the modules that they call.
+    /// List the modules with their services and dependencies.
     Modules(ModulesArgs),
-    /// Checks the modules against the rules of the architecture, without running them.
-    Check(check::CheckArgs),
-    /// Prints the JSON API of the modules that clients may call, as OpenAPI 3.1.
+    /// Check the modules against the architecture rules, without running them.
+    Check(check::ArchitectureCheckArgs),
+    /// Print an OpenAPI 3.1 document for the public JSON API.
     Openapi,
-    /// Prints every setting in force, and where it was set.
+    /// Show the effective settings and where each one was set.
     Config {
-        /// How to print them.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t)]
         output: ConfigOutput,
     },
@@ -95,16 +102,16 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct ModulesArgs {
-    /// Lists who may call whom, with the fan-in and fan-out of each module.
+    /// Show the dependency graph, with each module's fan-in and fan-out.
     #[arg(long)]
     graph: bool,
-    /// Shows only the circles of the graph.
+    /// Show only dependency cycles.
     #[arg(long, conflicts_with = "callers_of")]
     cycles: bool,
-    /// Shows only the ways by which calls may reach this module.
+    /// Show only the call paths that lead to this module.
     #[arg(long, value_name = "MODULE")]
     callers_of: Option<String>,
-    /// How to print them.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
     output: ModulesOutput,
 }
@@ -126,36 +133,37 @@ enum ConfigOutput {
 }
 
 #[derive(Debug, Args)]
-struct Flags {
-    /// Reads settings from this file.
+struct GlobalFlags {
+    /// Read settings from this file.
     #[arg(long, global = true, value_name = "FILE", env = "OUTPOST_CONFIG")]
     config: Option<PathBuf>,
-    /// Listens for clients here (`ingress.listen`).
+    /// Listen for clients on this address (`ingress.listen`).
     #[arg(long, global = true, value_name = "ADDRESS")]
     listen: Option<String>,
-    /// Listens for operators here (`admin.listen`).
+    /// Serve the admin API on this address (`admin.listen`).
     #[arg(long, global = true, value_name = "ADDRESS")]
     admin_listen: Option<String>,
-    /// Listens for other nodes here (`cluster.listen`).
+    /// Listen for other nodes on this address (`cluster.listen`).
     #[arg(long, global = true, value_name = "ADDRESS")]
     cluster_listen: Option<String>,
-    /// Sets what is logged (`log.filter`): error, warn, info, debug, trace, or `warn,shop=debug`.
+    /// Set the log level or filter, such as `debug` or `warn,shop=debug` (`log.filter`).
     #[arg(long, global = true, value_name = "FILTER")]
     log: Option<String>,
-    /// Sets any key, such as `ingress.max_connections=100`. The value is TOML, or else text.
+    /// Override a setting, such as `ingress.max_connections=100`. The value is parsed as TOML, falling back to a
+    /// string.
     #[arg(long, global = true, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Sets a key, unless the file, the environment or another flag sets it.
+    /// Provide a default for a setting. The configuration file, the environment and other flags take precedence.
     #[arg(long, global = true, value_name = "KEY=VALUE", value_parser = key_value)]
     default: Vec<(String, String)>,
-    /// Allows listening beyond loopback without TLS: everybody on the network can read and change calls.
+    /// Accept clients on a non-loopback address without TLS. Anyone on the network can then read and modify requests.
     #[arg(long, global = true)]
     allow_plaintext: bool,
 }
 
-/// The error for a setting without `=`.
+/// Error returned when a `KEY=VALUE` argument does not contain `=`.
 #[derive(Debug, thiserror::Error)]
-#[error("write KEY=VALUE, such as log.filter=debug")]
+#[error("expected KEY=VALUE, such as `log.filter=debug`")]
 struct MissingValue;
 
 fn key_value(text: &str) -> Result<(String, String), MissingValue> {
@@ -163,7 +171,7 @@ fn key_value(text: &str) -> Result<(String, String), MissingValue> {
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
-impl Flags {
+impl GlobalFlags {
     fn sources(self, application: &str) -> ConfigSources {
         let mut flags: Vec<_> = self.set.into_iter().map(|(key, value)| (format!("--set {key}"), key, value)).collect();
         let plaintext = self.allow_plaintext.then(|| "true".to_owned());
@@ -189,7 +197,9 @@ impl Flags {
     }
 }
 
-/// Returns the environment variables that may be settings, sorted by name. Invalid UTF-8 in a value is replaced.
+/// Returns the `OUTPOST_*` and `OTEL_*` environment variables, sorted by name.
+///
+/// Values that are not valid UTF-8 are converted lossily.
 fn environment() -> Vec<(String, String)> {
     let mut variables: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
@@ -200,10 +210,14 @@ fn environment() -> Vec<(String, String)> {
 }
 
 impl App {
-    /// Runs the application's command line. A `main` function needs nothing else.
+    /// Parses the command line and runs the application.
     ///
-    /// Without a command, it runs the modules until SIGTERM or Ctrl-C. `modules`, `check`, `openapi` and `config` print and exit. `--help`
-    /// lists all options.
+    /// This is usually the only call in `fn main`. It creates the tokio runtime, sets up logging and handles signals.
+    /// To start a node on an existing runtime instead, use [`App::start`].
+    ///
+    /// Without a subcommand, the application runs its modules until it receives SIGTERM or Ctrl-C. The `modules`,
+    /// `check`, `openapi` and `config` subcommands print their output and exit. Run the application with `--help` for
+    /// all options and exit codes.
     #[must_use]
     pub fn main(self) -> ExitCode {
         let name = self.name.clone();
@@ -221,50 +235,51 @@ impl App {
     }
 
     fn run_command_line(self) -> Result<ExitCode, StartError> {
-        // `--help` works for a program whose modules do not fit, but clap can't take commands that clash.
+        // `--help` should work even if the program is invalid. Custom subcommands are left out in that case, because
+        // their names may conflict, which clap does not allow.
         let program = self.program();
-        let own = if program.is_ok() { &self.commands[..] } else { &[] };
+        let custom_commands = if program.is_ok() { &self.commands[..] } else { &[] };
         let name = &self.name;
-        let file = format!("Reads settings from this file; without it, from {name}.toml, if it is in this folder");
-        let matches = Cli::command()
+        let file = format!("Read settings from this file [default: ./{name}.toml, if it exists]");
+        let matches = AppCli::command()
             .name(name.clone())
             .version(self.version.clone())
             .mut_arg("config", |config| config.help(file))
             .mut_subcommand("check", |check| check.after_help(check::EXAMPLES.replace("APP", name)))
-            .subcommands(own.iter().map(command::describe))
+            .subcommands(custom_commands.iter().map(command::describe))
             .allow_external_subcommands(program.is_err())
             .after_help(EXAMPLES.replace("APP", name))
             .get_matches();
         let program = program?;
-        for command in own {
+        for command in custom_commands {
             if let Some(matches) = matches.subcommand_matches(&command.function.name) {
-                let flags = Flags::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
+                let flags = GlobalFlags::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
                 return command::run(&self, command, matches, self.load(&flags.sources(name))?);
             }
         }
-        self.run_builtin(program, Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
+        self.run_builtin(program, AppCli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
     }
 
-    fn run_builtin(self, program: Program, cli: Cli) -> Result<ExitCode, StartError> {
+    fn run_builtin(self, program: Program, cli: AppCli) -> Result<ExitCode, StartError> {
         let sources = cli.flags.sources(&self.name);
-        match cli.command.unwrap_or(Command::Run) {
-            Command::Modules(args) => Ok(self.list(&program, &args)),
-            Command::Check(args) => {
+        match cli.command.unwrap_or(BuiltinCommand::Run) {
+            BuiltinCommand::Modules(args) => Ok(self.list(&program, &args)),
+            BuiltinCommand::Check(args) => {
                 let checked = check::run(&args, &self, &program, &self.load(&sources)?.settings);
                 Ok(checked.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
-            Command::Openapi => {
+            BuiltinCommand::Openapi => {
                 let printed = openapi::run(&self, &program, &self.load(&sources)?.settings);
                 Ok(printed.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
-            Command::Config { output } => {
+            BuiltinCommand::Config { output } => {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {
                     ConfigOutput::Toml => with_origins(&loaded),
                     ConfigOutput::Json => json(&loaded.entries),
                 }))
             }
-            Command::Run => {
+            BuiltinCommand::Run => {
                 let loaded = self.load(&sources)?;
                 self.run(program, loaded)
             }
@@ -290,17 +305,17 @@ impl App {
     }
 
     fn run(self, program: Program, mut loaded: Configuration) -> Result<ExitCode, StartError> {
-        log::to_stderr(&loaded.settings.log, Variables(&loaded.otel).export());
+        log::to_stderr(&loaded.settings.log, OtelEnv(&loaded.otel).export());
         data_dir::choose(&self, &mut loaded.settings);
         let Some(runtime) = runtime(&self.name, &loaded.settings) else { return Ok(ExitCode::from(exit::FAILED)) };
         let code = runtime.block_on(run(self, program, loaded));
-        // A module's blocking work can't be cancelled, and must not keep the process alive.
+        // Blocking work spawned by a module cannot be cancelled, so don't let it keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));
         code
     }
 }
 
-/// Starts the worker threads, or reports why they do not start.
+/// Builds the worker runtime. Prints the error and returns `None` on failure.
 fn runtime(application: &str, settings: &Settings) -> Option<tokio::runtime::Runtime> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if settings.node.worker_threads > 0 {
@@ -316,11 +331,13 @@ fn runtime(application: &str, settings: &Settings) -> Option<tokio::runtime::Run
 }
 
 async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCode, StartError> {
+    // Cycles are allowed at runtime. `APP modules` and `APP check` are the places that report them.
     for cycle in program.cycles() {
-        tracing::warn!(modules = chain(&cycle), "modules call each other in a circle");
+        tracing::debug!(modules = chain(&cycle), "modules form a dependency cycle");
     }
-    let Ok(mut signals) = Signals::listen() else {
-        tracing::error!("can't listen for signals");
+    // Install the handlers before starting the node, so that a signal can interrupt a slow startup.
+    let Ok(mut signals) = ShutdownSignals::listen() else {
+        tracing::error!("failed to install signal handlers");
         return Ok(ExitCode::from(exit::FAILED));
     };
     let name = app.name.clone();
@@ -328,53 +345,56 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     let node = tokio::select! {
         node = Node::start(app, program, loaded) => match node {
             Err(error @ StartError::LogLost { epoch, .. }) => {
-                tracing::error!(%error, "restarting, to join the cluster that exists now");
-                return Ok(start_anew(epoch));
+                tracing::error!(%error, "placement log was lost; restarting to join the current cluster");
+                return Ok(reexec(epoch));
             }
             node => node?,
         },
-        code = signals.recv() => return Ok(ended_by(code)),
+        code = signals.recv() => return Ok(signal_exit_code(code)),
     };
     let admin = node.admin_address().map(tracing::field::display);
+    // Tests and benchmarks wait for this line and parse the addresses from its fields.
     tracing::info!(application = name, ingress = %node.ingress_address(), admin, "serving");
     tokio::select! {
         _ = signals.recv() => {}
         failure = node.failed() => {
-            tracing::error!(%failure, "the node has failed, and stops");
+            tracing::error!(%failure, "node failed; shutting down");
             if let NodeFailure::LogLost { epoch, .. } = failure {
                 tokio::select! {
-                    _ = node.stop() => return Ok(start_anew(epoch)),
-                    code = signals.recv() => return Ok(ended_by(code)),
+                    _ = node.stop() => return Ok(reexec(epoch)),
+                    code = signals.recv() => return Ok(signal_exit_code(code)),
                 }
             }
             let code = ExitCode::from(match failure {
                 NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => exit::SUPERSEDED,
-                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) | NodeFailure::Log(_) | NodeFailure::LogLost { .. } => exit::CUT_OFF,
+                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) | NodeFailure::Log(_) | NodeFailure::LogLost { .. } => exit::DISCONNECTED,
                 NodeFailure::Modules => exit::FAILED,
                 NodeFailure::Stuck(_) => exit::STUCK,
             });
-            // After other failures, other nodes own the modules, so this node must neither hand them over nor answer calls.
+            // Of the remaining failures, only these two allow a graceful shutdown. After any other, the modules may
+            // already belong to other nodes, so we must not hand them over or keep responding to calls.
             if let NodeFailure::AddressChanged { .. } | NodeFailure::Stuck(_) = failure {
                 tokio::select! {
                     _ = node.stop() => {}
-                    signal = signals.recv() => return Ok(ended_by(signal)),
+                    signal = signals.recv() => return Ok(signal_exit_code(signal)),
                 }
             }
             return Ok(code);
         }
-        () = warn_of_plaintext(&settings) => {}
+        () = warn_about_plaintext(&settings) => {}
     }
-    tracing::info!("stopping: calls in flight may finish; a second signal ends them");
-    let facts = node.facts();
-    // The log names the calls that are cut off before this future is dropped.
+    tracing::info!("stopping gracefully; send the signal again to exit immediately");
+    let info = node.info();
+    // Pin the future outside of `select!` so that it outlives the signal branch. Dropping it cancels the in-flight
+    // calls, and we want to log them first.
     let mut stopping = std::pin::pin!(node.stop());
     let stopped = tokio::select! {
         stopped = &mut stopping => stopped,
         code = signals.recv() => {
-            facts.tell_cut();
-            let modules = names(facts.hosting().keys());
-            tracing::warn!(modules, "stopped by a second signal: other nodes recover these modules as after a crash");
-            return Ok(ended_by(code));
+            info.log_cancelled_calls();
+            let modules = names(info.hosting().keys());
+            tracing::warn!(modules, "received a second signal; exiting immediately and leaving these modules to fail over");
+            return Ok(signal_exit_code(code));
         }
     };
     if stopped.states_lost > 0 {
@@ -382,25 +402,29 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
             stopped.states_lost,
             stopped.calls_cancelled,
             stopped.tasks_aborted,
-            "stopped, and has lost state"
+            "stopped, but failed to save some state"
         );
         return Ok(ExitCode::from(exit::STATE_LOST));
     }
     if stopped.calls_cancelled > 0 || stopped.tasks_aborted > 0 {
-        tracing::warn!(stopped.calls_cancelled, stopped.tasks_aborted, "stopped at the deadline (node.stop_timeout)");
+        tracing::warn!(
+            stopped.calls_cancelled,
+            stopped.tasks_aborted,
+            "stopped forcibly because `node.stop_timeout` elapsed"
+        );
     } else {
         tracing::info!("stopped");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The signals that stop a node.
-struct Signals {
+/// Listens for SIGINT and SIGTERM.
+struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Signals {
+impl ShutdownSignals {
     fn listen() -> io::Result<Self> {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
@@ -413,75 +437,81 @@ impl Signals {
     }
 }
 
-fn ended_by(signal: SignalKind) -> ExitCode {
+fn signal_exit_code(signal: SignalKind) -> ExitCode {
     ExitCode::from(exit::SIGNAL + u8::try_from(signal.as_raw_value()).unwrap_or_default())
 }
 
-/// Replaces this process with a new start of the same program. The new start joins the cluster that exists now, whose
-/// epochs continue above `epoch`. Returns only if the replacement fails.
-fn start_anew(epoch: u64) -> ExitCode {
+/// Re-executes the program so that it joins the current cluster, with epochs starting above `epoch`.
+///
+/// This function only returns if `exec` fails.
+fn reexec(epoch: u64) -> ExitCode {
     if let Ok(program) = std::env::current_exe() {
         let mut program = std::process::Command::new(program);
         program.args(std::env::args_os().skip(1)).env(EPOCH_OFFSET, epoch.to_string());
         let error = std::os::unix::process::CommandExt::exec(&mut program);
-        tracing::error!(%error, "can't start anew");
+        tracing::error!(%error, "failed to re-execute the program");
     }
-    tracing::error!(epoch, "restart this node, with cluster.epoch_offset set to this epoch");
-    ExitCode::from(exit::CUT_OFF)
+    tracing::error!(epoch, "automatic restart failed; restart the node with `cluster.epoch_offset` set to this epoch");
+    ExitCode::from(exit::DISCONNECTED)
 }
 
-/// Warns once a minute if others can read calls or gossip. Never returns.
-async fn warn_of_plaintext(settings: &Settings) {
+/// Logs a warning every minute for each non-loopback listener that is not encrypted. Never returns.
+async fn warn_about_plaintext(settings: &Settings) {
     let Settings { ingress, cluster, trust, .. } = settings;
     let ingress_open = ingress.tls.is_none() && !ingress.listen.is_loopback();
     let cluster_open = !cluster.listen.is_loopback() && !trust.is_set();
-    let gossip_open = !cluster.listen.is_loopback() && !trust.seals();
+    let gossip_open = !cluster.listen.is_loopback() && !trust.requires_encrypted_gossip();
     let mut minutes = tokio::time::interval(Duration::from_secs(60));
     loop {
         minutes.tick().await;
         if ingress_open {
             tracing::warn!(
                 listen = %ingress.listen,
-                "the ingress is open to the network without TLS: everybody on the way can read and change calls"
+                "ingress is exposed without TLS, so anyone on the network can read and modify requests; configure \
+                 `ingress.tls`"
             );
         }
+        // The warning for a cluster listener without TLS is logged below, so don't warn twice.
         if gossip_open && !cluster_open {
             tracing::warn!(
                 listen = %cluster.listen,
-                "gossip is open to the network without a seal: everybody on the way can read and forge it"
+                "gossip is not encrypted, so anyone on the network can read and forge it; set `trust.gossip_keys` and \
+                 leave `trust.plaintext_gossip` at `reject`"
             );
         }
         if cluster_open {
             tracing::warn!(
                 listen = %cluster.listen,
-                "the cluster listener is open to the network without TLS: everybody on the way can read and change calls \
-                 and placement"
+                "cluster listener is exposed without TLS, so anyone on the network can read and modify calls and \
+                 placement; configure certificates under `[trust]`"
             );
         }
     }
 }
 
+/// Formats the settings as TOML, with each value's origin in a trailing comment.
 fn with_origins(loaded: &Configuration) -> String {
+    // Align the comments, but cap the width so that one long value doesn't push all of them off the screen.
     let width = loaded.entries.iter().map(|entry| entry.to_string().chars().count()).max().unwrap_or(0).min(60);
     let lines = loaded.entries.iter().map(|entry| format!("{:width$}  # {}\n", entry.to_string(), entry.origin));
     lines.collect()
 }
 
 fn json(value: &(impl serde::Serialize + ?Sized)) -> String {
-    serde_json::to_string_pretty(value).expect("these types have nothing that JSON lacks") + "\n"
+    serde_json::to_string_pretty(value).expect("CLI output is always serializable as JSON") + "\n"
 }
 
 fn print(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
-        // `APP modules | head -1` is no failure.
+        // A closed pipe, as in `APP modules | head -1`, is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(_) => ExitCode::from(exit::FAILED),
     }
 }
 
-/// Reports an invalid argument or file, and returns the exit code for that.
+/// Prints an error about an invalid argument or file and returns the usage exit code.
 fn usage_error(name: &str, error: &impl fmt::Display) -> ExitCode {
     report(name, error);
     ExitCode::from(exit::USAGE)

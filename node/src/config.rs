@@ -1,13 +1,16 @@
-//! Reads settings from a TOML file, then from the environment, then from flags. Later sources override earlier ones.
+//! Node and module configuration.
+//!
+//! Settings are read from a TOML file, environment variables and command-line flags, in that order. Later sources
+//! override earlier ones.
 //!
 //! ```text
 //! file ───────┐
-//! OUTPOST_* ──┼─▶ layers: one tree, each value with its origin ─▶ Settings (checked, in units)
-//! --set, -… ──┘                                               └─▶ modules.NAME: each module's own type
+//! OUTPOST_* ──┼─▶ merged tree that tracks each value's origin ─┬─▶ Settings (parsed and validated)
+//! --set, -… ──┘                                                └─▶ modules.NAME (the module's config type)
 //! ```
 //!
-//! A module's own type may use [`Secret`], [`HumanDuration`] and [`ByteSize`]. The node's settings are no part of the API: `docs/configuration.md`
-//! lists their keys.
+//! [`Secret`], [`HumanDuration`] and [`ByteSize`] are available for use in a module's configuration type. The node's
+//! own settings are not exposed as Rust types; see `docs/configuration.md` for the list of keys.
 
 mod check;
 mod external_and_pool;
@@ -28,11 +31,11 @@ pub(crate) use external_and_pool::{ExternalSettings, PoolSettings};
 pub use layers::{ConfigSources, Origin};
 use layers::{Layers, flatten, join};
 pub use secret::Secret;
-pub(crate) use seed::{Seed, Service};
-pub(crate) use units::Listen;
+pub(crate) use seed::{KubernetesService, Seed};
+pub(crate) use units::ListenAddr;
 pub use units::{ByteSize, HumanDuration};
 
-/// The settings of a node. `docs/configuration.md` lists the keys with their defaults.
+/// All node settings. The keys and their defaults are documented in `docs/configuration.md`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Settings {
@@ -68,106 +71,112 @@ pub(crate) struct Settings {
     pub(crate) log: LogSettings,
 }
 
-/// Settings of the process.
+/// Process-level settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeSettings {
-    /// The node's name: stable over restarts, and unique in its cluster.
+    /// Name of the node. Must be unique within the cluster and stable across restarts.
     pub(crate) name: NodeId,
-    /// Folder for the node's identity and the placement log. Without it, both are lost when the process ends.
+    /// Directory that holds the node's identity and the placement log. If unset, both are lost when the process exits.
     pub(crate) data_dir: Option<PathBuf>,
-    /// Labels that placement rules can select, such as `zone = "a"`.
+    /// Labels for placement rules to match on, such as `zone = "a"`.
     pub(crate) labels: BTreeMap<String, String>,
-    /// Number of threads that run modules. 0 is one per core.
+    /// Number of worker threads that run modules, or 0 for one per core.
     pub(crate) worker_threads: usize,
-    /// Time limit for each run of a factory.
+    /// Timeout for a single run of a module's factory.
     pub(crate) start_timeout: HumanDuration,
-    /// The most shards of one module that read their checkpoint or run their `on_activate` hooks at once.
+    /// Maximum number of shards per module that can load a checkpoint or run `on_activate` hooks concurrently.
     pub(crate) max_concurrent_activations: u16,
-    /// How long calls in flight may continue after the node is told to stop. The node has half of this time to hand
-    /// over its modules.
+    /// How long to wait for in-flight calls during a graceful shutdown. Up to half of this time is spent handing
+    /// modules over to other nodes.
     pub(crate) stop_timeout: HumanDuration,
 }
 
-/// Settings of the cluster that the node belongs to. A node without seeds forms a cluster alone, which others may join.
+/// Cluster settings.
+///
+/// A node without seeds forms a single-node cluster, which other nodes can join later.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ClusterSettings {
-    /// Name of the cluster. Nodes join only clusters of the same name. Empty: the application's name.
+    /// Name of the cluster. A node only joins a cluster with the same name. Defaults to the application name if empty.
     pub(crate) name: String,
-    /// Address for other nodes, TCP and UDP.
-    pub(crate) listen: Listen,
-    /// Address that the node announces to other nodes, `HOST:PORT`, if it differs from `listen`. The host may be a name. If
-    /// the name gets another address, the node ends with exit code 5, so that it starts again with that address.
+    /// Address to listen on for other nodes, over both TCP and UDP.
+    pub(crate) listen: ListenAddr,
+    /// Address to advertise to other nodes as `HOST:PORT`, if it differs from `listen`.
+    ///
+    /// The host can be a DNS name. If that name later resolves to a different address, the node exits with code 5 so
+    /// that it can be restarted with the new address.
     pub(crate) advertise: Option<String>,
-    /// Allows listening beyond loopback without certificates (`[trust]`): everybody on the network can read and change
-    /// calls and placement.
+    /// Whether to allow a non-loopback address without certificates (`[trust]`). Anyone on the network can then read
+    /// and modify calls and placement.
     pub(crate) allow_plaintext: bool,
-    /// Addresses of other nodes, `HOST:PORT`. A name may have several addresses, and the node resolves it repeatedly.
-    /// With the cargo feature `kubernetes`, also `kubernetes://SERVICE.NAMESPACE:PORT`, which watches the Service's
-    /// EndpointSlices.
+    /// Addresses of other nodes, as `HOST:PORT`.
+    ///
+    /// DNS names are re-resolved periodically and may have multiple addresses. With the `kubernetes` feature, a seed of
+    /// the form `kubernetes://SERVICE.NAMESPACE:PORT` watches that Service's EndpointSlices.
     pub(crate) seeds: Vec<String>,
-    /// A file with more seeds, one per line. The node reads it again when it changes.
+    /// Path to a file with additional seeds, one per line. The file is reloaded when it changes.
     pub(crate) seeds_file: Option<PathBuf>,
-    /// Names of the nodes that form a new cluster. Each of them waits for all others. If empty, a node without seeds
-    /// forms a cluster alone.
+    /// Names of the nodes that bootstrap a new cluster. The cluster forms once all of them are running. If empty, a
+    /// node without seeds forms a single-node cluster.
     pub(crate) initial_voters: Vec<NodeId>,
-    /// Maximum number of nodes that vote on placement: 1, 3 or 5.
+    /// Maximum number of Raft voters. Must be 1, 3 or 5.
     pub(crate) max_voters: u32,
-    /// How often a node gossips.
+    /// Interval between gossip rounds.
     pub(crate) gossip_interval: HumanDuration,
-    /// A node counts as dead after a silence of this many usual gossip intervals. Raise it if `gossip_interval` is
-    /// short.
+    /// Failure detector threshold. A node is considered dead after it has been silent for this many typical gossip
+    /// intervals. Increase this value if `gossip_interval` is short.
     pub(crate) phi_threshold: f64,
-    /// Other nodes may take over a node's modules this long after the leader last heard from the node.
+    /// How long the leader must go without hearing from a node before that node's modules can fail over to other nodes.
     pub(crate) lease_duration: HumanDuration,
-    /// How long lists show a node that has left in an orderly way. After that, the cluster forgets the node.
+    /// How long a node that left gracefully remains listed before it is removed from the cluster.
     pub(crate) forget_after: HumanDuration,
-    /// How long the target of a move may take to start the module and copy its state.
+    /// How long the destination node of a move has to start the module and copy its state.
     pub(crate) move_timeout: HumanDuration,
-    /// How long calls inside a module's old instance may continue after a move.
+    /// How long in-flight calls can keep running in a module's old instance after a move.
     pub(crate) drain_timeout: HumanDuration,
-    /// How long a call may wait for a module that is being placed. A take-over needs `lease_duration`, and five seconds more if
-    /// the leader has crashed.
+    /// How long a call waits for its module to be placed. A failover takes `lease_duration`, plus five seconds if the
+    /// leader crashed.
     pub(crate) max_call_wait: HumanDuration,
-    /// How long response streams may delay the move of their module, or the stop of a node that they pass through. Then
-    /// the node ends them, and callers can reopen them.
+    /// How long open response streams can delay a module move, or delay the shutdown of a node that is forwarding them.
+    /// After this period the streams are closed, and callers can reopen them.
     pub(crate) stream_grace_period: HumanDuration,
-    /// How long running calls may delay the move of a module with state. Then the node cuts them off. New callers wait
-    /// meanwhile.
+    /// How long in-flight calls can delay the move of a stateful module before they are cancelled. New calls are queued
+    /// during this time.
     pub(crate) seal_timeout: HumanDuration,
-    /// How long a module's gate may stay closed while its state moves. After that, the module stays where it is. Calls
-    /// that wait longer than `max_call_wait` fail.
+    /// How long a module's gate can stay closed while its state is transferred. If the transfer takes longer, the move
+    /// is aborted. Calls that are queued for longer than `max_call_wait` fail.
     pub(crate) handover_timeout: HumanDuration,
-    /// Maximum size of a module's state for moves and checkpoints.
+    /// Maximum size of a module's state in a move or a checkpoint.
     pub(crate) max_state_size: ByteSize,
-    /// Maximum number of calls that wait for one module.
+    /// Maximum number of queued calls per module.
     pub(crate) max_waiting_calls: usize,
-    /// Maximum size of the requests of waiting calls in the node's memory. The node reads up to 64 KiB of each waiting
-    /// call. The rest stays with the caller, except for what HTTP/2 lets the caller send ahead.
+    /// Maximum memory used to buffer the requests of queued calls. The node reads up to 64 KiB of each request, and
+    /// HTTP/2 flow control holds back the rest.
     pub(crate) max_waiting_bytes: ByteSize,
-    /// Whether calls of a replicated module stay on this node if it has an instance.
+    /// Whether calls to a replicated module use the local instance when there is one.
     pub(crate) prefer_local: bool,
-    /// The label that names a node's zone. Calls of a replicated module prefer hosts in the caller's zone. Empty: no
-    /// preference.
+    /// Name of the label that holds a node's zone. Calls to a replicated module prefer hosts in the caller's zone. An
+    /// empty string disables zone-aware routing.
     pub(crate) zone_label: String,
-    /// The checks that a rollout may skip. A refusal prints the value, which covers one check of one module in that
-    /// rollout only.
+    /// Compatibility checks to skip during a rollout. When a check fails, the error includes the value to add here.
+    /// Each value applies to a single check of a single module, and only for that rollout.
     pub(crate) allow_incompatible: Vec<Override>,
-    /// The cluster begins no move for balance while this many moves are under way, or while nodes run different
-    /// versions of the program.
+    /// The cluster starts no new rebalancing moves while at least this many moves are in progress. Rebalancing is also
+    /// paused while nodes run different program versions.
     pub(crate) max_rebalance_moves: usize,
-    /// The cluster begins no move by itself, not even for a drain, while this many are under way.
+    /// The cluster starts no new automatic moves while at least this many moves are in progress. This includes moves
+    /// that drain a node.
     pub(crate) max_concurrent_moves: usize,
-    /// Epochs begin above this number. Set it for a new cluster if the modules' stores remember an earlier cluster's
-    /// epochs.
+    /// Offset for epoch numbers. All epochs start above this value. Set this on a new cluster if the modules' stores
+    /// still contain epochs from a previous cluster.
     pub(crate) epoch_offset: u64,
-    /// Whether other nodes take over from a node with a stuck module (`supervision.stuck_threshold`), and its process ends. If not,
-    /// the node only reports the module.
+    /// Whether a node with a stuck module (see `supervision.stuck_threshold`) hands its modules over and exits. If
+    /// `false`, the stuck module is only reported.
     pub(crate) abort_when_stuck: bool,
-    /// How many answers an instance of a module keeps for methods with `(outpost.v1.delivery) = DEDUPE`.
+    /// Maximum number of responses that a module instance caches for methods with `(outpost.v1.delivery) = DEDUPE`.
     pub(crate) dedupe_entries: usize,
-    /// Maximum size of all answers that an instance of a module keeps.
+    /// Maximum total size of the responses in a module instance's dedupe cache.
     pub(crate) dedupe_bytes: ByteSize,
 }
 
@@ -177,20 +186,22 @@ impl ClusterSettings {
     }
 }
 
-/// Settings for modules that hold threads, and for overload. The budget of a single module is in its registration, or in
-/// the placement.
+/// Settings for stall detection and overload protection.
+///
+/// Per-module budgets are configured in the module's registration or in the placement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SupervisionSettings {
-    /// The node reports a method or task that holds a shared thread for this long without an `await`.
+    /// How long a method or task can block a shared thread without yielding before it is reported as a stall.
     pub(crate) stall_threshold: HumanDuration,
-    /// Whether the cluster moves a module away whose stalls add up to four times `stall_threshold` within a minute.
+    /// Whether to move a module to another node when its stalls add up to four times `stall_threshold` within a minute.
     pub(crate) evict_on_stall: bool,
-    /// A module is stuck once it has held a shared thread, or all of its own threads, for this long.
+    /// How long a module can block a shared thread, or all of its dedicated threads, before it is considered stuck.
     pub(crate) stuck_threshold: HumanDuration,
-    /// Whether an overloaded node refuses calls that it would not answer within their deadlines.
+    /// Whether an overloaded node rejects calls that it cannot complete before their deadline.
     pub(crate) load_shedding: bool,
-    /// A method whose calls compute for less than this may run in the task of a connection. With `"0s"`, none does.
+    /// Methods that typically run for less than this are eligible to run inline on the connection's task. `"0s"`
+    /// disables inline calls.
     pub(crate) inline_threshold: HumanDuration,
 }
 
@@ -206,162 +217,171 @@ impl Default for SupervisionSettings {
     }
 }
 
-/// The node's certificate and keys, and the authorities that it trusts. The node reads these files again when they
-/// change. If a certificate is set, other nodes and operators need certificates too.
+/// The node's certificate, keys and trusted CAs.
+///
+/// The files are reloaded when they change. Setting a certificate enables mutual TLS, which means that other nodes and
+/// operators must present certificates as well.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TrustSettings {
-    /// The node's certificate chain, in PEM, for `spiffe://DOMAIN/outpost/CLUSTER/node/NAME`.
+    /// Path to the node's PEM-encoded certificate chain, issued for `spiffe://DOMAIN/outpost/CLUSTER/node/NAME`.
     pub(crate) certificate: Option<PathBuf>,
-    /// The private key of the certificate, in PEM.
+    /// Path to the certificate's PEM-encoded private key.
     pub(crate) key: Option<PathBuf>,
-    /// Certificates of the trusted authorities, in PEM.
+    /// Path to the PEM-encoded certificates of the trusted CAs.
     pub(crate) ca: Option<PathBuf>,
-    /// Certificate revocation lists (RFC 5280) of the `ca`, in PEM, one for each authority that has one.
+    /// Path to PEM-encoded certificate revocation lists (RFC 5280), at most one per CA.
     pub(crate) crl: Option<PathBuf>,
-    /// A file with the keys that encrypt gossip, one per line. The first key encrypts; all keys decrypt.
-    /// `outpost keyring generate` makes a key.
+    /// Path to a file of gossip encryption keys, one per line. The first key is used for encryption, and any of them
+    /// can be used for decryption. Generate a key with `outpost keyring generate`.
     pub(crate) gossip_keys: Option<PathBuf>,
-    /// Treatment of unencrypted gossip while a running cluster introduces keys.
+    /// How to handle unencrypted gossip while enabling encryption on a running cluster.
     pub(crate) plaintext_gossip: PlaintextGossip,
 }
 
-/// Treatment of unencrypted gossip by a node that has gossip keys.
+/// How a node with gossip keys handles unencrypted gossip.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum PlaintextGossip {
-    /// Drops unencrypted gossip.
+    /// Drop unencrypted gossip.
     #[default]
     Reject,
-    /// Reads unencrypted gossip, but sends only encrypted gossip: the second step of introducing keys.
+    /// Send encrypted gossip and accept both kinds. This is the second step of enabling encryption.
     Accept,
-    /// Sends unencrypted gossip, and reads both kinds: the first step of introducing keys.
+    /// Send unencrypted gossip and accept both kinds. This is the first step of enabling encryption.
     Send,
 }
 
 impl TrustSettings {
-    /// Whether gossip is encrypted, and unencrypted gossip is dropped.
-    pub(crate) fn seals(&self) -> bool {
+    /// Returns `true` if gossip is encrypted and unencrypted gossip is rejected.
+    pub(crate) fn requires_encrypted_gossip(&self) -> bool {
         self.gossip_keys.is_some() && self.plaintext_gossip == PlaintextGossip::Reject
     }
 
-    /// Whether nodes and operators need certificates.
+    /// Returns `true` if mutual TLS is configured for nodes and operators.
     pub(crate) fn is_set(&self) -> bool {
         self.certificate.is_some() && self.key.is_some() && self.ca.is_some()
     }
 }
 
-/// Settings of the listener for clients.
+/// Settings for the client-facing listener.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct IngressSettings {
-    /// Address for clients.
-    pub(crate) listen: Listen,
-    /// Allows listening beyond loopback without TLS: everybody on the network can read and change calls.
+    /// Address to listen on for clients.
+    pub(crate) listen: ListenAddr,
+    /// Whether to allow a non-loopback address without TLS. Anyone on the network can then read and modify requests.
     pub(crate) allow_plaintext: bool,
-    /// TLS for clients. Without it, the listener speaks plain text.
+    /// TLS settings for client connections. If unset, the listener uses plaintext.
     pub(crate) tls: Option<TlsSettings>,
-    /// Maximum number of open connections. A further one displaces a connection that has run no call for a second, or is
-    /// closed at once.
+    /// Maximum number of open connections. At the limit, a new connection replaces one that has been idle for at least
+    /// a second. If there is no such connection, the new one is closed.
     pub(crate) max_connections: usize,
-    /// Maximum number of open WebSockets and event streams of web modules. A further one gets status 503. A WebSocket of
-    /// HTTP/1.1 does not count as a connection.
+    /// Maximum number of open WebSockets and event streams across web modules. Requests over the limit receive a 503
+    /// response. HTTP/1.1 WebSockets do not count toward `max_connections`.
     pub(crate) max_sockets: usize,
-    /// Maximum number of concurrent calls on one connection.
+    /// Maximum number of concurrent calls per connection.
     pub(crate) max_concurrent_streams: u32,
-    /// The largest message of a request from a client or another node, after decompression. A larger one fails with
-    /// RESOURCE_EXHAUSTED. A server that `outpost-build` did not generate keeps its own limit too, 4 MiB by default.
+    /// Maximum decompressed size of a request message from a client or another node. Larger messages are rejected with
+    /// `RESOURCE_EXHAUSTED`. Servers that were not generated by `outpost-build` also enforce their own limit, which
+    /// defaults to 4 MiB.
     pub(crate) max_message_size: ByteSize,
-    /// The most bytes of all unanswered requests on this node, from clients and from other nodes. Further calls fail with
-    /// RESOURCE_EXHAUSTED.
+    /// Maximum total size of all in-flight requests from clients and other nodes. Calls over the limit are rejected
+    /// with `RESOURCE_EXHAUSTED`.
     pub(crate) max_request_bytes: ByteSize,
-    /// The most bytes of answers that wait for clients to read them. Beyond that, the node closes the connections on which
-    /// an answer makes no progress.
+    /// Maximum total size of the responses that clients have not read yet. Above this limit, the node closes
+    /// connections whose responses are stalled.
     pub(crate) max_response_bytes: ByteSize,
-    /// How long a message of a request may take to come. The pauses between the messages of a stream do not count.
+    /// Timeout for receiving a single request message. Idle time between the messages of a stream is not counted.
     pub(crate) message_timeout: HumanDuration,
-    /// The header in which a proxy names the client's address, such as `x-forwarded-for`. The last address counts. Set it
-    /// only if all calls come through that proxy. Without it, all anonymous clients of a proxy count as one.
+    /// Header from which to read the client's address, such as `x-forwarded-for`. If the header contains several
+    /// addresses, the last one is used.
+    ///
+    /// Only set this if all traffic passes through a proxy that sets the header. If unset, all anonymous clients behind
+    /// a proxy are treated as a single client.
     pub(crate) client_address_header: Option<String>,
-    /// How long the port stays open after the health checks have begun to report a stop, so that balancers can react.
+    /// How long to keep accepting connections after health checks start reporting shutdown, which gives load balancers
+    /// time to react.
     pub(crate) stop_delay: HumanDuration,
-    /// Maximum size of the headers of one call. A call with larger headers fails with RESOURCE_EXHAUSTED.
+    /// Maximum size of a request's headers. Requests over the limit are rejected with `RESOURCE_EXHAUSTED`.
     pub(crate) max_header_list_size: ByteSize,
-    /// How often the node pings an idle connection.
+    /// Interval between keepalive pings on an idle connection.
     pub(crate) keepalive_interval: HumanDuration,
-    /// How long the answer to a ping may take.
+    /// How long to wait for a keepalive ping to be acknowledged.
     pub(crate) keepalive_timeout: HumanDuration,
-    /// How long a connection is used before the node asks its client to connect again, so that a balancer can choose
-    /// another node. Each connection lasts up to 10 % longer or shorter. Without it, connections do not end by age.
+    /// Age at which a client is asked to reconnect, so that a load balancer can route it to another node. Each
+    /// connection gets up to 10% of jitter. If unset, connections have no maximum age.
     pub(crate) max_connection_age: Option<HumanDuration>,
-    /// How long calls may continue on a connection that has reached its age.
+    /// How long in-flight calls can continue after their connection reaches `max_connection_age`.
     pub(crate) max_connection_age_grace: HumanDuration,
-    /// How long a TLS handshake may take.
+    /// Timeout for the TLS handshake.
     pub(crate) handshake_timeout: HumanDuration,
-    /// How long a new connection may take to send the beginning of its HTTP, and an HTTP/1.1 request its head.
+    /// Timeout for receiving the HTTP preface on a new connection, or the headers of an HTTP/1.1 request.
     pub(crate) preface_timeout: HumanDuration,
-    /// How long an HTTP/1.1 connection stays open between two requests. Keep it longer than the keep-alive time of a load
-    /// balancer in front.
+    /// How long an idle HTTP/1.1 connection is kept open. This should be longer than the keep-alive timeout of any load
+    /// balancer in front of the node.
     pub(crate) idle_timeout: HumanDuration,
-    /// Whether browsers can call by gRPC-Web.
+    /// Whether to accept gRPC-Web requests.
     pub(crate) grpc_web: bool,
-    /// Whether clients can call by the Connect protocol, and by `google.api.http` rules.
+    /// Whether to accept Connect requests and requests that match `google.api.http` rules.
     pub(crate) json: bool,
-    /// Treatment of unknown names in JSON. `ignore-fields` refuses only the values of enums, `reject` the fields too, and
-    /// `ignore` neither.
+    /// How to handle unknown names in JSON requests. `ignore-fields` ignores unknown fields but rejects unknown enum
+    /// values, `reject` rejects both, and `ignore` ignores both.
     pub(crate) json_unknown_names: UnknownNames,
-    /// The origins (`https://shop.example`) whose pages may call services, and send forms and open WebSockets to web
-    /// modules, in addition to the node's own. `*` allows every origin, but only for services.
+    /// Additional allowed origins, such as `https://shop.example`. These origins can call services, submit forms to web
+    /// modules and open WebSockets to them. `*` allows any origin, but applies only to services.
     pub(crate) allowed_origins: Vec<String>,
-    /// Whether the node offers server reflection to clients.
+    /// Whether to enable gRPC server reflection for clients.
     pub(crate) reflection: bool,
 }
 
-/// Settings for the identity and the rights of callers.
+/// Settings for authenticating and authorizing callers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AuthSettings {
-    /// A file with rules for which clients and modules may call what. The node reads it again when it changes.
+    /// Path to a policy file that defines which clients and modules can call which methods. The file is reloaded when
+    /// it changes.
     pub(crate) policy: Option<PathBuf>,
-    /// Treatment of calls that fail because of the policy, a bad token or an undeclared dependency.
+    /// How to handle calls that violate the policy, carry an invalid token or use an undeclared dependency.
     pub(crate) mode: AuthMode,
-    /// Verification of clients' tokens. Without it, the node does not check tokens, and modules can read them.
+    /// JWT verification settings. If unset, tokens are passed through to modules without being verified.
     pub(crate) jwt: Option<JwtSettings>,
 }
 
-/// Values of [`AuthSettings::mode`].
+/// How authorization failures are handled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AuthMode {
-    /// Refuses the calls.
+    /// Reject the call.
     #[default]
     Enforce,
-    /// Serves the calls, and logs what `Enforce` would refuse.
+    /// Allow the call, but log that `Enforce` would have rejected it.
     Audit,
 }
 
-/// Settings for the verification of JSON Web Tokens.
+/// Settings for verifying JSON Web Tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JwtSettings {
-    /// A JWK Set with the issuer's keys. The node reads it again when it changes.
+    /// Path to a JWK Set containing the issuer's keys. The file is reloaded when it changes.
     pub(crate) keys: PathBuf,
-    /// The accepted issuer of tokens: the claim `iss`.
+    /// Required value of the `iss` claim.
     pub(crate) issuer: String,
-    /// The accepted audiences. A token needs one of them in its claim `aud`.
+    /// Accepted audiences. A token's `aud` claim must contain at least one of them.
     pub(crate) audiences: Vec<String>,
-    /// The accepted signature algorithms.
-    #[serde(default = "TokenAlgorithm::usual")]
+    /// Accepted signature algorithms.
+    #[serde(default = "TokenAlgorithm::defaults")]
     pub(crate) algorithms: Vec<TokenAlgorithm>,
-    /// The claim with a token's scopes: a list, or text separated by spaces.
-    #[serde(default = "scope")]
+    /// Name of the claim that holds the token's scopes, either as an array or as a space-separated string.
+    #[serde(default = "default_scopes_claim")]
     pub(crate) scopes_claim: String,
-    /// Tolerated difference between the clocks of the issuer and the node.
-    #[serde(default = "half_a_minute")]
+    /// Allowed clock skew between the issuer and this node.
+    #[serde(default = "default_leeway")]
     pub(crate) leeway: HumanDuration,
 }
 
-/// Signature algorithms of tokens, by their names in RFC 7518 and RFC 8037. Algorithms with a shared secret are
-/// excluded, since whoever can verify such a signature can also forge it.
+/// A JWT signature algorithm, as named in RFC 7518 and RFC 8037.
+///
+/// Symmetric algorithms are not supported, because anyone who can verify such a signature can also forge one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TokenAlgorithm {
     ES256,
@@ -377,67 +397,67 @@ pub(crate) enum TokenAlgorithm {
 }
 
 impl TokenAlgorithm {
-    fn usual() -> Vec<Self> {
+    fn defaults() -> Vec<Self> {
         vec![Self::ES256, Self::EdDSA, Self::RS256]
     }
 }
 
-fn scope() -> String {
+fn default_scopes_claim() -> String {
     "scope".to_owned()
 }
 
-fn half_a_minute() -> HumanDuration {
+fn default_leeway() -> HumanDuration {
     HumanDuration::seconds(30)
 }
 
-/// TLS settings of the ingress.
+/// TLS settings for the ingress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TlsSettings {
-    /// The certificate chain, in PEM.
+    /// Path to the PEM-encoded certificate chain.
     pub(crate) certificate: PathBuf,
-    /// The private key, in PEM.
+    /// Path to the PEM-encoded private key.
     pub(crate) key: PathBuf,
-    /// Certificates of the authorities for client certificates, in PEM. Without it, the node asks clients for no
-    /// certificate.
+    /// Path to the PEM-encoded CA certificates used to verify clients. If unset, the node does not request client
+    /// certificates.
     pub(crate) client_ca: Option<PathBuf>,
-    /// Certificate revocation lists of the `client_ca`, in PEM, one for each authority that has one.
+    /// Path to PEM-encoded certificate revocation lists for `client_ca`, at most one per CA.
     pub(crate) client_crl: Option<PathBuf>,
-    /// Whether clients need a certificate.
+    /// Whether clients are required to present a certificate.
     #[serde(default)]
     pub(crate) client_certificates: ClientCertificates,
 }
 
-/// Values of [`TlsSettings::client_certificates`].
+/// Whether the ingress requires client certificates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ClientCertificates {
-    /// Clients may show a certificate.
+    /// Clients can connect with or without a certificate.
     #[default]
     Optional,
-    /// Clients must show a certificate, or the node closes the connection.
+    /// Connections without a client certificate are closed.
     Required,
 }
 
-/// Settings of the listener for the operator's tool. It must be on loopback unless the node has a certificate.
+/// Settings for the admin listener, which must use a loopback address unless the node has a certificate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AdminSettings {
-    /// Whether the operator's tool can connect.
+    /// Whether to serve the admin API.
     pub(crate) enabled: bool,
-    /// Address for the operator's tool.
-    pub(crate) listen: Listen,
-    /// A file with the rights of each operator, and the hashes of their tokens. The node reads it again when it
-    /// changes. Without it, every operator's certificate has all rights.
+    /// Address to serve the admin API on.
+    pub(crate) listen: ListenAddr,
+    /// Path to a file that lists each operator's permissions and token hashes. The file is reloaded when it changes. If
+    /// unset, any operator certificate grants full access.
     pub(crate) operators: Option<PathBuf>,
 }
 
-/// Settings of the listener for an orchestrator's probes.
+/// Settings for liveness and readiness probes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HealthSettings {
-    /// Address for `/livez` and `/readyz`, plain HTTP and read-only. Without it, the node answers no probes.
-    pub(crate) listen: Option<Listen>,
-    /// Whether a starting node runs the factory of each module that it may host, before `/readyz` reports it as ready.
+    /// Address to serve `/livez` and `/readyz` on, over plain HTTP. If unset, the probes are disabled.
+    pub(crate) listen: Option<ListenAddr>,
+    /// Whether `/readyz` waits until the node has successfully run the factory of every module it could host.
     pub(crate) check_modules: bool,
 }
 
@@ -447,28 +467,30 @@ impl Default for HealthSettings {
     }
 }
 
-/// Settings of the listener for Prometheus.
+/// Settings for the Prometheus endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct MetricsSettings {
-    /// Address for `/metrics`, plain HTTP. Without it, the node offers no metrics.
-    pub(crate) listen: Option<Listen>,
-    /// Allows listening beyond loopback: everybody on the network can read the names and the load of modules and nodes.
+    /// Address to serve `/metrics` on, over plain HTTP. If unset, the endpoint is disabled.
+    pub(crate) listen: Option<ListenAddr>,
+    /// Whether to allow a non-loopback address. Anyone on the network can then read the names and load of modules and
+    /// nodes.
     pub(crate) allow_plaintext: bool,
 }
 
-/// Settings of the database that has the state of durable modules, and the checkpoints.
+/// Settings for the database that stores durable state and checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct StoreSettings {
-    /// `sqlite:PATH` for the nodes of one machine, or `postgres://USER@HOST/DATABASE`. It may have a password. Empty: the
-    /// file `store.db` in the node's `data_dir`.
+    /// Database URL, which may include a password. Use `postgres://USER@HOST/DATABASE`, or `sqlite:PATH` if all nodes
+    /// run on one machine. Defaults to `store.db` in the node's data directory if empty.
     pub(crate) url: Secret,
-    /// A file with the password for PostgreSQL. The node reads it for each new connection.
+    /// Path to a file containing the PostgreSQL password. The file is read each time a connection is opened.
     pub(crate) password_file: Option<PathBuf>,
-    /// Time limit for each request to the store. Calls wait as long for a store that is away.
+    /// Timeout for each store request. This is also how long a call waits for an unreachable store.
     pub(crate) timeout: HumanDuration,
-    /// How long the store keeps the answer of a `DEDUPE` call. Within this time, a call with the same id has no effect.
+    /// How long the store retains the response to a `DEDUPE` call. Retrying with the same call ID during this time has
+    /// no further effect.
     pub(crate) dedupe_ttl: HumanDuration,
 }
 
@@ -483,15 +505,15 @@ impl Default for StoreSettings {
     }
 }
 
-/// Settings of events, one-way calls, reminders and jobs.
+/// Settings for delivering events, one-way calls, reminders and jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DeliverySettings {
-    /// The attempts of a delivery, after which it is a dead letter. 20 take about an hour.
+    /// Number of attempts after which a delivery is dead-lettered. With backoff, 20 attempts take about an hour.
     pub(crate) max_attempts: u32,
-    /// The time limit of one attempt.
+    /// Timeout for a single attempt.
     pub(crate) timeout: HumanDuration,
-    /// The maximum number of calls that wait in one shard for one module. Further ones are refused when they are sent.
+    /// Maximum number of pending deliveries from one shard to one module. Sending fails once the limit is reached.
     pub(crate) max_backlog: u64,
 }
 
@@ -501,34 +523,35 @@ impl Default for DeliverySettings {
     }
 }
 
-/// Settings of the checkpoints of modules.
+/// Settings for module checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CheckpointSettings {
-    /// URL of an object store that every node reaches: `s3://bucket/prefix`, or `file:///var/lib/shop/checkpoints` on a
-    /// shared file system. Empty: the checkpoints are in the node's store.
+    /// URL of an object store that is reachable from every node, such as `s3://bucket/prefix`, or
+    /// `file:///var/lib/shop/checkpoints` on a shared file system. If empty, checkpoints are written to the node's
+    /// store.
     pub(crate) url: String,
-    /// Time limit for each request to the store, and for a module to write or to read a checkpoint.
+    /// Timeout for each request to the checkpoint store, and for a module to write or read a checkpoint.
     pub(crate) timeout: HumanDuration,
 }
 
-/// Settings of the log.
+/// Logging settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LogSettings {
-    /// Log level, or levels by target: `info`, or `warn,shop=debug`.
+    /// Log level or per-target filter, such as `info` or `warn,shop=debug`.
     pub(crate) filter: String,
-    /// Format of log lines.
+    /// Output format for log lines.
     pub(crate) format: LogFormat,
 }
 
-/// Formats of log lines.
+/// The output format for log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormat {
-    /// Text for people.
+    /// Human-readable text.
     Text,
-    /// A JSON object per line, for programs.
+    /// One JSON object per line.
     Json,
 }
 
@@ -541,7 +564,7 @@ impl Default for CheckpointSettings {
 impl Default for NodeSettings {
     fn default() -> Self {
         Self {
-            name: NodeId::parse("node-1").expect("a good name"),
+            name: NodeId::parse("node-1").expect("the default node name is valid"),
             data_dir: None,
             labels: BTreeMap::new(),
             worker_threads: 0,
@@ -556,7 +579,7 @@ impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
             name: String::new(),
-            listen: Listen::loopback(7002),
+            listen: ListenAddr::loopback(7002),
             advertise: None,
             allow_plaintext: false,
             seeds: Vec::new(),
@@ -592,7 +615,7 @@ impl Default for ClusterSettings {
 impl Default for IngressSettings {
     fn default() -> Self {
         Self {
-            listen: Listen::loopback(7000),
+            listen: ListenAddr::loopback(7000),
             allow_plaintext: false,
             tls: None,
             max_connections: 10_000,
@@ -611,7 +634,7 @@ impl Default for IngressSettings {
             max_connection_age_grace: HumanDuration::seconds(300),
             handshake_timeout: HumanDuration::seconds(5),
             preface_timeout: HumanDuration::seconds(5),
-            // Google Cloud's load balancers keep a connection for 600 seconds.
+            // Must exceed the 600-second keep-alive timeout of Google Cloud's load balancers.
             idle_timeout: HumanDuration::seconds(620),
             grpc_web: true,
             json: true,
@@ -624,7 +647,7 @@ impl Default for IngressSettings {
 
 impl Default for AdminSettings {
     fn default() -> Self {
-        Self { enabled: true, listen: Listen::loopback(7001), operators: None }
+        Self { enabled: true, listen: ListenAddr::loopback(7001), operators: None }
     }
 }
 
@@ -634,50 +657,50 @@ impl Default for LogSettings {
     }
 }
 
-/// A wrong setting, with the remedy.
+/// An error in the configuration of a node, module or resource.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A file can't be read.
-    #[error("can't read the configuration file {}: {error}", path.display())]
+    /// The configuration file could not be read.
+    #[error("failed to read configuration file `{}`: {error}", path.display())]
     Unreadable {
-        /// The file.
+        /// Path to the file.
         path: PathBuf,
-        /// The system's error message.
+        /// Message of the underlying I/O error.
         error: String,
     },
-    /// A file is not TOML.
+    /// The configuration file is not valid TOML.
     #[error("{}:{line}:{column}: {problem}", path.display())]
     Syntax {
-        /// The file.
+        /// Path to the file.
         path: PathBuf,
-        /// The line, from 1.
+        /// Line number of the error, starting at 1.
         line: usize,
-        /// The column, from 1.
+        /// Column number of the error, starting at 1.
         column: usize,
-        /// The problem.
+        /// Message from the TOML parser.
         problem: String,
     },
-    /// No setting has this key.
-    #[error("{origin}: there is no setting `{key}`{}", suggested(.suggestion))]
+    /// A key does not match any known setting.
+    #[error("{origin}: unknown setting `{key}`{}", suggested(.suggestion))]
     Unknown {
-        /// The place where the key was set.
+        /// Where the key was set.
         origin: Origin,
-        /// The key, with dots.
+        /// The unknown key, as a dotted path.
         key: String,
-        /// A known key that is similar.
+        /// The most similar known key, if there is a close match.
         suggestion: Option<String>,
     },
-    /// A value is invalid.
-    #[error("{origin}: `{key}{}`: {problem}", shown(.value))]
+    /// A setting has an invalid value.
+    #[error("{origin}: invalid setting `{key}{}`: {problem}", shown(.value))]
     Value {
-        /// The place where the key was set.
+        /// Where the key was set.
         origin: Origin,
-        /// The key, with dots.
+        /// The setting's key, as a dotted path.
         key: String,
-        /// The value as TOML, if it may be shown.
+        /// The value formatted as TOML, or `None` if it is missing or could be a secret.
         value: Option<String>,
-        /// The problem, and the remedy.
+        /// Description of what is wrong with the value and how to fix it.
         problem: String,
     },
 }
@@ -690,9 +713,9 @@ fn shown(value: &Option<String>) -> String {
     value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default()
 }
 
-type ModuleReader = fn(Table) -> Result<Reading<Box<dyn Any + Send>>, Fault>;
+type ModuleReader = fn(Table) -> Result<Deserialized<Box<dyn Any + Send>>, DeserializeError>;
 
-/// The function that reads one module's configuration.
+/// A type-erased deserializer for a module's configuration.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ModuleConfig {
     read: ModuleReader,
@@ -705,31 +728,31 @@ impl ModuleConfig {
     {
         Self {
             read: |table| {
-                let Reading { value, effective, unknown } = read::<T>(table)?;
-                Ok(Reading { value: Box::new(value) as Box<dyn Any + Send>, effective, unknown })
+                let Deserialized { value, effective, unknown } = read::<T>(table)?;
+                Ok(Deserialized { value: Box::new(value) as Box<dyn Any + Send>, effective, unknown })
             },
         }
     }
 
-    /// Returns a reader that takes any table, and needs none.
+    /// Returns a deserializer that accepts any table, including an empty one, and discards it.
     pub(crate) fn ignored() -> Self {
-        Self { read: |_| Ok(Reading { value: Box::new(()), effective: Table::new(), unknown: Vec::new() }) }
+        Self { read: |_| Ok(Deserialized { value: Box::new(()), effective: Table::new(), unknown: Vec::new() }) }
     }
 }
 
-/// The settings and every module's configuration, read and checked.
+/// The validated node settings, along with the configuration of every module and resource.
 #[derive(Debug)]
 pub(crate) struct Configuration {
     pub(crate) settings: Settings,
     pub(crate) modules: ModuleValues,
     pub(crate) resources: ModuleValues,
-    /// Every setting in force, with its origin.
+    /// All effective settings and their origins.
     pub(crate) entries: Vec<Setting>,
-    /// The environment variables of OpenTelemetry, without the headers, which may hold secrets.
+    /// The `OTEL_*` environment variables, except for `*_HEADERS`, which may contain secrets.
     pub(crate) otel: BTreeMap<String, String>,
 }
 
-/// A setting in force, as `APP config` prints it.
+/// The effective value of a setting, as printed by `APP config`.
 ///
 /// ```
 /// use outpost::{App, ConfigSources};
@@ -742,23 +765,23 @@ pub(crate) struct Configuration {
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Setting {
-    /// The key, with dots.
+    /// The setting's key, as a dotted path.
     pub key: String,
-    /// The value, as TOML.
+    /// The value, formatted as TOML.
     pub value: String,
-    /// The place where the value was set.
+    /// Where the value was set, such as a file and line, an environment variable or a flag.
     pub origin: String,
 }
 
 impl Configuration {
-    /// Reads all sources. Each module and each resource comes with the reader of its configuration, if it has one.
+    /// Loads and validates the configuration from `sources`.
     ///
     /// # Errors
-    /// All faults that were found. Their correction may reveal more.
+    /// Returns every error that was found. Some errors mask others, so fixing them may reveal more.
     pub(crate) fn load(
         sources: &ConfigSources,
-        modules: &[Configured<'_>],
-        resources: &[Configured<'_>],
+        modules: &[ConfigOwner<'_>],
+        resources: &[ConfigOwner<'_>],
     ) -> Result<Self, Vec<ConfigError>> {
         let names: Vec<&str> = modules.iter().map(|(name, _)| *name).collect();
         let all_names: Vec<&str> = modules.iter().chain(resources).map(|(name, _)| *name).collect();
@@ -766,6 +789,8 @@ impl Configuration {
         let mut errors = Vec::new();
         let mut effective = Table::new();
 
+        // These tables are deserialized into the application's own types. Remove them first, or `Settings` would report
+        // them as unknown keys.
         let module_tables = tree.remove("modules");
         let resource_tables = tree.remove("resources");
         let settings = match read_leniently(tree, "", &layers, read::<Settings>) {
@@ -775,23 +800,24 @@ impl Configuration {
                 Some(read.value)
             }
             Err(fault) => {
-                errors.push(layers.fault("", fault.without_url()));
+                errors.push(layers.fault("", fault.redact_url()));
                 None
             }
         };
         if let Some(settings) = &settings {
             errors.extend(
                 settings
-                    .faults_by_module(&names)
+                    .validate_module_tables(&names)
                     .into_iter()
                     .map(|(key, problem)| layers.value_error(&key, None, problem)),
             );
-            errors.extend(settings.faults().into_iter().map(|(key, problem)| {
+            errors.extend(settings.validate().into_iter().map(|(key, problem)| {
                 let value = flatten(&effective).into_iter().find(|(known, _)| known == key).map(|(_, value)| value);
                 layers.value_error(key, value.as_ref(), problem)
             }));
         }
 
+        // Continue even if the node's settings are invalid, so that all errors are reported at once.
         let (modules, tables) = read_section("module", module_tables, modules, &layers, &mut errors);
         effective.insert("modules".to_owned(), Value::Table(tables));
         let (resources, tables) = read_section("resource", resource_tables, resources, &layers, &mut errors);
@@ -815,23 +841,23 @@ impl Configuration {
         }
     }
 
-    /// Returns the place where a setting was set.
+    /// Returns a description of where `key` was set.
     pub(crate) fn origin(&self, key: &str) -> String {
         self.entries.iter().find(|entry| entry.key == key).map_or_else(String::new, |entry| entry.origin.clone())
     }
 }
 
-/// The configuration of each module or resource that has one.
+/// Deserialized configuration values, keyed by module or resource name.
 pub(crate) type ModuleValues = BTreeMap<String, Box<dyn Any + Send>>;
 
-/// The name of a module or a resource, and the reader of its configuration.
-pub(crate) type Configured<'a> = (&'a str, Option<ModuleConfig>);
+/// A module or resource name, with the deserializer for its configuration if it takes one.
+pub(crate) type ConfigOwner<'a> = (&'a str, Option<ModuleConfig>);
 
-/// Reads `[modules.NAME]` or `[resources.NAME]`. `kind` is the singular.
+/// Deserializes the `[modules.NAME]` or `[resources.NAME]` tables. `kind` is either `"module"` or `"resource"`.
 fn read_section(
     kind: &str,
     tables: Option<Value>,
-    owners: &[Configured<'_>],
+    owners: &[ConfigOwner<'_>],
     layers: &Layers,
     errors: &mut Vec<ConfigError>,
 ) -> (ModuleValues, Table) {
@@ -840,7 +866,7 @@ fn read_section(
         None => Table::new(),
         Some(Value::Table(tables)) => tables,
         Some(other) => {
-            let problem = format!("expected a table for each {kind}: [{section}.NAME], not {}", other.type_str());
+            let problem = format!("expected a `[{section}.NAME]` table for each {kind}, found {}", other.type_str());
             errors.push(layers.value_error(&section, None, problem));
             Table::new()
         }
@@ -853,14 +879,14 @@ fn read_section(
             None => Table::new(),
             Some(Value::Table(table)) => table,
             Some(other) => {
-                let problem = format!("expected a table: [{prefix}], not {}", other.type_str());
+                let problem = format!("expected a `[{prefix}]` table, found {}", other.type_str());
                 errors.push(layers.value_error(&prefix, None, problem));
                 continue;
             }
         };
         let Some(config) = config else {
             if !table.is_empty() {
-                let problem = format!("{kind} `{name}` takes no configuration; remove it");
+                let problem = format!("{kind} `{name}` does not take any configuration; remove this table");
                 errors.push(layers.value_error(&prefix, None, problem));
             }
             continue;
@@ -871,32 +897,36 @@ fn read_section(
                 values.insert((*name).to_owned(), read.value);
                 effective.insert((*name).to_owned(), Value::Table(read.effective));
             }
-            Err(fault) => errors.push(layers.fault(&prefix, fault.without_values())),
+            Err(fault) => errors.push(layers.fault(&prefix, fault.redact_value())),
         }
     }
+    // Any tables that are left don't belong to a known module or resource.
     let known: Table = owners.iter().map(|(name, _)| ((*name).to_owned(), Value::Boolean(true))).collect();
     errors.extend(tables.keys().map(|name| layers.unknown(&section, name, &known)));
     (values, effective)
 }
 
-/// A value that was read. `effective` is the value as a table with all defaults. `unknown` has the keys that the type
-/// lacks.
-struct Reading<T> {
+/// The result of deserializing a configuration table.
+struct Deserialized<T> {
     value: T,
+    /// The value serialized back to a table, with all defaults filled in.
     effective: Table,
+    /// Input keys that do not correspond to any field of `T`.
     unknown: Vec<String>,
 }
 
-/// An error of serde, with its key and the value found there.
-pub(crate) struct Fault {
+/// A deserialization error, with the key and value that caused it.
+pub(crate) struct DeserializeError {
     key: String,
     value: Option<Value>,
     problem: String,
 }
 
-impl Fault {
-    /// Removes the value that was found: a module's values may be secret, and serde's messages show them.
-    fn without_values(self) -> Self {
+impl DeserializeError {
+    /// Removes the offending value from the error.
+    ///
+    /// Module configuration can contain secrets, and serde includes the value in its error messages.
+    fn redact_value(self) -> Self {
         let problem = match (self.problem.strip_prefix("invalid "), self.problem.rsplit_once(", expected ")) {
             (Some(_), Some((_, expected))) => format!("expected {expected}"),
             _ => self.problem,
@@ -904,20 +934,21 @@ impl Fault {
         Self { value: None, problem, ..self }
     }
 
-    /// Removes the value that was found if it is the URL of a database, which may have a password.
-    fn without_url(self) -> Self {
+    /// Removes the offending value if it looks like a database URL, which may contain a password.
+    fn redact_url(self) -> Self {
         let is_url = self.value.as_ref().is_some_and(|value| value.to_string().contains("postgres"));
-        if is_url { self.without_values() } else { self }
+        if is_url { self.redact_value() } else { self }
     }
 }
 
-/// Reads a table. If a value from the environment or a flag has the wrong type, reads it as text instead.
+/// Deserializes a table, retrying with a plain string for any environment or flag value that has the wrong type.
 fn read_leniently<T>(
     mut table: Table,
     prefix: &str,
     layers: &Layers,
-    read: impl Fn(Table) -> Result<Reading<T>, Fault>,
-) -> Result<Reading<T>, Fault> {
+    read: impl Fn(Table) -> Result<Deserialized<T>, DeserializeError>,
+) -> Result<Deserialized<T>, DeserializeError> {
+    // This terminates because each retry converts one more value to a string.
     loop {
         match read(table.clone()) {
             Err(fault) if layers.as_text(prefix, &fault.key, &mut table) => {}
@@ -926,7 +957,7 @@ fn read_leniently<T>(
     }
 }
 
-fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Reading<T>, Fault> {
+fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Deserialized<T>, DeserializeError> {
     let mut unknown = Vec::new();
     let mut track = serde_path_to_error::Track::new();
     let tracked = serde_path_to_error::Deserializer::new(Value::Table(table.clone()), &mut track);
@@ -934,35 +965,40 @@ fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Reading<T>, Fau
     let value = value.map_err(|error: toml::de::Error| {
         let key = key_of(&track.path().to_string());
         let value = flatten(&table).into_iter().find(|(known, _)| *known == key).map(|(_, value)| value);
-        Fault { key, value, problem: with_near_key(error.message(), &unknown) }
+        DeserializeError { key, value, problem: with_key_hint(error.message(), &unknown) }
     })?;
-    // TOML can't print some values, such as a number above its largest. They are in force all the same.
+    // Some valid values cannot be serialized as TOML, such as integers above `i64::MAX`. They still take effect, so
+    // this is not an error.
     let effective = Table::try_from(&value).unwrap_or_default();
-    Ok(Reading { value, effective, unknown })
+    Ok(Deserialized { value, effective, unknown })
 }
 
-/// Adds the key that was probably meant, if a field is missing. `unknown` has the keys that the type lacks.
-fn with_near_key(problem: &str, unknown: &[String]) -> String {
+/// Extends serde's "missing field" error with a hint, suggesting a fix if one of the `unknown` keys looks like a typo.
+fn with_key_hint(problem: &str, unknown: &[String]) -> String {
     let Some(missing) = problem.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`')) else {
         return problem.to_owned();
     };
     let mut names = unknown.iter().map(|key| key.rsplit('.').next().unwrap_or_default());
     match names.find(|name| strsim::jaro_winkler(name, missing) > 0.8) {
-        Some(near) => format!("`{missing}` is missing, and `{near}` is an unknown key; did you mean `{missing}`?"),
-        None => format!("{problem}; set it in the file, by `--set`, or in the environment"),
+        Some(near) => format!("missing field `{missing}`, found unknown key `{near}`; did you mean `{missing}`?"),
+        None => format!("{problem}; set it in the configuration file, with `--set` or through an environment variable"),
     }
 }
 
-/// Returns the key of a path from serde's trackers, which write `?` for the inside of an `Option`, and `.` for no key.
+/// Converts a serde path to a dotted key.
+///
+/// The path trackers use `?` for the contents of an `Option` and `.` for the root, both of which are dropped.
 fn key_of(path: &str) -> String {
     path.split('.').filter(|part| !matches!(*part, "" | "?")).collect::<Vec<_>>().join(".")
 }
 
 impl Settings {
-    /// Returns the settings of a listener for other nodes or for operators, whose certificates are in `trust`.
-    /// `server::ingress::http` lifts the limits that are meant for single clients.
+    /// Returns the settings for the cluster and admin listeners, derived from the ingress settings.
+    ///
+    /// These listeners take their certificates from `trust` instead. Per-client limits are lifted separately, in
+    /// `server::ingress::http`.
     pub(crate) fn private_listener(&self) -> IngressSettings {
-        // A node that takes few clients still needs several connections for each other node.
+        // Each peer needs several connections, no matter how low the limit for clients is.
         let max_connections = self.ingress.max_connections.max(IngressSettings::default().max_connections);
         IngressSettings {
             tls: None,
@@ -974,7 +1010,7 @@ impl Settings {
     }
 }
 
-/// Returns the file to read when none is named: `APP.toml` in the working directory, if it exists.
+/// Returns the default configuration file, `APP.toml` in the working directory, if it exists.
 pub(crate) fn default_file(application: &str) -> Option<PathBuf> {
     let path = PathBuf::from(format!("{application}.toml"));
     path.is_file().then_some(path)
@@ -991,9 +1027,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_field_names_the_key_that_was_probably_meant() {
-        let problem = |unknown: &str| with_near_key("missing field `peak`", &[unknown.to_owned()]);
-        assert_eq!(problem("hours.peek"), "`peak` is missing, and `peek` is an unknown key; did you mean `peak`?");
+    fn missing_field_error_suggests_similar_key() {
+        let problem = |unknown: &str| with_key_hint("missing field `peak`", &[unknown.to_owned()]);
+        assert_eq!(problem("hours.peek"), "missing field `peak`, found unknown key `peek`; did you mean `peak`?");
         assert!(problem("colour").starts_with("missing field `peak`; set it"));
     }
 }

@@ -1,12 +1,14 @@
-//! Replicates what the cluster decides: the placement log, the leases, and the leader that proposes changes.
+//! Cluster consensus: the replicated placement log, leases, and the placement planner that runs on the leader.
 //!
 //! ```text
-//! any node ─ proposal ─▶ log (Raft) ─▶ State, the same at each node
+//! any node ─ proposal ─▶ log (Raft) ─▶ State, identical on every node
 //!                         ▲
-//!                         └─ changes ─ leader: looks at members, leases and the spec (`view`), asks the scheduler
+//!                         └─ changes ─ leader: runs the scheduler on the members, leases and spec (`view`)
 //! ```
-//! Each node renews its lease through the leader (`lease_renewal`), and keeps the addresses of the other nodes on its disk
-//! (`known_addresses`). A voter that stops stays while the others need it (`departure`).
+//!
+//! Every node renews its lease with the leader (`lease_renewal`) and caches the addresses of its peers on disk
+//! (`known_addresses`). A voter that is shutting down delays its exit until the other voters no longer depend on it
+//! (`departure`).
 
 mod departure;
 pub(crate) mod known_addresses;
@@ -16,10 +18,10 @@ pub(crate) mod log;
 pub(crate) mod view;
 
 pub(crate) use departure::Departure;
-pub(crate) use leader::Leader;
+pub(crate) use leader::PlacementPlanner;
 pub(crate) use log::{
     Log,
-    leadership::{Leadership, Role},
+    leadership::{Leadership, RaftRole},
     requests::ProposeError,
     shared::LogLoss,
 };

@@ -1,4 +1,7 @@
-//! The context of a call: facts that each call hands down to the calls that it makes, without the module's doing.
+//! Per-call context that is propagated implicitly to nested calls.
+//!
+//! The context holds the deadline, client identity, trace and call path. It is stored in a thread-local for the
+//! duration of each poll, so modules never have to pass it around.
 
 pub(crate) mod arrival;
 pub(crate) mod call_path;
@@ -33,35 +36,40 @@ use call_path::CallPath;
 use caller::BaggageId;
 use error::CallError;
 
-/// The most calls that may be nested in one another. Nested calls within a process share one stack, and an overflow
-/// would end the process. A program that needs this depth has a loop.
+/// Maximum nesting depth of calls.
+///
+/// Nested in-process calls share a stack, and a stack overflow would abort the process. A program that reaches this
+/// depth almost certainly has unbounded recursion.
 const MAX_DEPTH: u8 = 64;
 
-/// The facts about a call that hold while it is polled. Copied, so that no reference is counted.
+/// The context of the call that is currently being polled.
+///
+/// This type is `Copy` so that entering a context does not touch any reference counts.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CallContext {
-    /// The deadline of the call that is being served. The code that entered the context enforces it.
+    /// Deadline of the current call, enforced by the code that entered the context.
     pub(crate) deadline: Option<Instant>,
-    /// The number of calls that this one is nested in.
+    /// Number of enclosing calls.
     depth: u8,
-    /// The modules that the call has come through.
+    /// Modules that the call has passed through.
     pub(crate) call_path: CallPath,
-    /// The client that began the call, its trace, and the entities that the call is inside, if there are any.
+    /// ID of the call's baggage, if any. The baggage holds the client identity, the trace and the enclosing entities.
     pub(crate) baggage: Option<BaggageId>,
-    /// The module whose factory is running.
+    /// The module whose factory made the call, if the call was made during startup.
     pub(crate) starting: Option<StartingModule>,
-    /// Whether the thread has a [`chain::Frame`] that is not in the baggage yet.
+    /// Whether this thread has a [`chain::EntityFrame`] that has not been added to the baggage yet.
     in_entity: bool,
-    /// Whether the baggage has a trace whose spans this node records.
+    /// Whether this node is recording spans for the call's trace.
     is_recorded: bool,
 }
 
-/// The module whose factory is running, as the factory's calls carry it along. A small number, since the call context
-/// is copied with each poll.
+/// Identifies the module whose factory is running.
+///
+/// This uses integers instead of names because the call context is copied on every poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StartingModule {
     pub(crate) index: u32,
-    /// The node, by a number that no other node of this process has.
+    /// Identifies the node among all nodes running in this process.
     pub(crate) node: u32,
 }
 
@@ -77,26 +85,28 @@ impl CallContext {
         if context.in_entity { context.with_frame() } else { context }
     }
 
-    /// Returns the baggage of the current call, which may lack the innermost entity.
+    /// Returns the baggage of the current call, which might not include the innermost entity yet.
     pub(crate) fn current_baggage() -> Option<BaggageId> {
         CURRENT.get().baggage
     }
 
-    /// Returns whether this node records the trace of the current call.
+    /// Returns `true` if this node is recording the trace of the current call.
     #[inline]
     pub(crate) fn is_recorded() -> bool {
         CURRENT.with(|current| current.get().is_recorded)
     }
 
-    /// Returns this context with baggage that has a trace.
+    /// Returns a copy of this context with the given baggage, which must contain a trace.
     pub(crate) fn traced(self, baggage: BaggageId, is_recorded: bool) -> Self {
         Self { baggage: Some(baggage), is_recorded, ..self }
     }
 
-    /// Returns the context of a call that is made in the current one, and the deadline to enforce on it. The deadline
-    /// is `None` if an outer call ends this one in time.
+    /// Creates the context for a call nested in the current one.
+    ///
+    /// Also returns the deadline that the caller must enforce. This is `None` if the deadline is inherited, because the
+    /// enclosing call already enforces it.
     #[inline]
-    pub(crate) fn of_call(timeout: Option<&[u8]>) -> Result<(Self, Option<Instant>), CallError> {
+    pub(crate) fn for_call(timeout: Option<&[u8]>) -> Result<(Self, Option<Instant>), CallError> {
         let outer = Self::current();
         if outer.depth >= MAX_DEPTH {
             return Err(CallError::CallDepthExceeded(MAX_DEPTH));
@@ -106,16 +116,16 @@ impl CallContext {
         Ok((Self { deadline, depth: outer.depth + 1, ..outer }, own))
     }
 
-    /// Returns the context in which a call from another node begins. The call is nested in `depth` calls.
+    /// Creates the outer context for a call received from another node. `depth` is the number of calls that enclose it.
     pub(crate) fn arrived(depth: u8, call_path: CallPath, baggage: Option<BaggageId>) -> Self {
         Self { depth, call_path, baggage, ..Self::default() }
     }
 
-    /// Returns the context of a call from another node that must have ended by `deadline`.
+    /// Creates the context for serving a call that another node sent over a multiplexed connection.
     ///
     /// # Errors
-    /// The call is nested too deep.
-    pub(crate) fn of_carried(
+    /// Returns an error if the call exceeds the maximum nesting depth.
+    pub(crate) fn for_mux_call(
         depth: u8,
         call_path: CallPath,
         baggage: Option<BaggageId>,
@@ -127,35 +137,35 @@ impl CallContext {
         Ok(Self { deadline, ..Self::arrived(depth + 1, call_path, baggage) })
     }
 
-    /// Returns this context with `baggage`, which somebody must hold.
-    pub(crate) fn started_by(self, baggage: Option<BaggageId>) -> Self {
+    /// Returns a copy of this context with `baggage`, which the caller must keep alive with a guard.
+    pub(crate) fn with_baggage(self, baggage: Option<BaggageId>) -> Self {
         Self { baggage, ..self }
     }
 
-    /// Runs `body` in the current context, but without its deadline.
+    /// Runs `body` in the current context with the deadline cleared.
     #[inline]
     pub(crate) fn without_deadline<T>(body: impl FnOnce() -> T) -> T {
         let current = CURRENT.get();
         if current.deadline.is_none() { body() } else { Self { deadline: None, ..current }.enter(body) }
     }
 
-    /// Returns the context for the code of `module`, which serves the call.
+    /// Returns a copy of this context with `module` added to the call path.
     #[inline]
     pub(crate) fn within(self, module: CallPath) -> Self {
         Self { call_path: self.call_path.with(module), ..self }
     }
 
-    /// Returns how many calls a call in this context is nested in.
+    /// Returns the nesting depth of calls made from this context.
     pub(crate) fn depth(&self) -> u8 {
         self.depth
     }
 
-    /// Returns the context of a module's factory.
-    pub(crate) fn of_start(starting: StartingModule) -> Self {
+    /// Creates the context in which a module factory runs.
+    pub(crate) fn for_factory(starting: StartingModule) -> Self {
         Self { starting: Some(starting), ..Self::default() }
     }
 
-    /// Runs `body` in this context, and restores the outer one afterwards, after a panic too.
+    /// Runs `body` in this context. The previous context is restored afterwards, even if `body` panics.
     #[inline]
     pub(crate) fn enter<T>(self, body: impl FnOnce() -> T) -> T {
         struct Restore(CallContext);
@@ -169,14 +179,14 @@ impl CallContext {
         body()
     }
 
-    /// Runs a future in this context, which holds during each poll.
+    /// Wraps a future so that this context is entered every time it is polled.
     pub(crate) fn around<F>(self, future: F) -> InContext<F> {
         InContext { context: self, future }
     }
 }
 
 pin_project! {
-    /// A future that runs in a [`CallContext`].
+    /// A future that enters a [`CallContext`] every time it is polled.
     #[derive(Debug)]
     pub(crate) struct InContext<F> {
         context: CallContext,

@@ -1,15 +1,17 @@
-//! Delivers what was saved earlier: events, one-way calls, reminders and the runs of jobs.
+//! Reliable delivery of deferred calls: events, one-way calls, reminders and cron jobs.
 //!
 //! ```text
-//! events:    the outbox's next entry ─┐                 ┌─ delivered
-//! reminders: the schedule's next one ─┼─▶ one attempt ──┼─ failed: retried after a backoff, and at last a dead letter
-//! jobs:      the log's next run ──────┘                 └─ postponed: it never reached the method, and costs nothing
+//! events:    next outbox entry ─┐                 ┌─ delivered
+//! reminders: next due reminder ─┼─▶ one attempt ──┼─ failed: retried with backoff, eventually dead-lettered
+//! jobs:      next due run ──────┘                 └─ postponed: never reached the method, so it is not counted
 //! ```
 //!
-//! A source only says what is due next, and stores the [`Attempts`](outpost_proto::delivery::Attempts) that it gets back.
-//! `attempt.rs` decides everything else, in the same way for all of them.
+//! Each source is only responsible for choosing the next due delivery and persisting its
+//! [`Attempts`](outpost_proto::delivery::Attempts). Timeouts, retries and dead-lettering are implemented in
+//! `attempt.rs` and shared by all sources.
 //!
-//! **Invariant:** whatever was committed is delivered at least once, or is a dead letter that `status` shows (INV-13).
+//! **Invariant:** every committed delivery is either delivered at least once or becomes a dead letter that is reported
+//! by `outpost status` (INV-13).
 
 pub(crate) mod attempt;
 mod attempts;

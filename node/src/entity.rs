@@ -1,13 +1,13 @@
-//! Gives each key of a module its own state, and runs each method that may change it as a transaction.
+//! Entities (virtual actors): per-key state with transactional methods.
 //!
 //! ```text
-//! call ─▶ table: the key's cell ─▶ its lock ─▶ storage: load ─▶ the method, on a copy ─┬─ Ok:  commit, to the store if durable
-//!            ▲                                                                         └─ Err: drop the copy
+//! call ─▶ table: the key's cell ─▶ its lock ─▶ storage: load ─▶ run method on a copy ─┬─ Ok:  commit the copy
+//!            ▲                                                                        └─ Err: drop the copy
 //!            └─ eviction: idle, or over the memory limit
 //! ```
 //!
-//! An entity is an entry in the table of its shard. It has no task, no mailbox and no timer. The table is the shard's
-//! state, so it moves, splits and is checkpointed like any other.
+//! An entity is just an entry in its shard's table, and has no task, mailbox or timer of its own. The table is
+//! registered as the shard's state, so moves, splits and checkpoints handle it like any other module state.
 
 mod catalog;
 mod durable;

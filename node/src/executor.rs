@@ -1,16 +1,18 @@
-//! Runs a connection, its streams and its quick calls in one task.
+//! Runs a connection, its streams and its inline calls on a single task.
 //!
-//! A task for each call costs more than a quick call itself, since spawning one often wakes another thread. So a method
-//! that has proved to be quick runs in the task of its connection.
+//! Spawning a task often wakes another thread, which can cost more than a short call itself. Methods that are
+//! consistently fast are therefore run inline, on the task of their connection.
 //!
 //! ```text
-//! Standby ─▶ ConnectionTask ─▶ a new call ─▶ Quickness ─┬─ quick: polled once in this task, spawned only if it waits
-//!    ▲                                                  └─ slow or unknown: spawned, and timed
-//!    └── the monitor moves the connection to a new task if a call blocks this one
+//! Standby ─▶ ConnectionTask ─▶ new call ─▶ InlineTracker ─┬─ fast: polled once inline, spawned only if pending
+//!    ▲                                                    └─ slow or unknown: spawned and timed
+//!    └── the monitor hands the connection to a new task if a call blocks this one
 //! ```
-//! [`CallTask`] places a call that has its own HTTP/2 stream, and [`MuxCalls`] the calls of a shared stream.
 //!
-//! **Invariant:** no method of a module runs in a task that holds a connection.
+//! [`CallTask`] schedules calls that have their own HTTP/2 stream, and [`MuxCalls`] schedules calls on a multiplexed
+//! stream.
+//!
+//! **Invariant:** a task never runs module code while it is holding a connection.
 
 mod call_task;
 pub(crate) mod connection_task;
@@ -23,10 +25,10 @@ mod stream_end;
 mod write_coalescing;
 
 pub(crate) use call_task::CallTask;
-pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, StreamPlace, YieldOnce};
+pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, StreamPlacement, YieldOnce};
 pub(crate) use inline_tracker::InlineTracker;
 pub(crate) use mux_calls::MuxCalls;
 pub(crate) use relocation::{MovableStream, Relocation};
 pub(crate) use standby::Standby;
-pub(crate) use stream_end::end_stream_at;
+pub(crate) use stream_end::reset_stream_on;
 pub(crate) use write_coalescing::CoalescedWrites;

@@ -1,7 +1,7 @@
-//! Fuzzes the functions that read input from strangers. Compiled only for tests and by `cargo fuzz`: see
-//! `tests/fuzz/README.md`.
+//! Fuzz targets for code that parses untrusted input.
 //!
-//! Each target takes any bytes, and panics if an expected property does not hold. The panic is the finding.
+//! Each target accepts arbitrary bytes and panics if an invariant is violated. This module is only compiled for tests
+//! and by `cargo fuzz`; see `tests/fuzz/README.md`.
 
 use std::net::SocketAddr;
 
@@ -9,34 +9,36 @@ use outpost_identity::{
     Identity,
     keyring::{self, GossipKey},
     mutual::Credentials,
-    revocation::Lists,
+    revocation::RevocationLists,
 };
 use outpost_placement::{
     document::{self, Format},
     state::{Proposal, State},
 };
-use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxCall, MuxReply, carry_request, carry_response};
+use outpost_proto::cluster::v1::{
+    MultiplexRequest, MultiplexResponse, MuxCall, MuxReply, multiplex_request, multiplex_response,
+};
 use prost::Message as _;
 
 pub use crate::server::ingress::fuzzing::{json_ingress, json_query, json_rules};
 use crate::{
     call::fast_path::serving::MuxRequest,
     config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm},
-    host::dedupe::book::{Book, Bounds},
+    host::dedupe::cache::{DedupeLimits, ResponseCache},
     link::frame,
     security::{
         ClientIdentity,
-        caller_policy::Policy,
-        gossip_crypto::{Opener, Ring, Sealer},
+        caller_policy::AuthPolicy,
+        gossip_crypto::{GossipDecryptor, GossipEncryptor, Keyring},
         operators::Operators,
-        tokens::Tokens,
+        tokens::JwtValidator,
     },
 };
 
-/// A target: its name, which its corpus folder shares, and its function.
+/// The name and entry point of a fuzz target. The target's corpus directory has the same name.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All targets.
+/// All fuzz targets.
 pub const TARGETS: [Target; 12] = [
     ("sealed_gossip", sealed_gossip),
     ("link_frames", link_frames),
@@ -52,39 +54,39 @@ pub const TARGETS: [Target; 12] = [
     ("json_rules", json_rules),
 ];
 
-/// Opens the input as a datagram of gossip. Then encrypts the input as a message, which must decrypt to the same bytes.
+/// Decrypts the input as a gossip datagram, then checks that it survives an encryption round trip.
 pub fn sealed_gossip(data: &[u8]) {
-    let ring = Ring::new(&[GossipKey::new([1; 32])]);
+    let ring = Keyring::new(&[GossipKey::new([1; 32])]);
     let own: SocketAddr = ([127, 0, 0, 1], 7002).into();
-    let mut opener = Opener::new("fuzz", own);
+    let mut opener = GossipDecryptor::new("fuzz", own);
     let _ = opener.open(&ring, data, 1000);
-    // A node with a key could send this: the encrypted content is any bytes.
-    let mut sealer = Sealer::new("fuzz", own, [2; 8]);
+    // A node that has the key can encrypt arbitrary content, so exercise that path too.
+    let mut encryptor = GossipEncryptor::new("fuzz", own, [2; 8]);
     let mut nonce = 0u8;
-    let sealed = sealer.seal(&ring, data, own, 1000, || {
+    let sealed = encryptor.seal(&ring, data, own, 1000, || {
         nonce = nonce.wrapping_add(1);
         [nonce; 24]
     });
     let Ok(datagrams) = sealed else { return };
     let mut opened = None;
     for datagram in datagrams {
-        opened = opener.open(&ring, &datagram, 1000).expect("what was sealed for here is opened");
+        opened = opener.open(&ring, &datagram, 1000).expect("a datagram encrypted for this node should decrypt");
     }
-    assert_eq!(opened.map(|opened| opened.message).as_deref(), Some(data), "a message comes out as it went in");
+    assert_eq!(opened.map(|opened| opened.message).as_deref(), Some(data), "the message should round-trip");
 }
 
-/// Reads a call and an answer from another node: by themselves, and as frames of the shared stream.
+/// Decodes the input as a call and as a response, both standalone and as frames of a multiplexed stream.
 pub fn link_frames(data: &[u8]) {
-    let in_stream = match CarryRequest::decode(data) {
-        Ok(CarryRequest { frame: Some(carry_request::Frame::Call(call)) }) => Some(call),
+    let in_stream = match MultiplexRequest::decode(data) {
+        Ok(MultiplexRequest { frame: Some(multiplex_request::Frame::Call(call)) }) => Some(call),
         _ => None,
     };
     for call in MuxCall::decode(data).ok().into_iter().chain(in_stream) {
         let _ = MuxRequest::of(&call);
         let _ = frame::request(call);
     }
-    let in_stream = match CarryResponse::decode(data) {
-        Ok(CarryResponse { frame: Some(carry_response::Frame::Reply(response)) }) => Some(response),
+    let in_stream = match MultiplexResponse::decode(data) {
+        Ok(MultiplexResponse { frame: Some(multiplex_response::Frame::Reply(response)) }) => Some(response),
         _ => None,
     };
     for response in MuxReply::decode(data).ok().into_iter().chain(in_stream) {
@@ -92,24 +94,24 @@ pub fn link_frames(data: &[u8]) {
     }
 }
 
-/// Reads the answers that travel with a module's state.
+/// Decodes the input as the cached responses that are transferred with a module's state.
 pub fn cached_responses(data: &[u8]) {
-    let mut book = Book::<()>::new(Bounds { entries: 100, bytes: 1 << 20 });
-    let _ = book.decode(data);
+    let mut cache = ResponseCache::<()>::new(DedupeLimits { entries: 100, bytes: 1 << 20 });
+    let _ = cache.decode(data);
 }
 
-/// Parses a placement document. A valid document must read the same after it was written.
+/// Parses the input as a placement document and checks that valid documents round-trip.
 pub fn placement_document(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     for format in [Format::Toml, Format::Json] {
         let Ok(document) = document::parse(text, format, "fuzz") else { continue };
         let again = document::parse(&document::render(&document.spec), Format::Toml, "fuzz");
-        let again = again.unwrap_or_else(|faults| panic!("what was rendered is not read: {faults:?}"));
-        assert_eq!(again.spec, document.spec, "a document reads the same again");
+        let again = again.unwrap_or_else(|faults| panic!("failed to parse the rendered document: {faults:?}"));
+        assert_eq!(again.spec, document.spec, "the document should round-trip");
     }
 }
 
-/// Applies entries of the placement log, one per line. A panic in an entry would end every voter.
+/// Applies each line of the input as a placement log entry. A panic here would crash every voter.
 pub fn placement_log(data: &[u8]) {
     let mut state = State::default();
     for (index, line) in data.split(|byte| *byte == b'\n').enumerate() {
@@ -117,12 +119,12 @@ pub fn placement_log(data: &[u8]) {
             let _ = state.apply(index as u64 + 1, &proposal);
         }
     }
-    let written = serde_json::to_vec(&state).expect("a state is written");
-    let read: State = serde_json::from_slice(&written).expect("what was written is read");
-    assert_eq!(read, state, "a state reads the same again");
+    let written = serde_json::to_vec(&state).expect("the state should serialize");
+    let read: State = serde_json::from_slice(&written).expect("the serialized state should deserialize");
+    assert_eq!(read, state, "the state should round-trip");
 }
 
-/// Reads settings from environment variables, one per line.
+/// Loads the configuration, treating each line of the input as an environment variable.
 pub fn configuration(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let pairs = text.lines().filter_map(|line| line.split_once('='));
@@ -130,29 +132,29 @@ pub fn configuration(data: &[u8]) {
     let _ = Configuration::load(&ConfigSources { environment, ..ConfigSources::default() }, &[("cart", None)], &[]);
 }
 
-/// Reads files of certificates, keys, revoked certificates and operators.
+/// Parses the input as certificates, keys, CRLs, an operator list and a keyring.
 pub fn trust_files(data: &[u8]) {
     let _ = Credentials::from_pem(data, data, data, std::time::Duration::from_secs(1_800_000_000));
-    // The input is both the authority and its revocation list.
-    let _ = Lists::from_pem(data, data);
+    // Use the input as both the CA certificate and its CRL.
+    let _ = RevocationLists::from_pem(data, data);
     let text = String::from_utf8_lossy(data);
     let _ = Operators::parse(&text);
     if let Ok(keys) = keyring::parse(&text) {
-        assert_eq!(keyring::parse(&keyring::render(&keys)), Ok(keys), "a keyring reads the same again");
+        assert_eq!(keyring::parse(&keyring::render(&keys)), Ok(keys), "the keyring should round-trip");
     }
 }
 
-/// Parses the identity in a certificate.
+/// Parses the input as a certificate identity.
 pub fn identity(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(identity) = text.parse::<Identity>() {
-        assert_eq!(identity.to_string(), text, "there is one way to write an identity");
+        assert_eq!(identity.to_string(), text, "only the canonical form should parse");
     }
 }
 
-/// Checks a client's token. Reads a key set, a policy, and the client that another node reports.
+/// Parses the input as a JWT, a JWK set, an authorization policy and a forwarded client identity.
 pub fn tokens(data: &[u8]) {
-    /// A public key whose private key is gone. It has signed one token, which is in the corpus.
+    /// The public key for the only valid token in the corpus. The private key was discarded after the token was signed.
     const KEYS: &[u8] = br#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "1",
         "x": "wbvOhIRfqYpXfQUOaa-WF9VQLnUjpYBiN6vBJ4sED1U", "y": "qOjppfQyeH9mBZwikAJ11KwsX3l-j7ew7e6NoFuQjSw"}]}"#;
     let settings = JwtSettings {
@@ -165,15 +167,15 @@ pub fn tokens(data: &[u8]) {
     };
     let now = std::time::Duration::from_secs(1_800_000_000);
     let text = String::from_utf8_lossy(data);
-    let checked = Tokens::new(KEYS, &settings).expect("a good key").check(&text, now);
+    let checked = JwtValidator::new(KEYS, &settings).expect("the key set is valid").check(&text, now);
     if let Ok(client) = checked {
-        let token = client.token().expect("it has shown one");
-        assert_eq!((token.subject(), token.scopes().len()), ("alice", 2), "nothing else was ever signed");
+        let token = client.token().expect("the client presented a token");
+        assert_eq!((token.subject(), token.scopes().len()), ("alice", 2), "only the token in the corpus should verify");
     }
-    if let Ok(tokens) = Tokens::new(data, &settings) {
+    if let Ok(tokens) = JwtValidator::new(data, &settings) {
         let _ = tokens.check(&text, now);
     }
-    let _ = Policy::parse(&text);
+    let _ = AuthPolicy::parse(&text);
     if let Some(client) = ClientIdentity::decode(bytes::Bytes::copy_from_slice(data)) {
         let _ = (client.certificate(), client.token());
     }
@@ -187,10 +189,10 @@ mod tests {
 
     use super::TARGETS;
 
-    /// The number of inputs that are made for each target.
-    const MADE: usize = 3000;
+    /// Number of mutated inputs to generate per target.
+    const MUTATIONS: usize = 3000;
 
-    /// Returns the inputs of a folder, sorted by name.
+    /// Loads a target's corpus, sorted by file name.
     fn corpus(target: &str) -> Vec<Vec<u8>> {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
         let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
@@ -199,7 +201,7 @@ mod tests {
         paths.iter().map(|path| fs::read(path).unwrap()).collect()
     }
 
-    /// Makes an input out of others: cut, joined, with bytes changed, doubled or left out.
+    /// Generates an input by randomly truncating, splicing, duplicating and modifying corpus entries.
     fn made(corpus: &[Vec<u8>], random: &mut SmallRng) -> Vec<u8> {
         let mut input = corpus.choose(random).cloned().unwrap_or_default();
         for _ in 0..random.random_range(1..6) {
@@ -229,13 +231,13 @@ mod tests {
     fn no_input_panics_externally_reachable_parsers() {
         for (name, target) in TARGETS {
             let corpus = corpus(name);
-            assert!(!corpus.is_empty(), "{name} has nothing to begin with");
+            assert!(!corpus.is_empty(), "corpus for `{name}` is empty");
             let mut random = SmallRng::seed_from_u64(7);
-            let made = (0..MADE).map(|_| self::made(&corpus, &mut random)).collect::<Vec<_>>();
+            let made = (0..MUTATIONS).map(|_| self::made(&corpus, &mut random)).collect::<Vec<_>>();
             for input in corpus.iter().chain(&made) {
                 if catch_unwind(|| target(input)).is_err() {
                     panic!(
-                        "{name} breaks with {:?}; keep it in tests/fuzz/corpus/{name}",
+                        "fuzz target `{name}` panicked on input {:?}; add the input to tests/fuzz/corpus/{name}",
                         String::from_utf8_lossy(input)
                     );
                 }

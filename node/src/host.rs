@@ -1,23 +1,26 @@
-//! Runs a call in an instance of a module.
+//! Executes calls in a local module instance.
 //!
 //! ```text
-//! call ─▶ admit: budget ─▶ gate ─▶ layers ─▶ run: own threads, panics, cut-off, lease ─┬─▶ a gRPC server      (grpc)
-//!                                                                                      ├─▶ an encoded method  (encoded)
-//!                                                                                      └─▶ a typed method     (execution)
+//! call ─▶ admit: budget ─▶ gate ─▶ layers ─▶ run: threads, panics, cancellation, lease ─┬─▶ a gRPC server      (grpc)
+//!                                                                                       ├─▶ an encoded method  (encoded)
+//!                                                                                       └─▶ a typed method     (execution)
 //! ```
-//! A path supplies only its request and its work. [`admission`] and [`execution`] have the steps.
 //!
-//! **Invariant:** each call passes `admit` and `run`. The one exception is the direct call of a module without a budget,
-//! which the handle inlines: each function on its way would copy the request and the response once more.
+//! Each call path supplies only a request and the work to run. The steps that all paths share are implemented in
+//! [`admission`] and [`execution`].
 //!
-//! This room knows a module by its [`shard::Shard`], and never by a slot.
+//! **Invariant:** every call goes through `admit` and `run`. The only exception is a direct call to a module without a
+//! budget. The handle inlines the same steps in that case, because every extra function would add another copy of the
+//! request and the response.
+//!
+//! This layer refers to a module through its [`shard::Shard`] and does not depend on slots.
 
 pub(crate) mod admission;
 pub(crate) mod bulkhead;
-pub(crate) mod census;
 pub(crate) mod dedupe;
 pub(crate) mod deliveries;
 pub(crate) mod encoded;
+pub(crate) mod entity_admin;
 pub(crate) mod execution;
 pub(crate) mod fair_queue;
 pub(crate) mod gate;

@@ -1,8 +1,27 @@
-//! Write one Rust program out of gRPC modules, run it as a monolith, and place its modules on other nodes while it runs.
+//! A framework for building modular monoliths out of gRPC services.
 //!
-//! # A whole program
+//! With Outpost, you write a single Rust program made up of modules, each of which is a set of [tonic] services or an
+//! HTTP router. Run it as one process, and calls between modules are plain function calls. Run it on several nodes, and
+//! you can move modules between them at runtime, without changing any code.
 //!
-//! `outpost new NAME` writes a project like this one. Its `build.rs` calls `outpost_build::compile` on one file:
+//! Outpost provides:
+//!
+//! - **Location-transparent calls.** A typed [`Handle`] calls a module directly when it is in the same process, and
+//!   over gRPC when it is not.
+//! - **Live migration.** Modules and their in-memory [`State`] move between nodes while serving traffic.
+//! - **Virtual actors.** [`Entities`] are addressed by key, loaded on demand and sharded across the cluster.
+//! - **Durable state.** Entity methods are transactional, and their changes can be persisted to SQLite or PostgreSQL.
+//! - **A transactional outbox.** Events published to a [`Topic`] are committed atomically with the state change, and
+//!   then delivered with retries and dead-lettering.
+//! - **Timers and pub/sub.** Schedule work with a [`Reminder`] or a cron [`Job`], and push live updates to subscribers
+//!   with [`Broadcast`].
+//!
+//! # Example
+//!
+//! The following is a complete program that stores a durable counter for each name. You can generate a similar project
+//! with `outpost new NAME`.
+//!
+//! First, define the service in a `.proto` file and compile it by calling `outpost_build::compile` from `build.rs`:
 //!
 //! ```proto
 //! syntax = "proto3";
@@ -21,7 +40,7 @@
 //! message Count { uint32 value = 1; }
 //! ```
 //!
-//! Each name has a counter, which survives moves and crashes:
+//! Then implement the service. Each counter is an entity, so its value survives both moves and crashes:
 //!
 //! ```no_run
 //! use outpost::{App, BoxError, Entities, Entity, KeyedService, Module, Shards};
@@ -56,40 +75,40 @@
 //!
 //! fn main() -> std::process::ExitCode {
 //!     let counter = Module::new("counter", counter).sharded(Shards::default()).durable();
-//!     App::new("app", "1.0.0").add(counter).main()
+//!     App::new("app", "1.0.0").add(counter.public_methods(["Get", "Add"])).main()
 //! }
 //! ```
 //!
-//! `cargo run` serves it on port 7000, by gRPC and as JSON. `outpost dev` runs it on three nodes, and
-//! `outpost move counter --to node-2` moves it while it serves.
+//! `cargo run` serves the counter over gRPC and JSON on port 7000. To try it as a cluster, run `outpost dev` to start
+//! three local nodes, then `outpost move counter --to node-2` to move the module while it is serving requests.
 //!
 //! # Concepts
 //!
-//! | word | meaning | begin at |
+//! | Term | Description | See |
 //! |---|---|---|
-//! | program | the modules, with a command line | [`App`] |
-//! | module | a name, and a factory that builds tonic services or a router | [`Module`] |
-//! | node | one process of the program; all nodes are alike | [`Node`] |
-//! | handle | a typed client: a plain call within a node, and gRPC between two | [`Handle`] |
-//! | state | what moves with a module; its class says what a crash does to it | [`State`], [`StateClass`] |
-//! | entity | the state of one key, with one writer at a time | [`Entities`], [`Reminder`] |
-//! | event | a message that is saved with a change, and delivered afterwards | [`Topic`], [`Outbox`] |
-//! | live topic | messages for those who listen now | [`Broadcast`] |
+//! | Application | A set of modules, together with a command-line interface | [`App`] |
+//! | Module | A named unit of placement, with a factory that builds tonic services or a router | [`Module`] |
+//! | Node | A running instance of the application. Every node runs the same program | [`Node`] |
+//! | Handle | A typed client that calls a module wherever it is running | [`Handle`] |
+//! | State | Data that moves with a module. Its class determines what survives a crash | [`State`], [`StateClass`] |
+//! | Entity | A virtual actor: the state for one key, with a single writer at a time | [`Entities`], [`Reminder`] |
+//! | Event | A message that is committed with a state change and delivered afterwards | [`Topic`], [`Outbox`] |
+//! | Broadcast | Pub/sub messages that are only sent to current subscribers | [`Broadcast`] |
 //!
-//! A factory takes what its module needs as parameters. [`Module::new`] lists them.
+//! A module declares its dependencies as parameters of its factory. See [`Module::new`] for the supported types.
 //!
-//! # Features
+//! # Feature flags
 //!
-//! | feature | default | what it adds |
+//! | Name | Description | Default |
 //! |---|---|---|
-//! | `sqlite` | yes | the store in a file |
-//! | `postgres` | yes | the store in PostgreSQL |
-//! | `otlp` | yes | the export of traces to OpenTelemetry |
-//! | `kubernetes` | | discovery by EndpointSlices, and pools that scale a Deployment |
-//! | `kubernetes-client` | | the same, for a program that chooses its own version of k8s-openapi |
-//! | `s3` | | checkpoints in S3 |
+//! | `sqlite` | Enables storing durable state in SQLite | Yes |
+//! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
+//! | `otlp` | Enables exporting traces to an OpenTelemetry collector | Yes |
+//! | `kubernetes` | Enables node discovery using EndpointSlices, and pools that scale a Deployment | No |
+//! | `kubernetes-client` | Like `kubernetes`, but lets the application select the `k8s-openapi` version | No |
+//! | `s3` | Enables storing checkpoints in S3 | No |
 
-/// Implements `Debug` for a type with some of its fields. The other fields have no `Debug`, or would print too much.
+/// Implements `Debug` using only the listed fields, for types whose other fields are not `Debug` or are too verbose.
 macro_rules! debug_fields {
     ($type:ident { $($field:ident),* }) => {
         impl std::fmt::Debug for $type {
@@ -136,7 +155,7 @@ mod store;
 mod supervision;
 mod util;
 
-/// The interface for this project's own simulation.
+/// Hooks for Outpost's deterministic simulation tests. Not part of the public API.
 #[cfg(outpost_simulation)]
 #[doc(hidden)]
 pub mod simulation {
@@ -166,19 +185,19 @@ pub use module::{
 pub use node::testing;
 pub use node::{App, Node, NodeFailure, StopReport, UnknownServiceError};
 pub use observe::{
+    app_metrics::Metrics,
     interceptor::{CallInfo, Interceptor},
-    own_metrics::Metrics,
 };
 pub use outpost_proto::{
     id::{ModuleName, NodeId, ParseModuleNameError, ParseNodeIdError},
     shard::{AsKey, HashRange, Key},
 };
-/// The library of the metrics that [`Metrics`] takes.
+/// Re-export of the metrics library used by [`Metrics`].
 pub use prometheus_client;
 pub use security::{ClientIdentity, Token, TrustError};
 pub use state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 
-/// What the router of a [web module](Module::web) gets from its node, and gives to it.
+/// Types and middleware for the HTTP router of a [web module](Module::web).
 pub mod web {
     pub use crate::{
         context::web::{
@@ -190,5 +209,5 @@ pub mod web {
     };
 }
 
-/// An error of any type.
+/// Alias for a type-erased error type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -1,13 +1,15 @@
-//! The connections to another node: one for each [`Lane`] of unary calls, and one for streams of a single call each.
+//! Connections to other nodes. Each link has one connection per [`Lane`] for multiplexed unary calls, plus one for
+//! calls that use a dedicated HTTP/2 stream.
 //!
 //! ```text
-//! (not used) ─ first call ─▶ connecting ─▶ up ─▶ (lost) ─▶ connecting ...
-//!                                └─ failed ─▶ down: calls are refused at once; tried again for ever, with a pause
+//! (unused) ─ first call ─▶ connecting ─▶ up ─▶ (lost) ─▶ connecting ...
+//!                              └─ failed ─▶ down: calls fail fast; reconnects indefinitely with backoff
 //! ```
-//! A connection is replaced when its certificates are about to expire, or when the peer takes no more calls on it. New
-//! calls use the new connection; the old one ends with its last call.
 //!
-//! Bodies of requests and answers are forwarded as they arrived, and never decoded here.
+//! A connection is replaced when its certificates are about to expire, or when the peer stops accepting calls on it.
+//! New calls use the replacement, and the old connection is closed once its in-flight calls have completed.
+//!
+//! Request and response bodies are forwarded as opaque bytes and are never decoded here.
 
 pub(crate) mod cluster_check;
 mod error;
@@ -44,7 +46,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use outpost_proto::{
-    cluster::v1::{CarryResponse, MuxReply},
+    cluster::v1::{MultiplexResponse, MuxReply},
     id::{ModuleName, NodeId},
 };
 use parking_lot::Mutex;
@@ -59,12 +61,12 @@ use tonic_prost::ProstDecoder;
 
 use crate::{
     context::{
-        arrival::{self, Arrival},
+        arrival::{self, ForwardedContext},
         error::cause,
         message,
     },
     executor::{CoalescedWrites, ConnectionTask, PollLoop, StreamExecutor, YieldOnce},
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
     security::{ConnectionLifetime, LifetimeEvent, NodeTls},
     util::{Backoff, Opaque},
 };
@@ -74,106 +76,113 @@ use lane::Lane;
 use mux_client::{MuxClient, MuxOutcome};
 use received_body::ReceivedBody;
 
-/// The longest time for making a connection, and for opening the shared stream on it.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// The silence after which a peer is probed with an HTTP/2 ping.
-const PROBE_AFTER: Duration = Duration::from_millis(500);
-/// The time that a peer has to answer a probe. It is short enough to notice a dead node, and long enough for a busy one:
-/// closing the connection ends all calls on it.
-const PROBE_LIMIT: Duration = Duration::from_secs(5);
-/// The longest silence, in milliseconds, of a peer that answers probes.
-const ASKED_AGAIN: u64 = 750;
+/// Timeout for establishing a connection. The same timeout applies to opening the mux stream.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Idle time after which an HTTP/2 keepalive ping is sent.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for a keepalive ping to be acknowledged. This must be short enough to detect a dead node, but long
+/// enough to tolerate a busy one, because closing the connection fails every call on it.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest expected gap between reads from a healthy peer, in milliseconds. A peer that answers keepalive pings should
+/// never be silent for longer.
+const MAX_SILENCE_MS: u64 = 750;
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(15), Duration::from_millis(750));
-/// A connection that lasts this long resets the backoff.
+/// Minimum time a connection must stay up for the reconnect backoff to be reset.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
-/// The backoff of a call or a health check whose peer has failed.
+/// Backoff for retrying a call or health check after a peer failure.
 pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-/// The HTTP/2 window of a stream: the most bytes of one call that may be in flight unread.
+/// HTTP/2 stream flow control window, which limits the amount of unread data per call.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
-/// The HTTP/2 window of a connection, the largest that the protocol allows. With a smaller one, calls that nobody reads
-/// would block the others.
+/// HTTP/2 connection flow control window. This is the maximum that the protocol allows, because a smaller window would
+/// let a few stalled streams block all the others.
 pub(crate) const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
-/// The most bytes of header fields in a request or an answer. Far more than that ends a connection, and with it the calls
-/// of others. So the limit is the most that a client may send (`ingress.max_header_list_size`), plus what nodes add.
+/// Maximum size of request or response headers, in bytes.
+///
+/// Exceeding the limit by a wide margin closes the connection, which would fail unrelated calls. It is therefore set to
+/// the highest allowed `ingress.max_header_list_size`, plus headroom for the headers that nodes add.
 pub(crate) const MAX_HEADERS: u32 = 17 << 20;
 
-/// The number of reset streams that a connection remembers, since frames may still arrive for them.
-pub(crate) const MAX_FORGOTTEN: usize = 10_000;
+/// Number of reset streams to track per connection, so that late frames for them can be ignored.
+pub(crate) const MAX_RESET_STREAMS: usize = 10_000;
 
-/// The most bytes of a call in one HTTP/2 frame. Each frame is a system call or two at both ends, and other calls wait
-/// behind it.
-pub(crate) const MAX_IN_A_FRAME: u32 = 128 << 10;
+/// Maximum HTTP/2 frame size. Larger frames mean fewer system calls on both sides, but delay other calls on the same
+/// connection.
+pub(crate) const MAX_FRAME_SIZE: u32 = 128 << 10;
 
-/// The path of answers that were too large for the shared stream: see `link.proto`.
-pub(crate) const PARCELS: &str = "/outpost.cluster.v1.Parcels/";
-/// The method that opens the shared stream.
-pub(crate) const CARRY: &str = "/outpost.cluster.v1.Link/Carry";
+/// Path prefix for fetching responses that were too large for the mux stream (see `link.proto`).
+pub(crate) const LARGE_RESPONSES_PATH: &str = "/outpost.cluster.v1.LargeResponses/";
+/// Path of the gRPC method that opens a mux stream.
+pub(crate) const MUX_PATH: &str = "/outpost.cluster.v1.Link/Multiplex";
 
 type Sender = http2::SendRequest<Body>;
 
-/// The connections to one node. The unary calls of a lane share one stream. Other calls have a stream each.
+/// The set of connections to a single peer node.
+///
+/// Unary calls are multiplexed over one gRPC stream per lane. All other calls use a dedicated HTTP/2 stream.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) node: NodeId,
     pub(crate) address: SocketAddr,
-    streams: Opaque<KeptConnection<Sender>>,
-    /// The clients of the shared streams, for small calls and for larger ones.
-    mux: KeptConnection<MuxClient>,
-    bulk: KeptConnection<MuxClient>,
+    streams: Opaque<ManagedConnection<Sender>>,
+    /// Mux connection for small calls.
+    mux: ManagedConnection<MuxClient>,
+    /// Mux connection for larger calls.
+    bulk: ManagedConnection<MuxClient>,
     in_flight: AtomicUsize,
-    /// A moving average of the node's response time, in microseconds.
+    /// Moving average of the peer's response time, in microseconds.
     latency: AtomicU32,
-    /// The time of the last answer, in milliseconds since the link was made.
-    responded: AtomicU64,
-    /// The time of the last bytes from the node, in milliseconds since the link was made. Answers to probes count, too.
-    heard: Arc<AtomicU64>,
-    made: Instant,
+    /// Time of the last response, in milliseconds since the link was created.
+    last_response: AtomicU64,
+    /// Time at which data was last received from the peer, including ping acknowledgements, in milliseconds since the
+    /// link was created.
+    last_read: Arc<AtomicU64>,
+    created_at: Instant,
     trust: Opaque<NodeTls>,
-    /// The node and its cluster, as requests name them.
+    /// The `:authority` sent with each request, which identifies the target node and its cluster.
     authority: Authority,
 }
 
-/// A connection, made when it is first needed and made again when it breaks.
+/// A connection that is established lazily and reconnects automatically.
 #[derive(Debug)]
-struct KeptConnection<T> {
-    state: watch::Sender<State<T>>,
-    made: AtomicU64,
+struct ManagedConnection<T> {
+    state: watch::Sender<ConnectionState<T>>,
+    established: AtomicU64,
     failed: AtomicU64,
-    /// Notified when a call needs a connection.
-    wanted: Notify,
+    /// Notified when a call is waiting for the connection.
+    demand: Notify,
 }
 
 #[derive(Debug, Clone)]
-enum State<T> {
+enum ConnectionState<T> {
     Connecting,
     Up(T),
     Down(Arc<LinkError>),
 }
 
-/// The answer to a call on the shared stream.
+/// The response to a multiplexed call.
 #[derive(Debug)]
 pub(crate) enum MuxResponse {
     Reply(MuxReply),
-    /// The answer was too large for the shared stream, and was fetched on a stream of its own.
+    /// The response was too large for the mux stream and was fetched separately.
     Fetched(message::Response),
 }
 
-/// The reasons why a request has no answer.
+/// Error returned when a request did not produce a response. The variant determines whether it is safe to retry.
 #[derive(Debug)]
 pub(crate) enum SendError {
-    /// Nothing of the request left this process. The request is returned here.
+    /// The request never left this process, and is handed back so that it can be sent elsewhere.
     NotSent(Box<message::Request>, String),
-    /// The peer said that it did not process the request.
+    /// The request is known not to have been processed by the peer.
     NotRun(String),
-    /// The request may have run.
+    /// The connection failed, and the peer may or may not have processed the request.
     Broken(String),
 }
 
 impl SendError {
     pub(crate) fn reason(self) -> String {
-        let (Self::NotSent(_, why) | Self::NotRun(why) | Self::Broken(why)) = self;
-        why
+        let (Self::NotSent(_, reason) | Self::NotRun(reason) | Self::Broken(reason)) = self;
+        reason
     }
 }
 
@@ -190,7 +199,7 @@ impl From<TrySendError<message::Request>> for SendError {
         let text = outpost_proto::text::with_causes(&error);
         match unsent {
             Some(request) => Self::NotSent(Box::new(request), text),
-            None if was_not_run(&error) || probes::is_broken(Rule::NoSecondAttempt) => Self::NotRun(text),
+            None if was_not_run(&error) || probes::is_broken(SafetyRule::NoSecondAttempt) => Self::NotRun(text),
             None => Self::Broken(text),
         }
     }
@@ -202,19 +211,19 @@ impl Link {
             authority: cluster_check::authority(&node, cluster),
             node,
             address,
-            streams: Opaque::new(KeptConnection::new()),
-            mux: KeptConnection::new(),
-            bulk: KeptConnection::new(),
+            streams: Opaque::new(ManagedConnection::new()),
+            mux: ManagedConnection::new(),
+            bulk: ManagedConnection::new(),
             in_flight: AtomicUsize::new(0),
             latency: AtomicU32::new(0),
-            responded: AtomicU64::new(0),
-            heard: Arc::default(),
-            made: Instant::now(),
+            last_response: AtomicU64::new(0),
+            last_read: Arc::default(),
+            created_at: Instant::now(),
             trust: Opaque::new(trust),
         })
     }
 
-    /// Returns whether a call would be refused at once.
+    /// Returns `true` if the link is down, in which case calls fail immediately.
     pub(crate) fn is_down(&self) -> bool {
         self.streams.is_down() || self.mux.is_down()
     }
@@ -224,177 +233,196 @@ impl Link {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Returns the name and the state of each connection.
-    pub(crate) fn connections(&self) -> [(&'static str, Connections); 3] {
-        [("mux", self.mux.look()), ("bulk", self.bulk.look()), ("streams", self.streams.look())]
+    /// Returns the name and statistics of each connection.
+    pub(crate) fn connections(&self) -> [(&'static str, ConnectionStats); 3] {
+        [("mux", self.mux.stats()), ("bulk", self.bulk.stats()), ("streams", self.streams.stats())]
     }
 
-    /// Returns the time that one more call is expected to wait: the node's latency times its load (after Finagle's "peak
-    /// EWMA" balancer). An idle node's latency is halved each second; otherwise a node that was slow once would never be
-    /// called again.
+    /// Returns the load balancing cost of sending one more call to this node.
+    ///
+    /// The cost is the latency multiplied by the load, as in Finagle's "peak EWMA" load balancer. The latency of an
+    /// idle node is halved every second, so that a node that was slow once is eventually tried again.
     pub(crate) fn cost(&self) -> u64 {
         self.latency() * (self.in_flight.load(Ordering::Relaxed) as u64 + 1)
     }
 
-    /// Returns the node's response time in microseconds, at least 1. A node that has calls and is silent counts as slow as
-    /// its silence is long. Otherwise a dead node would soon seem the fastest, and get all calls.
+    /// Returns the estimated response time of the node in microseconds. The result is at least 1.
+    ///
+    /// If the node has calls in flight but has gone silent, the estimate grows with the length of the silence. Without
+    /// this, a dead node would soon appear to be the fastest and attract all traffic.
     pub(crate) fn latency(&self) -> u64 {
-        let responded = self.responded.load(Ordering::Relaxed);
-        let heard = self.heard.load(Ordering::Relaxed);
+        let last_response = self.last_response.load(Ordering::Relaxed);
+        let last_read = self.last_read.load(Ordering::Relaxed);
         let age = self.age();
         let took = u64::from(self.latency.load(Ordering::Relaxed));
-        let silent = age.saturating_sub(responded.max(heard));
-        let takes = match self.in_flight() {
-            0 => took >> (age.saturating_sub(responded) / 1000).min(63),
-            // The node is alive, and its calls take long. It sends nothing more until the next probe.
-            _ if heard > responded && silent < ASKED_AGAIN => took,
+        let silent = age.saturating_sub(last_response.max(last_read));
+        let estimate = match self.in_flight() {
+            // Halve the estimate for every idle second. The shift is capped because shifting by 64 or more overflows.
+            0 => took >> (age.saturating_sub(last_response) / 1000).min(63),
+            // The node is acknowledging pings, so it is alive and merely running slow calls. We don't expect any more
+            // data until the next ping.
+            _ if last_read > last_response && silent < MAX_SILENCE_MS => took,
             _ => took.max(silent * 1000),
         };
-        takes.max(1)
+        estimate.max(1)
     }
 
-    /// Returns whether the node has left a probe unanswered while a call waited for `waited`. A slow method does not cause that.
+    /// Returns `true` if the node missed a keepalive ping while the caller was waiting. `waited` is the duration of
+    /// that wait. This distinguishes an unresponsive node from a slow method.
     pub(crate) fn was_silent_for(&self, waited: Duration) -> bool {
-        let last_sign = self.responded.load(Ordering::Relaxed).max(self.heard.load(Ordering::Relaxed));
-        let silent = self.age().saturating_sub(last_sign);
-        silent.min(waited.as_millis() as u64) >= ASKED_AGAIN
+        let last_activity = self.last_response.load(Ordering::Relaxed).max(self.last_read.load(Ordering::Relaxed));
+        let silent = self.age().saturating_sub(last_activity);
+        silent.min(waited.as_millis() as u64) >= MAX_SILENCE_MS
     }
 
-    /// Sends a request and returns the answer; of a large answer or a stream, the head. `way` tells the peer how the
-    /// request came here. `unary` says that each side sends a single message.
+    /// Sends a request to the peer and returns its response.
+    ///
+    /// For large or streaming responses, this returns as soon as the headers have been received. `arrival` is the
+    /// routing metadata to pass to the peer, and `unary` indicates that both the request and the response consist of a
+    /// single message.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the call at the peer.
+    /// Dropping the future cancels the call on the peer.
     pub(crate) async fn send(
         &self,
         module: &ModuleName,
         request: message::Request,
-        way: Arrival,
+        arrival: ForwardedContext,
         unary: bool,
     ) -> Result<message::Response, SendError> {
         let _counted = CountGuard::new(&self.in_flight);
         match unary {
-            true => self.carry(module, request, way).await,
-            false => outgoing_stream::send(request, |request| self.stream(request, way)).await,
+            true => self.send_unary(module, request, arrival).await,
+            false => outgoing_stream::send(request, |request| self.stream(request, arrival)).await,
         }
     }
 
-    /// Sends a request on the shared stream if it is small, and on a stream of its own otherwise.
-    async fn carry(
+    /// Sends a unary request over the mux stream, falling back to a dedicated stream if it is too large.
+    async fn send_unary(
         &self,
         module: &ModuleName,
         request: message::Request,
-        way: Arrival,
+        arrival: ForwardedContext,
     ) -> Result<message::Response, SendError> {
-        let mux = match self.mux.get(MuxClient::takes_calls).await {
+        // Get the connection before consuming the body, so that the request can be handed back intact if the link is
+        // down.
+        let mux = match self.mux.get(MuxClient::accepts_calls).await {
             Ok(mux) if frame::fits(request.headers()) => mux,
-            Ok(_) => return self.stream(request, way).await,
+            Ok(_) => return self.stream(request, arrival).await,
             Err(error) => return Err(SendError::NotSent(Box::new(request), error.to_string())),
         };
         let (parts, body) = request.into_parts();
         let body = match frame::request_body(body, Lane::Small).await {
             Ok(frame::RequestBody::Whole(body)) => body,
             Ok(frame::RequestBody::Larger(body)) => {
-                return self.stream(message::Request::from_parts(parts, body), way).await;
+                return self.stream(message::Request::from_parts(parts, body), arrival).await;
             }
             Err(status) => return Err(SendError::NotRun(status.message().to_owned())),
         };
-        let carried = match parts.uri.path_and_query() {
+        let result = match parts.uri.path_and_query() {
             Some(path) => {
-                let call = EncodedCall::new(&frame::call(path, &parts.headers, body.clone(), way));
-                self.carried(&mux, module, call).await
+                let call = EncodedCall::new(&frame::call(path, &parts.headers, body.clone(), arrival));
+                self.send_muxed(&mux, module, call).await
             }
             None => None,
         };
-        match carried {
+        match result {
             Some(Ok(MuxResponse::Reply(mux_reply))) => {
                 frame::response(mux_reply).map_err(|malformed| SendError::Broken(malformed.to_string()))
             }
             Some(Ok(MuxResponse::Fetched(response))) => Ok(response),
             Some(Err(send_error)) => Err(send_error),
-            // The shared stream takes no more calls.
-            None => self.stream(message::Request::from_parts(parts, Body::new(Full::new(body))), way).await,
+            // The mux stream is full or no longer accepts calls.
+            None => self.stream(message::Request::from_parts(parts, Body::new(Full::new(body))), arrival).await,
         }
     }
 
-    /// Sends a call on the shared stream of its lane. Returns `None` if that stream cannot take the call at once.
+    /// Sends a call over the mux stream for its lane. Returns `None` if that stream cannot accept the call immediately.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the call at the peer.
+    /// Dropping the future cancels the call on the peer.
     pub(crate) async fn call(&self, module: &ModuleName, call: EncodedCall) -> Option<Result<MuxResponse, SendError>> {
         let connection = match call.lane {
             Lane::Small => &self.mux,
             Lane::Bulk => &self.bulk,
         };
-        let Some(mux) = connection.now(MuxClient::takes_calls) else {
-            // This call goes another way, and the next one finds the connection.
-            connection.wanted.notify_one();
+        let Some(mux) = connection.now(MuxClient::accepts_calls) else {
+            // Let the caller fall back to the general path, but start connecting now so that later calls can use this
+            // lane.
+            connection.demand.notify_one();
             return None;
         };
         let _counted = CountGuard::new(&self.in_flight);
-        self.carried(&mux, module, call).await
+        self.send_muxed(&mux, module, call).await
     }
 
-    /// Sends a call on the shared stream. Returns `None` if that stream takes no more calls.
-    async fn carried(
+    /// Sends a call over the given mux stream. Returns `None` if the stream is full or no longer accepts calls.
+    async fn send_muxed(
         &self,
         mux: &MuxClient,
         module: &ModuleName,
         call: EncodedCall,
     ) -> Option<Result<MuxResponse, SendError>> {
-        let began = Instant::now();
+        let started = Instant::now();
         Some(match mux.call(module, call).await? {
             MuxOutcome::Responded(response) => {
-                self.observe(began.elapsed());
+                self.observe(started.elapsed());
                 Ok(MuxResponse::Reply(response))
             }
-            MuxOutcome::Parcel { token, unfetched } => {
-                self.observe(began.elapsed());
-                // Boxed, so that other calls do not pay for the size of this future.
+            MuxOutcome::LargeResponse { token, unfetched } => {
+                self.observe(started.elapsed());
+                // Box this rare path so that it doesn't increase the size of the future for every call.
                 let response = Box::pin(self.fetch(token)).await;
                 if response.is_ok() {
                     unfetched.fetched();
                 }
                 response.map(MuxResponse::Fetched)
             }
-            MuxOutcome::NotRun(why) => Err(SendError::NotRun(why)),
-            MuxOutcome::Broken(why) if probes::is_broken(Rule::NoSecondAttempt) => Err(SendError::NotRun(why)),
-            MuxOutcome::Broken(why) => Err(SendError::Broken(why)),
+            MuxOutcome::NotRun(reason) => Err(SendError::NotRun(reason)),
+            MuxOutcome::Broken(reason) if probes::is_broken(SafetyRule::NoSecondAttempt) => {
+                Err(SendError::NotRun(reason))
+            }
+            MuxOutcome::Broken(reason) => Err(SendError::Broken(reason)),
         })
     }
 
-    /// Fetches an answer that was too large for the shared stream.
+    /// Fetches a response that was too large for the mux stream.
     async fn fetch(&self, token: u64) -> Result<message::Response, SendError> {
         let mut request = message::Request::new(Body::empty());
-        *request.uri_mut() = format!("{PARCELS}{token}").parse().expect("a number makes a path");
+        *request.uri_mut() =
+            format!("{LARGE_RESPONSES_PATH}{token}").parse().expect("a number is a valid path segment");
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        match self.stream(request, Arrival::default()).await {
+        match self.stream(request, ForwardedContext::default()).await {
             Ok(response) if response.status() == StatusCode::GONE => {
-                Err(SendError::Broken("the answer was not fetched in time".to_owned()))
+                Err(SendError::Broken("large response expired before it could be fetched".to_owned()))
             }
             Ok(response) => Ok(response),
-            // The call itself has run, so a failed fetch must not report it as not run.
+            // The call has already run, so a failed fetch must never be reported as safe to retry.
             Err(send_error) => Err(SendError::Broken(send_error.reason())),
         }
     }
 
-    /// Sends a request on a stream of its own.
-    async fn stream(&self, request: message::Request, way: Arrival) -> Result<message::Response, SendError> {
-        let began = Instant::now();
-        let response = self.exchange(request, way).await?;
-        self.observe(began.elapsed());
+    /// Sends a request on a dedicated stream and records its latency.
+    async fn stream(
+        &self,
+        request: message::Request,
+        arrival: ForwardedContext,
+    ) -> Result<message::Response, SendError> {
+        let started = Instant::now();
+        let response = self.exchange(request, arrival).await?;
+        self.observe(started.elapsed());
         Ok(response)
     }
 
-    /// Sends a request whose duration says nothing about the node, on a stream of its own.
+    /// Sends a request on a dedicated stream without updating the latency estimate.
     pub(crate) async fn exchange(
         &self,
         mut request: message::Request,
-        way: Arrival,
+        arrival: ForwardedContext,
     ) -> Result<message::Response, SendError> {
         let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         address(&mut request, &self.authority, path);
-        arrival::write_arrival(request.headers_mut(), way);
+        arrival::write_forwarded_context(request.headers_mut(), arrival);
         let mut sender = match self.streams.get(is_open).await {
             Ok(sender) => sender,
             Err(error) => return Err(SendError::NotSent(Box::new(request), error.to_string())),
@@ -402,64 +430,68 @@ impl Link {
         Ok(sender.try_send_request(request).await?.map(ReceivedBody::of_stream))
     }
 
-    /// Updates the latency. A slow answer counts at once, a fast one only by an eighth: otherwise many callers, one after
-    /// the other, would find out that a node has become slow.
+    /// Records a latency sample.
+    ///
+    /// A slower sample raises the estimate to that value immediately, while a faster sample only lowers it by an eighth
+    /// of the difference. This lets the load balancer avoid a slow node before many callers are affected.
     fn observe(&self, took: Duration) {
         let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
+        // Concurrent updates can overwrite each other, which is acceptable for an estimate.
         let before = self.latency.load(Ordering::Relaxed);
         let now = if took > before { took } else { before - (before - took) / 8 };
         self.latency.store(now, Ordering::Relaxed);
-        self.responded.store(self.age(), Ordering::Relaxed);
+        self.last_response.store(self.age(), Ordering::Relaxed);
     }
 
     fn age(&self) -> u64 {
-        millis_since(self.made)
+        millis_since(self.created_at)
     }
 
     async fn keep_connected(self: Arc<Self>) {
-        // A connection ends when its last sender is dropped.
+        // Retiring the streams connection is just `drop`, because hyper closes it once the last sender is gone.
         let streams =
             self.streams.keep(&self, |link| connect(link, StreamExecutor::default(), None).boxed(), is_open, drop);
         let [small, bulk] = [&self.mux, &self.bulk]
-            .map(|lane| lane.keep(&self, |link| open_mux(link).boxed(), MuxClient::takes_calls, |it| it.retire()));
+            .map(|lane| lane.keep(&self, |link| open_mux(link).boxed(), MuxClient::accepts_calls, |it| it.retire()));
         tokio::join!(streams, small, bulk);
     }
 }
 
-impl<T: Clone> KeptConnection<T> {
+impl<T: Clone> ManagedConnection<T> {
     fn new() -> Self {
         Self {
-            state: watch::Sender::new(State::Connecting),
-            made: AtomicU64::new(0),
+            state: watch::Sender::new(ConnectionState::Connecting),
+            established: AtomicU64::new(0),
             failed: AtomicU64::new(0),
-            wanted: Notify::new(),
+            demand: Notify::new(),
         }
     }
 
     fn is_down(&self) -> bool {
-        matches!(&*self.state.borrow(), State::Down(_))
+        matches!(&*self.state.borrow(), ConnectionState::Down(_))
     }
 
-    /// Returns the connection if it is up and good.
-    fn now(&self, is_good: impl Fn(&T) -> bool) -> Option<T> {
+    /// Returns the connection if it is currently up and usable.
+    fn now(&self, is_usable: impl Fn(&T) -> bool) -> Option<T> {
         match &*self.state.borrow() {
-            State::Up(up) if is_good(up) => Some(up.clone()),
+            ConnectionState::Up(up) if is_usable(up) => Some(up.clone()),
             _ => None,
         }
     }
 
-    /// Waits while the connection is being made. Fails at once if the last attempt failed.
-    async fn get(&self, is_good: impl Fn(&T) -> bool) -> Result<T, Arc<LinkError>> {
-        // The common case needs no subscription.
-        if let Some(up) = self.now(&is_good) {
+    /// Returns the connection, waiting for it to be established if necessary. Fails immediately if the last connection
+    /// attempt failed.
+    async fn get(&self, is_usable: impl Fn(&T) -> bool) -> Result<T, Arc<LinkError>> {
+        // Fast path: avoid subscribing to the watch channel if the connection is already up.
+        if let Some(up) = self.now(&is_usable) {
             return Ok(up);
         }
         let mut watched = self.state.subscribe();
         loop {
             match &*watched.borrow_and_update() {
-                State::Up(up) if is_good(up) => return Ok(up.clone()),
-                State::Down(why) => return Err(Arc::clone(why)),
-                State::Up(_) | State::Connecting => self.wanted.notify_one(),
+                ConnectionState::Up(up) if is_usable(up) => return Ok(up.clone()),
+                ConnectionState::Down(reason) => return Err(Arc::clone(reason)),
+                ConnectionState::Up(_) | ConnectionState::Connecting => self.demand.notify_one(),
             }
             if watched.changed().await.is_err() {
                 return Err(Arc::new(LinkError::Stopping));
@@ -467,151 +499,164 @@ impl<T: Clone> KeptConnection<T> {
         }
     }
 
-    /// Keeps a connection open, from the first call on. `connect` makes one. A connection that is no longer good, or is
-    /// about to expire, is replaced, and `retire` ends its use.
+    /// Opens the connection when the first call needs it, and maintains it from then on.
+    ///
+    /// New connections are opened with `connect`. When a connection becomes unusable or is about to expire, it is
+    /// replaced and passed to `retire`.
     async fn keep(
         &self,
         link: &Link,
         connect: for<'a> fn(&'a Link) -> ConnectFuture<'a, T>,
-        is_good: fn(&T) -> bool,
+        is_usable: fn(&T) -> bool,
         retire: fn(T),
     ) {
-        // However this future ends, nobody may wait for a connection any more.
-        let _ending = KeeperGuard(self);
-        self.wanted.notified().await;
+        // Wake up any callers still waiting for a connection if this future is dropped or panics.
+        let _ending = CloseOnDrop(self);
+        self.demand.notified().await;
         let mut failures = 0_u32;
-        // `leaving` holds connections with calls in flight. `last` is still used, until its replacement is up.
-        let mut leaving = FuturesUnordered::new();
+        // `draining` holds retired connections that still have calls in flight. `last` is an expiring connection that
+        // stays in use until its replacement is up.
+        let mut draining = FuturesUnordered::new();
         let mut last: Option<T> = None;
         loop {
-            match beside(&mut leaving, connect(link)).await {
-                Ok(NewConnection { up, mut connection, mut until }) => {
+            match await_while_draining(&mut draining, connect(link)).await {
+                Ok(NewConnection { up, mut connection, mut lifetime }) => {
                     tracing::debug!(peer_node_id = %link.node, address = %link.address, "connected");
-                    self.made.fetch_add(1, Ordering::Relaxed);
+                    self.established.fetch_add(1, Ordering::Relaxed);
                     let since = Instant::now();
-                    self.state.send_replace(State::Up(up.clone()));
+                    self.state.send_replace(ConnectionState::Up(up.clone()));
+                    // Retire the previous connection only after publishing its replacement, so that callers always find
+                    // a usable one.
                     if let Some(last) = last.take() {
                         retire(last);
                     }
                     let ended = loop {
                         tokio::select! {
-                            // The connection comes last, since it may always have something to do.
+                            // Poll the connection last, since it may always have work to do and would starve the other
+                            // branches.
                             biased;
-                            passes = until.passes() => break match passes {
-                                LifetimeEvent::Renew => Retirement::Renew,
-                                LifetimeEvent::NoMore | LifetimeEvent::Over => Retirement::NoMore,
+                            next_event = lifetime.next_event() => break match next_event {
+                                LifetimeEvent::Renew => RetireReason::Renew,
+                                LifetimeEvent::Drain | LifetimeEvent::Close => RetireReason::Drain,
                             },
-                            Some(()) = leaving.next() => {}
-                            // The peer takes no more calls, and still answers earlier ones.
-                            () = self.wanted.notified() => if !is_good(&up) {
-                                break Retirement::NoMore;
+                            Some(()) = draining.next() => {}
+                            // A caller may have found that the peer stopped accepting calls, even though the connection
+                            // is still open for earlier ones.
+                            () = self.demand.notified() => if !is_usable(&up) {
+                                break RetireReason::Drain;
                             },
-                            // After a panic, all that is known is that the connection is gone.
+                            // Treat a panic in the connection task as a closed connection.
                             error = AssertUnwindSafe(&mut connection).catch_unwind() => {
-                                break Retirement::Ended(error.unwrap_or(None));
+                                break RetireReason::Ended(error.unwrap_or(None));
                             }
                         }
                     };
                     let lasted = since.elapsed() >= STABLE_AFTER;
-                    if !matches!(ended, Retirement::Ended(_)) {
-                        tracing::debug!(peer_node_id = %link.node, "the connection is to be replaced");
-                        leaving.push(run_out(connection));
+                    if !matches!(ended, RetireReason::Ended(_)) {
+                        tracing::debug!(peer_node_id = %link.node, "replacing connection");
+                        draining.push(drain(connection));
                     }
                     let error = match ended {
-                        Retirement::Renew if lasted => {
+                        RetireReason::Renew if lasted => {
                             last = Some(up);
                             continue;
                         }
-                        Retirement::Renew | Retirement::NoMore => {
+                        RetireReason::Renew | RetireReason::Drain => {
                             retire(up);
                             None
                         }
-                        Retirement::Ended(error) => error,
+                        RetireReason::Ended(error) => error,
                     };
                     let text = error.as_ref().map(ToString::to_string);
-                    tracing::debug!(peer_node_id = %link.node, error = text, "the connection ended");
+                    tracing::debug!(peer_node_id = %link.node, error = text, "connection closed");
                     if lasted {
                         failures = 0;
-                        self.state.send_replace(State::Connecting);
+                        self.state.send_replace(ConnectionState::Connecting);
                         continue;
                     }
-                    // The peer may be about to end: calls should go elsewhere instead of waiting for it.
-                    let why = error.unwrap_or(LinkError::ShortLived);
-                    self.state.send_replace(State::Down(why.into()));
+                    // A short-lived connection suggests that the peer is shutting down. Mark the link as down so that
+                    // calls go elsewhere instead of waiting.
+                    let reason = error.unwrap_or(LinkError::ShortLived);
+                    self.state.send_replace(ConnectionState::Down(reason.into()));
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    tracing::debug!(peer_node_id = %link.node, address = %link.address, error = text, "can't connect");
+                    tracing::debug!(peer_node_id = %link.node, address = %link.address, error = text, "failed to connect");
                     self.failed.fetch_add(1, Ordering::Relaxed);
-                    // The previous connection was to be replaced before it expired, so it still serves for a while.
-                    if !last.as_ref().is_some_and(is_good) {
+                    // Renewal starts before the previous connection expires, so keep using that connection for as long
+                    // as it works.
+                    if !last.as_ref().is_some_and(is_usable) {
                         if let Some(last) = last.take() {
                             retire(last);
                         }
-                        self.state.send_replace(State::Down(error.into()));
+                        self.state.send_replace(ConnectionState::Down(error.into()));
                     }
                 }
             }
-            // Nodes that lost the same peer should not all reconnect at once.
+            // Add jitter so that nodes that lost the same peer don't all reconnect at the same time.
             failures = failures.saturating_add(1);
-            beside(&mut leaving, sleep(RECONNECT.jittered(failures))).await;
+            await_while_draining(&mut draining, sleep(RECONNECT.jittered(failures))).await;
         }
     }
 
-    fn look(&self) -> Connections {
-        Connections {
-            up: matches!(&*self.state.borrow(), State::Up(_)),
-            made: self.made.load(Ordering::Relaxed),
+    fn stats(&self) -> ConnectionStats {
+        ConnectionStats {
+            up: matches!(&*self.state.borrow(), ConnectionState::Up(_)),
+            established: self.established.load(Ordering::Relaxed),
             failed: self.failed.load(Ordering::Relaxed),
         }
     }
 
     fn close(&self) {
-        self.state.send_replace(State::Down(Arc::new(LinkError::PeerGone)));
+        self.state.send_replace(ConnectionState::Down(Arc::new(LinkError::PeerGone)));
     }
 }
 
-/// The state and the counters of one of a link's connections.
+/// State and counters for one of a link's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Connections {
+pub(crate) struct ConnectionStats {
     pub(crate) up: bool,
-    /// How often the connection was made.
-    pub(crate) made: u64,
-    /// How often the connection could not be made.
+    /// Number of successful connection attempts.
+    pub(crate) established: u64,
+    /// Number of failed connection attempts.
     pub(crate) failed: u64,
 }
 
-struct KeeperGuard<'a, T: Clone>(&'a KeptConnection<T>);
+/// Marks the connection as down when dropped.
+struct CloseOnDrop<'a, T: Clone>(&'a ManagedConnection<T>);
 
-impl<T: Clone> Drop for KeeperGuard<'_, T> {
+impl<T: Clone> Drop for CloseOnDrop<'_, T> {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
-/// The reasons why new calls stop using a connection.
-enum Retirement {
-    /// The connection is about to expire, and serves until its replacement is up.
+/// The reason a connection is no longer used for new calls.
+enum RetireReason {
+    /// The connection is about to expire, but can be used until its replacement is up.
     Renew,
-    /// The connection takes no more calls.
-    NoMore,
-    /// The connection ended, with this error if there was one.
+    /// The connection no longer accepts new calls.
+    Drain,
+    /// The connection was closed, possibly with an error.
     Ended(Option<LinkError>),
 }
 
-/// Waits for a future, and drives connections with calls in flight meanwhile.
-async fn beside<T>(leaving: &mut FuturesUnordered<BoxFuture<'static, ()>>, waited: impl Future<Output = T>) -> T {
+/// Awaits a future while continuing to drive the draining connections.
+async fn await_while_draining<T>(
+    draining: &mut FuturesUnordered<BoxFuture<'static, ()>>,
+    waited: impl Future<Output = T>,
+) -> T {
     let mut waited = pin!(waited);
     loop {
         tokio::select! {
             waited = &mut waited => return waited,
-            Some(()) = leaving.next() => {}
+            Some(()) = draining.next() => {}
         }
     }
 }
 
-/// Drives a connection until its last call has ended, or its certificates have expired.
-fn run_out(connection: ConnectionFuture) -> BoxFuture<'static, ()> {
+/// Drives a retired connection until its last call completes or its certificates expire.
+fn drain(connection: ConnectionFuture) -> BoxFuture<'static, ()> {
     AssertUnwindSafe(connection).catch_unwind().map(drop).boxed()
 }
 
@@ -619,68 +664,70 @@ fn is_open(sender: &Sender) -> bool {
     !sender.is_closed()
 }
 
-/// The future that drives a connection. It returns why the connection ended.
+/// A future that drives a connection and resolves to the error that closed it, if any.
 type ConnectionFuture = BoxFuture<'static, Option<LinkError>>;
 
-/// A new connection: what callers use, the future that drives it, and how long it may last.
+/// A newly established connection, along with the future that drives it and its certificate lifetime.
 struct NewConnection<T> {
     up: T,
     connection: ConnectionFuture,
-    until: ConnectionLifetime,
+    lifetime: ConnectionLifetime,
 }
 
 type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, LinkError>>;
 
-/// Makes a connection with a shared stream.
+/// Connects to the peer and opens a mux stream.
 async fn open_mux(link: &Link) -> Result<NewConnection<MuxClient>, LinkError> {
-    // Writes wait for a turn of other tasks, since callers that just got their answers have more calls to send.
+    // Yield before each write. Callers that have just received a response are likely to send another call, which can
+    // then share the write.
     let turn = YieldOnce::default();
-    let opened = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
-    let NewConnection { up: mut sender, mut connection, until } = opened;
-    let inward = PollLoop::with(turn);
+    let opened = connect(link, StreamExecutor::attached(), Some(turn.clone())).await?;
+    let NewConnection { up: mut sender, mut connection, lifetime } = opened;
+    let poll_loop = PollLoop::with(turn);
     let mux = MuxClient::default();
     let mut request = message::Request::new(Body::new(mux.requests()));
-    address(&mut request, &link.authority, PathAndQuery::from_static(CARRY));
+    address(&mut request, &link.authority, PathAndQuery::from_static(MUX_PATH));
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
-    let opening = timeout(CONNECT_LIMIT, sender.send_request(request));
+    let opening = timeout(CONNECT_TIMEOUT, sender.send_request(request));
+    // Nothing else is driving the connection yet, so we have to poll it while waiting for the response headers.
     let responses = tokio::select! {
-        opened = opening => responses(opened.map_err(|_| LinkError::ResponseTimeout(CONNECT_LIMIT))??)?,
-        error = poll_fn(|cx| inward.poll(cx, |cx| connection.poll_unpin(cx))) => {
+        opened = opening => responses(opened.map_err(|_| LinkError::ResponseTimeout(CONNECT_TIMEOUT))??)?,
+        error = poll_fn(|cx| poll_loop.poll(cx, |cx| connection.poll_unpin(cx))) => {
             return Err(error.unwrap_or(LinkError::Closed));
         }
     };
-    let mut connection = holding(sender, connection).boxed();
-    // However this future ends, even with the node itself, no call keeps waiting.
+    let mut connection = hold_sender(sender, connection).boxed();
+    // Fail all pending calls if this future is dropped, for example when the node shuts down.
     let closing = MuxGuard(mux.clone());
     let running = async move {
         let MuxGuard(mux) = &closing;
-        let mut taking = pin!(mux.take(responses));
-        let why = tokio::select! {
+        let mut receiving = pin!(mux.take(responses));
+        let reason = tokio::select! {
             biased;
-            why = &mut taking => why,
+            reason = &mut receiving => reason,
             error = &mut connection => match error {
-                // Answers that arrived before the end count.
-                Some(error) => taking.now_or_never().unwrap_or(error),
-                // The peer takes no more streams on this connection, and ends the shared stream after its last call.
-                None => taking.await,
+                // Deliver any responses that arrived before the connection failed.
+                Some(error) => receiving.now_or_never().unwrap_or(error),
+                // This is a graceful shutdown. The peer will close the mux stream after responding to the last call.
+                None => receiving.await,
             }
         };
-        mux.close(None, &why.to_string());
-        Some(why)
+        mux.close(None, &reason.to_string());
+        Some(reason)
     };
-    Ok(NewConnection { up: mux, connection: inward.around(running).boxed(), until })
+    Ok(NewConnection { up: mux, connection: poll_loop.around(running).boxed(), lifetime })
 }
 
-/// Holds the sender until the connection ends, since a connection without a sender ends at once.
-async fn holding(sender: Sender, connection: ConnectionFuture) -> Option<LinkError> {
+/// Keeps the sender alive until the connection closes. hyper shuts down a connection as soon as it has no senders.
+async fn hold_sender(sender: Sender, connection: ConnectionFuture) -> Option<LinkError> {
     let ended = connection.await;
     drop(sender);
     ended
 }
 
-/// Returns the answers to [`CARRY`], or the status if the peer sent only that.
-fn responses(response: http::Response<Incoming>) -> Result<Streaming<CarryResponse>, Status> {
+/// Decodes the response to [`MUX_PATH`] as a message stream, or returns the error from a trailers-only response.
+fn responses(response: http::Response<Incoming>) -> Result<Streaming<MultiplexResponse>, Status> {
     match Status::from_header_map(response.headers()) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => {
@@ -690,14 +737,15 @@ fn responses(response: http::Response<Incoming>) -> Result<Streaming<CarryRespon
     }
 }
 
-/// Makes `request` an HTTP/2 request to a node.
+/// Sets the URI, method and version for an HTTP/2 request to another node.
 fn address(request: &mut message::Request, authority: &Authority, path: PathAndQuery) {
     let uri = uri::Builder::new().scheme("http").authority(authority.clone()).path_and_query(path).build();
-    *request.uri_mut() = uri.expect("all parts are there");
+    *request.uri_mut() = uri.expect("scheme, authority and path are all set");
     *request.method_mut() = Method::POST;
     *request.version_mut() = Version::HTTP_2;
 }
 
+/// Closes the mux client when dropped.
 struct MuxGuard(MuxClient);
 
 impl Drop for MuxGuard {
@@ -712,43 +760,44 @@ async fn connect(
     turn: Option<YieldOnce>,
 ) -> Result<NewConnection<Sender>, LinkError> {
     let connecting = async {
-        let (stream, until) = link.trust.connect(link.address, Some(&link.node)).await?;
-        let heard = Arc::clone(&link.heard);
-        let made = link.made;
-        let stream = InspectReader::new(stream, move |_| heard.store(millis_since(made), Ordering::Relaxed));
+        let (stream, lifetime) = link.trust.connect(link.address, Some(&link.node)).await?;
+        let last_read = Arc::clone(&link.last_read);
+        // Record every read, so that ping acknowledgements also count as a sign of life.
+        let created_at = link.created_at;
+        let stream = InspectReader::new(stream, move |_| last_read.store(millis_since(created_at), Ordering::Relaxed));
         let (up, connection) = http2::Builder::new(streams.clone())
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(MAX_IN_A_FRAME)
+            .max_frame_size(MAX_FRAME_SIZE)
             .max_header_list_size(MAX_HEADERS)
-            .max_concurrent_reset_streams(MAX_FORGOTTEN)
-            // By default, 1,024 frames for streams that are no longer remembered end the connection.
+            .max_concurrent_reset_streams(MAX_RESET_STREAMS)
+            // By default, h2 closes the connection after 1,024 frames for streams that it no longer tracks.
             .max_local_error_reset_streams(None)
-            .keep_alive_interval(PROBE_AFTER)
-            .keep_alive_timeout(PROBE_LIMIT)
+            .keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(CoalescedWrites::new(stream, turn)))
             .await?;
         let connection = ConnectionTask::new(connection, streams).map(|ended| ended.err().map(LinkError::Http)).boxed();
-        Ok(NewConnection { up, connection, until })
+        Ok(NewConnection { up, connection, lifetime })
     };
-    timeout(CONNECT_LIMIT, connecting).await.map_err(|_| LinkError::ConnectTimeout(CONNECT_LIMIT))?
+    timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| LinkError::ConnectTimeout(CONNECT_TIMEOUT))?
 }
 
 fn millis_since(moment: Instant) -> u64 {
     u64::try_from(moment.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns whether no part of the request was processed. HTTP/2 guarantees that for a stream that was refused, and for one
-/// that came after the last stream that the peer looked at.
+/// Returns `true` if the peer is guaranteed not to have processed the request. In HTTP/2, this is the case for streams
+/// reset with `REFUSED_STREAM` and for streams above the last stream ID in a `GOAWAY` frame.
 fn was_not_run(error: &hyper::Error) -> bool {
     cause::<h2::Error>(error).is_some_and(|error| {
         error.reason() == Some(h2::Reason::REFUSED_STREAM) || (error.is_go_away() && error.is_remote())
     })
 }
 
-/// A guard that counts one call until it is dropped.
+/// Increments a counter on creation and decrements it on drop.
 pub(crate) struct CountGuard<'a>(&'a AtomicUsize);
 
 impl<'a> CountGuard<'a> {
@@ -764,11 +813,11 @@ impl Drop for CountGuard<'_> {
     }
 }
 
-/// The links of this node. Dropping them closes all connections.
+/// This node's links to its peers. All connections are closed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Links {
     trust: NodeTls,
-    /// The id of the nodes' cluster; empty if requests should not name it.
+    /// Cluster ID to include in requests, or an empty string to omit it.
     cluster: String,
     open: Mutex<OpenLinks>,
 }
@@ -779,7 +828,7 @@ struct OpenLinks {
     tasks: JoinSet<()>,
 }
 
-/// A link, and the task that keeps it connected.
+/// A link and the background task that maintains its connections.
 #[derive(Debug)]
 struct OpenLink {
     link: Arc<Link>,
@@ -791,7 +840,7 @@ impl Links {
         Self { trust, cluster, open: Mutex::default() }
     }
 
-    /// Returns the link to a node; a new link if the node's address has changed.
+    /// Returns the link to a node. A new link is created if none exists yet or if the node's address has changed.
     pub(crate) fn to(&self, node: &NodeId, address: SocketAddr) -> Arc<Link> {
         let OpenLinks { links, tasks } = &mut *self.open.lock();
         if let Some(OpenLink { link, .. }) = links.get(node)
@@ -801,27 +850,28 @@ impl Links {
         }
         let link = Link::new(node.clone(), address, self.trust.clone(), &self.cluster);
         let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
+        // If the address has changed, this drops the previous link, which closes its connections.
         links.insert(node.clone(), OpenLink { link: Arc::clone(&link), task });
-        // Removes the tasks that have ended.
+        // Reap finished tasks so that the `JoinSet` doesn't grow without bound.
         while tasks.try_join_next().is_some() {}
         link
     }
 
-    /// Returns all links, ordered by node.
+    /// Returns all links, sorted by node ID.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         let mut links: Vec<_> = self.open.lock().links.values().map(|open| Arc::clone(&open.link)).collect();
         links.sort_by(|a, b| a.node.cmp(&b.node));
         links
     }
 
-    /// Closes the links to nodes that are gone.
-    pub(crate) fn keep(&self, mut there: impl FnMut(&NodeId) -> bool) {
-        self.open.lock().links.retain(|node, _| there(node));
+    /// Closes the links to all nodes for which the predicate returns `false`.
+    pub(crate) fn keep(&self, mut is_member: impl FnMut(&NodeId) -> bool) {
+        self.open.lock().links.retain(|node, _| is_member(node));
     }
 }
 
 impl Drop for OpenLink {
-    /// Ends all waits for a connection.
+    /// Stops reconnecting and fails any calls that are waiting for a connection.
     fn drop(&mut self) {
         self.task.abort();
         self.link.streams.close();
@@ -837,7 +887,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn latency_estimate_forgives_slow_but_not_silent_node() {
+    async fn latency_estimate_decays_when_idle_and_grows_when_silent() {
         let links = Links::new(NodeTls::default(), String::new());
         let link = links.to(&NodeId::parse("b").unwrap(), "127.0.0.1:9".parse().unwrap());
         link.observe(Duration::from_millis(8));
@@ -848,14 +898,14 @@ mod tests {
         assert_eq!(link.latency(), 3_000_000);
         link.observe(Duration::from_millis(8));
         assert_eq!(link.latency(), 8000);
-        // The node has one call that takes long, and answers a probe.
+        // The node is running a slow call but still acknowledges a ping.
         advance(Duration::from_millis(600)).await;
         assert_eq!(link.latency(), 600_000);
-        link.heard.store(link.age(), Ordering::Relaxed);
+        link.last_read.store(link.age(), Ordering::Relaxed);
         advance(Duration::from_millis(600)).await;
         assert_eq!(link.latency(), 8000);
         advance(Duration::from_millis(600)).await;
-        assert_eq!(link.latency(), 1_200_000, "it has ceased to");
+        assert_eq!(link.latency(), 1_200_000, "estimate should grow once pings go unacknowledged");
         drop(called);
     }
 }

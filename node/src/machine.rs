@@ -1,10 +1,9 @@
-//! Gives a node access to its machine: clocks and the lease deadline that they measure, the disk, sockets, threads
-//! and hardware labels.
+//! Abstractions over the host machine: clocks, lease expiry, disk I/O, sockets, threads and hardware labels.
 //!
-//! With `--cfg outpost_simulation`, a simulated machine replaces the real one (`simulated`), and [`probes`] report
-//! to it.
+//! When built with `--cfg outpost_simulation`, these are backed by a simulated machine (see `simulated`), and
+//! [`probes`] report to the simulator.
 //!
-//! **Invariant:** no other room reads a clock, opens a socket or blocks on the disk by itself.
+//! **Invariant:** all other layers go through this module to read clocks, open sockets or block on the disk.
 
 pub(crate) mod clock;
 pub(crate) mod cluster_clock;
@@ -17,14 +16,14 @@ pub(crate) mod probes;
 #[doc(hidden)]
 pub(crate) mod simulated;
 mod switch;
-pub(crate) mod thread_line;
+pub(crate) mod thread_slot;
 mod threads;
 pub(crate) mod watchdog;
 
 pub(crate) use clock::CoarseInstant;
 pub(crate) use cluster_clock::{ClockVerdict, ClusterClock};
-pub(crate) use lease_end::LeaseEnd;
+pub(crate) use lease_end::LeaseExpiry;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
-pub use switch::Switch;
+pub use switch::NetworkSwitch;
 pub(crate) use switch::SwitchedTransport;
 pub(crate) use threads::{Runtimes, Threads};

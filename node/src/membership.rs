@@ -1,19 +1,19 @@
-//! Finds the other nodes: their names, their addresses, and what each reports about itself.
+//! Cluster membership: discovers other nodes and tracks their addresses and self-reported state.
 //!
 //! ```text
-//! seeds: list, file, DNS, Kubernetes ─┬─▶ gossip (chitchat) ─▶ core: decodes ─▶ Members: the newest process of each name
-//! this node's own Member ─────────────┘     └─▶ transport: encrypts the datagrams between nodes
+//! seeds: list, file, DNS, Kubernetes ─┬─▶ gossip (chitchat) ─▶ core: decodes ─▶ Members: the newest process per name
+//! the local node's Member ────────────┘     └─▶ transport: encrypts datagrams between nodes
 //! ```
 //!
-//! **Invariant:** gossip is a hint. It finds addresses, and reports early that a node is gone. It never decides who owns a
-//! module.
+//! **Invariant:** gossip is only a hint. It is used to discover addresses and to detect failed nodes early, but it
+//! never decides which node owns a module.
 
 mod core;
 mod discovery;
+mod duplicate_process;
 pub(crate) mod gossip;
 pub(crate) mod identity;
 pub(crate) mod own_address;
-mod rival;
 #[cfg(not(outpost_simulation))]
 mod transport;
 
@@ -29,63 +29,71 @@ use serde::{Deserialize, Serialize};
 use crate::security::TrustSummary;
 pub(crate) use discovery::Seeds;
 #[cfg(feature = "kubernetes-client")]
-pub(crate) use discovery::kubernetes::{ConnectError as KubernetesError, connect as kubernetes_client};
-pub(crate) use gossip::{Membership, Options};
-pub(crate) use identity::Identity;
-pub(crate) use outpost_placement::peer::{CallsInside, InstanceReport, Lifecycle, Stage};
+pub(crate) use discovery::kubernetes::{KubeClientError as KubernetesError, connect as kubernetes_client};
+pub(crate) use gossip::{GossipOptions, Membership};
+pub(crate) use identity::NodeIdentity;
+pub(crate) use outpost_placement::peer::{InFlightCalls, InstanceReport, InstanceStage, Lifecycle};
 
-/// The members as one node sees them: the newest process of each name. A new view shares the members that have not
-/// changed.
+/// The local node's view of the cluster. If several processes share a node name, only the newest is included.
+///
+/// Members are reference counted so that successive views can share unchanged entries.
 pub(crate) type Members = BTreeMap<NodeId, Arc<Member>>;
 
-/// A node, as it describes itself.
+/// The state that a node publishes about itself through gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
+    /// Distinguishes processes that share a node name. Increases with every restart.
     pub(crate) generation: u64,
-    /// The address at which other nodes reach the node, by TCP and UDP.
+    /// Address at which other nodes can reach this node, over both TCP and UDP.
     pub(crate) address: SocketAddr,
     /// Whether the failure detector considers the node alive.
     pub(crate) alive: bool,
-    /// Whether this node learned of the process only a few gossip rounds ago. The failure detector needs several heartbeats, so
-    /// a new process may be running although it is not `alive`.
+    /// Whether the process was first seen within the last few gossip rounds.
+    ///
+    /// The failure detector needs several heartbeats before it reports a process as `alive`, so a new process may be
+    /// running even though that flag is not set yet.
     pub(crate) is_new: bool,
     pub(crate) lifecycle: Lifecycle,
-    /// Whether the node's process was told to end.
-    pub(crate) ends: bool,
-    /// The address at which clients reach the node; empty before the node serves.
+    /// Whether the node has received a shutdown request.
+    pub(crate) shutting_down: bool,
+    /// Address of the client-facing listener. Empty until the node starts serving.
     pub(crate) ingress: String,
-    /// Whether the ingress speaks TLS.
+    /// Whether the ingress uses TLS.
     pub(crate) ingress_tls: bool,
-    /// The address of the admin API; empty if there is none.
+    /// Address of the admin API. Empty if the admin API is disabled.
     pub(crate) admin: String,
     pub(crate) application: String,
     pub(crate) version: String,
     pub(crate) protocol: ProtocolLevel,
     pub(crate) raft_id: RaftId,
-    /// Whether the node's log outlives its process.
+    /// Whether the node's Raft log is persisted across restarts.
     pub(crate) persistent: bool,
-    /// The id of the cluster that the node belongs to; empty before the node knows it.
+    /// ID of the cluster that the node belongs to. Empty until the node has joined.
     pub(crate) cluster: String,
-    /// The reason why the node does not trust its wall clock; empty if it does.
+    /// Why the node considers its wall clock unreliable. Empty if the clock is healthy.
     pub(crate) clock_problem: String,
     pub(crate) lease: LeaseHealth,
-    pub(crate) unready: Option<Unready>,
+    pub(crate) unready: Option<NotReadyReason>,
     pub(crate) labels: BTreeMap<String, String>,
-    /// The modules that the node hosts, each with the state of its instance. A shard is listed only if it has an error, or
-    /// if its move takes long. Only a few exclusive modules that serve are listed. The log knows the others.
+    /// Status of the module instances hosted on the node.
+    ///
+    /// To keep gossip messages small, a shard is only listed if it has an error or its move is slow. The list also caps
+    /// the number of exclusive modules that are serving. The placement log has the complete assignment.
     pub(crate) hosting: BTreeMap<ModuleName, InstanceReport>,
-    pub(crate) troubles: BTreeMap<ModuleName, Trouble>,
-    /// The calls a second and the KiB of the node's shards. The figures of a shard that has left fade out.
+    /// Health reports for the node's modules. Only modules that currently have problems are included.
+    pub(crate) module_health: BTreeMap<ModuleName, ModuleHealth>,
+    /// Load of each shard on the node, as calls per second and size in KiB. After a shard moves away, its values decay
+    /// gradually.
     pub(crate) shard_loads: BTreeMap<ModuleName, (u32, u32)>,
-    /// The external modules, as the node reaches them.
-    pub(crate) externals: BTreeMap<ModuleName, Reach>,
+    /// Reachability of each external module from this node.
+    pub(crate) externals: BTreeMap<ModuleName, Reachability>,
     pub(crate) pools: BTreeMap<ModuleName, PoolLoad>,
-    pub(crate) load: Load,
+    pub(crate) load: NodeLoad,
     pub(crate) trust: TrustSummary,
 }
 
 impl Member {
-    /// Creates a member of which nothing else is known.
+    /// Creates a member with default values for everything but the generation and address.
     pub(crate) fn new(generation: u64, address: SocketAddr) -> Self {
         Self {
             generation,
@@ -93,7 +101,7 @@ impl Member {
             alive: false,
             is_new: false,
             lifecycle: Lifecycle::default(),
-            ends: false,
+            shutting_down: false,
             ingress: String::new(),
             ingress_tls: false,
             admin: String::new(),
@@ -108,18 +116,18 @@ impl Member {
             unready: None,
             labels: BTreeMap::new(),
             hosting: BTreeMap::new(),
-            troubles: BTreeMap::new(),
+            module_health: BTreeMap::new(),
             shard_loads: BTreeMap::new(),
             externals: BTreeMap::new(),
             pools: BTreeMap::new(),
-            load: Load::default(),
+            load: NodeLoad::default(),
             trust: TrustSummary::default(),
         }
     }
 
-    /// Returns whether the node is alive, and neither draining nor stopping.
+    /// Returns `true` if the node is alive and is neither draining nor shutting down.
     pub(crate) fn is_available(&self) -> bool {
-        self.alive && !self.ends && matches!(self.lifecycle, Lifecycle::Joining | Lifecycle::Ready)
+        self.alive && !self.shutting_down && matches!(self.lifecycle, Lifecycle::Joining | Lifecycle::Ready)
     }
 }
 
@@ -145,94 +153,99 @@ impl Peer for Member {
     }
 
     fn serves(&self, module: &ModuleName) -> bool {
-        self.hosting.get(module).is_some_and(|hosted| hosted.state == Stage::Serving)
+        self.hosting.get(module).is_some_and(|hosted| hosted.state == InstanceStage::Serving)
     }
 }
 
-/// Names each live node whose protocol level does not work with this node's, as texts for people. The log refuses such a
-/// node, but the node may be unable to read the refusal.
+/// Returns a message for each live node whose protocol level is incompatible with the local node's.
+///
+/// The leader rejects such a node when it tries to register, but the node may be unable to decode the rejection, so the
+/// mismatch is also detected through gossip.
 pub(crate) fn protocol_problems(members: &Members) -> impl Iterator<Item = String> {
     let own = ProtocolLevel::CURRENT;
-    let misfits = members.iter().filter(move |(_, member)| member.alive && !member.protocol.works_with(own));
-    misfits.map(move |(node, member)| {
+    let incompatible = members.iter().filter(move |(_, member)| member.alive && !member.protocol.works_with(own));
+    incompatible.map(move |(node, member)| {
         format!(
-            "{node} has protocol level {}, and this node has level {own}, so they can't be in one cluster; change the \
-             version of Outpost by one level at a time",
+            "node `{node}` uses protocol level {}, which is incompatible with this node's level {own}; upgrade or \
+             downgrade Outpost one protocol level at a time",
             member.protocol
         )
     })
 }
 
-/// Returns whether a node with these troubles is not ready: a module keeps failing there, while another node does better. If
-/// no node does, clients still need this one for the other modules.
-pub(crate) fn is_failing(node: &NodeId, troubles: &BTreeMap<ModuleName, Trouble>, members: &Members) -> bool {
-    fn is_exhausted(troubles: &BTreeMap<ModuleName, Trouble>) -> bool {
-        troubles.values().any(|trouble| trouble.exhausted)
+/// Returns `true` if `node` should report itself as not ready because one of its modules keeps failing.
+///
+/// This only applies while at least one other ready node has no such failures. If there is no such node, `node` stays
+/// ready so that clients can still reach its working modules.
+pub(crate) fn is_failing(node: &NodeId, module_health: &BTreeMap<ModuleName, ModuleHealth>, members: &Members) -> bool {
+    fn is_exhausted(module_health: &BTreeMap<ModuleName, ModuleHealth>) -> bool {
+        module_health.values().any(|health| health.exhausted)
     }
-    is_exhausted(troubles)
+    is_exhausted(module_health)
         && members.iter().any(|(name, other)| {
-            name != node && other.alive && other.lifecycle == Lifecycle::Ready && !is_exhausted(&other.troubles)
+            name != node && other.alive && other.lifecycle == Lifecycle::Ready && !is_exhausted(&other.module_health)
         })
 }
 
-/// The health of a node's lease, as the node itself sees it.
+/// The health of a node's lease, as reported by the node itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LeaseHealth {
     Missing,
-    /// The node has lost its lease several times lately.
+    /// The node has recently lost its lease several times.
     Unstable,
     #[default]
-    #[serde(other)] // has to be the last
+    #[serde(other)] // serde requires this variant to be last
     Held,
 }
 
-/// The reason why a starting node could not replace the nodes that run.
+/// The reason why a node that is starting up is not yet ready to replace an existing node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Unready {
-    /// The module that does not start; `None` if the node can't use the store.
+pub(crate) struct NotReadyReason {
+    /// The module that fails to start, or `None` if the node cannot use the store.
     pub(crate) module: Option<ModuleName>,
-    /// The error; empty while the first attempt is in progress.
+    /// The most recent error. Empty while the first attempt is in progress.
     pub(crate) error: String,
 }
 
-/// The trouble that a node has with a module.
+/// The health of a module on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Trouble {
-    /// The worst come first.
+pub(crate) struct ModuleHealth {
+    /// Observed symptoms, ordered from most to least severe.
     pub(crate) symptoms: Vec<Symptom>,
-    /// The kinds of the problems that the module has now, such as `checkpoint`.
+    /// The types of problem that the module currently has, such as `checkpoint`.
     pub(crate) problems: Vec<String>,
-    /// Whether the module waits for its restart.
+    /// Whether the module is waiting to be restarted.
     pub(crate) down: bool,
-    /// Whether the last run of the module's factory failed, or is overdue.
+    /// Whether the module's factory failed or exceeded its timeout the last time it ran.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cannot_start: bool,
-    /// The reason why the module should be on another node.
+    /// The reason why the scheduler should place the module on a different node, if any.
     pub(crate) avoid: Option<String>,
-    /// The reason why this node's calls have not reached the module lately.
+    /// The reason why recent calls from this node could not reach the module, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unreached: Option<String>,
-    /// Whether the module keeps failing, and has not left.
+    /// Whether the module keeps failing and has not been moved to another node.
     pub(crate) exhausted: bool,
 }
 
-/// One thing that is wrong with a module on a node.
+/// A single problem observed with a module on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Symptom {
-    /// The kind of problem, by which reports of several nodes are merged. Empty if only equal texts are merged.
+    /// The kind of problem, used to merge reports from different nodes. If empty, only reports with identical text are
+    /// merged.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) kind: String,
     pub(crate) text: String,
 }
 
 impl Symptom {
-    /// The kind for instances that have failed, or can't start.
+    /// The symptom kind used when an instance has failed or cannot start.
     pub(crate) const FAILED: &str = "failed";
-    /// The kind for hosts that a calling node avoids.
+    /// The symptom kind used when a calling node has ejected a host from load balancing.
     pub(crate) const EJECTED: &str = "ejected";
 
     pub(crate) fn new(kind: &str, text: String) -> Self {
@@ -246,37 +259,37 @@ impl From<String> for Symptom {
     }
 }
 
-/// The health of an external module's address, as one node sees it.
+/// Describes whether a particular node can reach an external module's address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Reach {
+pub(crate) struct Reachability {
     pub(crate) address: String,
-    /// The number of servers that get calls.
+    /// Number of servers that are currently receiving calls.
     pub(crate) up: usize,
     pub(crate) known: usize,
-    /// Whether the module can move to the address without a failed call.
+    /// Whether the module can be moved to this address without causing calls to fail.
     pub(crate) is_ready: bool,
     pub(crate) problem: Option<String>,
 }
 
-/// The part that a node has in a pool.
+/// One node's contribution to the load of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PoolLoad {
-    /// The mean number of the node's own calls that run or wait, in hundredths.
+    /// Average number of running or queued calls that originate on this node, multiplied by 100.
     pub(crate) demand: u32,
-    /// The hosts that the demand of all nodes has needed lately.
+    /// Number of hosts needed to meet the recent cluster-wide demand.
     pub(crate) wanted: u16,
-    /// Whether a call runs on the node.
+    /// Whether a call is currently running on this node.
     pub(crate) busy: bool,
-    /// The reason why the hook has failed.
+    /// The error from the pool's scaling hook, if it failed.
     pub(crate) problem: Option<String>,
 }
 
-/// The load of a node.
+/// Load statistics for a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Load {
+pub(crate) struct NodeLoad {
     pub(crate) calls_in_flight: u64,
     pub(crate) connections: u64,
 }

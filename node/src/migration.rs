@@ -1,24 +1,24 @@
-//! Runs this node's modules as the placement log says: starts them, opens and closes their gates, moves them to other
-//! nodes.
+//! Runs the local node's modules according to the placement log. This covers starting instances, opening and closing
+//! their gates, and live migration to other nodes.
 //!
 //! ```text
 //! placement state ─┐
 //! leases, starts ──┼─▶ core (pure) ─▶ commands ─▶ driver ─▶ instances, gates, slots
-//! answers ─────────┘                                  └────▶ proposals to the placement log
+//! responses ───────┘                                  └────▶ proposals to the placement log
 //! ```
 //!
-//! The source and the target of a move each decide from the assignment in the log, and from nothing else. So whatever
-//! crashes, the log shows how far the move is. The module's state and its release go directly from the source to the target
-//! (`transfer`).
+//! The source and target of a move both act solely on the assignment in the log, so the log always records how far a
+//! move has progressed, no matter which node crashes. The module's state and the final release are sent directly from
+//! the source to the target (see the `transfer` module).
 
 pub(crate) mod checkpoint;
 pub(crate) mod driver;
 mod error;
+mod state_check;
 pub(crate) mod transfer;
-mod trial;
 
 pub(crate) use checkpoint::{CheckpointStore, Checkpoints};
-pub(crate) use driver::{Deps, Driver, Order, Runnable};
-pub(crate) use outpost_placement::destination::Preference;
-pub(crate) use transfer::{Offers, Source};
-pub(crate) use trial::Trial;
+pub(crate) use driver::{DriverCommand, DriverDeps, ModuleDriver, ModuleRuntime};
+pub(crate) use outpost_placement::destination::LocalityPreference;
+pub(crate) use state_check::StateCheck;
+pub(crate) use transfer::{HandoffService, MoveOffers};

@@ -1,13 +1,13 @@
-//! Defines [`Module`]: how an application registers a module, and what a module declares about itself.
+//! Module registration: [`Module`] and the options that can be declared on it.
 //!
 //! ```text
-//! Module::new("cart", cart::new) ─▶ Program (names, services and dependencies fit) ─▶ start: all factories at once
-//!                 │                                                                      │
-//!                 └─ parameters of the factory = what the module needs                   └─▶ slots: calls may come
+//! Module::new("cart", cart::new) ─▶ Program (validates names and dependencies) ─▶ start: run factories concurrently
+//!                 │                                                                 │
+//!                 └─ factory parameters declare the module's dependencies           └─▶ slots: ready for calls
 //! ```
 //!
-//! **Invariant:** the name, services and dependencies of a module are known before any of its code runs. They come from the
-//! registration and from the types of the factory.
+//! **Invariant:** a module's name, services and dependencies are known before any of its code runs, because they are
+//! derived from the registration and the factory's signature.
 
 pub(crate) mod error;
 
@@ -29,47 +29,47 @@ mod sharding;
 mod shared;
 mod start;
 mod state_class;
-mod state_maker;
+mod state_factory;
 mod tasks;
 mod web;
 
 use std::{any::TypeId, time::Duration};
 
-use outpost_placement::{Count, Kind};
+use outpost_placement::{HostingKind, ReplicaCount};
 use outpost_proto::options;
 
 use crate::{call::handle::Handle, context::web::mount::Mount};
 pub use broadcast::{Broadcast, Subscription};
 pub use budget::Budget;
-use builder_call::{BuilderCall, Question};
+use builder_call::{BuilderCall, ModuleOption};
 pub use context::{Config, Context};
-pub(crate) use context::{Ownership, Propose, Proposer, callable};
+pub(crate) use context::{Ownership, ProposeFn, Proposer, callable};
 pub(crate) use direct_access::direct_of;
-pub use direct_access::{Limits, Reach, built};
+pub use direct_access::{DirectAccess, Limits, built};
 pub use error::StartError;
-pub(crate) use factory::{BuiltService, ErasedFactory, Needs, Supply};
+pub(crate) use factory::{BuiltService, ErasedFactory, FactoryInputs, Requirements};
 pub use factory::{Factory, Parameter, ServiceSet, Services, services};
 pub use program::ProgramError;
 pub(crate) use program::{Dependency, Program};
 pub use provider::Arguments;
-pub(crate) use provider::{NodeFunction, NodeSupply, build_resources};
+pub(crate) use provider::{NodeFactoryInputs, NodeFunction, build_resources};
 use public::Exposure;
 pub use resource::Resource;
 pub(crate) use resource::Resources;
 pub use sharding::Shards;
-pub(crate) use shared::Shared;
+pub(crate) use shared::SharedValues;
 pub(crate) use start::start;
 pub use state_class::StateClass;
-pub(crate) use state_maker::{StateMaker, StateParameter};
+pub(crate) use state_factory::{StateFactory, StateParameter};
 pub use tasks::RestartPolicy;
 pub(crate) use tasks::{Replacement, Tasks};
 
-/// The name of a factory that holds a thread.
+/// The name used in reports when a module's factory stalls a thread.
 pub(crate) const FACTORY: &str = "the factory";
-/// The name of a hook of [`Context::on_activate`] that holds a thread.
+/// The name used in reports when a [`Context::on_activate`] hook stalls a thread.
 pub(crate) const ACTIVATION: &str = "the activation";
 
-/// A module of an application: a name, and a factory that builds its services.
+/// An application module, consisting of a name and a factory that builds the module's services.
 ///
 /// ```
 /// # use outpost_docs::{hello::{HelloReply, HelloRequest, greeter_server::{Greeter, GreeterServer}}, v1::{CounterHandle, Name}};
@@ -88,7 +88,7 @@ pub(crate) const ACTIVATION: &str = "the activation";
 ///     }
 /// }
 ///
-/// /// The factory. Its parameters are what the module needs.
+/// /// The factory's parameters declare the module's dependencies.
 /// async fn new(counter: CounterHandle) -> Result<GreeterServer<Greetings>, BoxError> {
 ///     Ok(GreeterServer::new(Greetings { counter }))
 /// }
@@ -96,64 +96,71 @@ pub(crate) const ACTIVATION: &str = "the activation";
 /// let module = Module::new("greeter", new).stateless().budget(Budget::new().concurrency(8).queue(100));
 /// ```
 ///
-/// Each question has a default, and takes one answer. Two different answers fail the start of the application.
+/// # Options
 ///
-/// | question | answer | default |
+/// Every option has a default. If an option is set twice with different values, the application fails to start.
+///
+/// | Option | Methods | Default |
 /// |---|---|---|
-/// | What happens to its state? | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | a [`State`](crate::State) moves; without one, the module stays on its node |
-/// | Has its state had other forms? | [`versions`](Module::versions) | no: it has version 1 |
-/// | How many nodes host it? | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | one |
-/// | Is it divided by key? | [`sharded`](Module::sharded) | no |
-/// | How much of a node may it use? | [`budget`](Module::budget) | no limit |
-/// | May clients call it? | [`public`](Module::public), [`public_methods`](Module::public_methods) | no |
+/// | State class | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | A module with [`State`](crate::State) moves with its state; one without stays on its node |
+/// | State versions | [`versions`](Module::versions) | Version 1 only |
+/// | Number of hosts | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | One |
+/// | Sharding | [`sharded`](Module::sharded) | Not sharded |
+/// | Resource limits | [`budget`](Module::budget) | Unlimited |
+/// | Client access | [`public`](Module::public), [`public_methods`](Module::public_methods) | Private |
 pub struct Module {
     pub(crate) name: String,
     pub(crate) services: Vec<String>,
     pub(crate) depends_on: Vec<Dependency>,
-    /// The type of each resource that the factory takes, with its name.
+    /// Type ID and type name of each resource that the factory requires.
     pub(crate) resources: Vec<(TypeId, &'static str)>,
-    /// The full names of the events that the module publishes.
+    /// Fully qualified names of the events that the module publishes.
     pub(crate) events: Vec<String>,
     /// Whether the module makes one-way calls.
     sends: bool,
-    /// The module whose events this one delivers, if it is the courier of one with tables of its own.
+    /// The name of the module whose outbox this module dispatches, if any. Used for modules that manage their own
+    /// tables.
     pub(crate) delivers_for: Option<String>,
     pub(crate) descriptors: Vec<&'static [u8]>,
-    pub(crate) kind: Kind,
-    /// The class of the module's state, if the registration declares one.
+    pub(crate) kind: HostingKind,
+    /// The module's state class, if one was declared.
     state: Option<StateClass>,
-    /// The answers that the registration has given, in their order. A start refuses two answers to one question.
+    /// Builder methods called so far, in order. Used to detect conflicting options at startup.
     builder_calls: Vec<BuilderCall>,
     /// A constructor for each `State` parameter of the factory.
-    pub(crate) states: Vec<StateMaker>,
-    /// The type and its name, if the registration has versions.
+    pub(crate) states: Vec<StateFactory>,
+    /// Type ID and type name of the latest state version, if versions were declared.
     versioned: Option<(TypeId, &'static str)>,
     exposure: Exposure,
     pub(crate) budget: outpost_placement::Budget,
     pub(crate) sharding: Option<Shards>,
-    /// The requests that are for the module, if it is a web module.
+    /// Host and path prefix that the module is mounted at, if it is a web module.
     pub(crate) mount: Option<Mount>,
     pub(crate) factory: ErasedFactory,
 }
 
 impl Module {
-    /// Creates a module from its name and its factory.
+    /// Creates a module with the given name and factory.
     ///
-    /// The factory is an async function. Its parameters declare what the module needs, in any order:
-    /// - a generated handle, such as `CartHandle`, to call a service of another module. That module becomes a declared
-    ///   dependency;
-    /// - [`Config`], the module's own configuration;
-    /// - [`State`](crate::State), the state that moves with the module, or [`Entities`](crate::Entities), a state for each key;
-    /// - [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap), a state in the node's store;
-    /// - [`Outbox`](crate::Outbox) or [`Topic`](crate::Topic), for one-way calls and events that are saved with a change;
-    /// - [`Broadcast`], a live topic;
-    /// - [`Resource`], a value that all modules of a node share;
-    /// - [`Context`], for tasks, shutdown, and the epoch.
+    /// The factory is an async function whose parameters declare what the module needs. It can take any of the
+    /// following, in any order:
     ///
-    /// The factory returns a tonic server, or several joined by [`services`].
+    /// - A generated handle, such as `CartHandle`, for calling another module's service. This also declares a
+    ///   dependency on that module.
+    /// - [`Config`], for the module's configuration.
+    /// - [`State`](crate::State), for state that moves with the module, or [`Entities`](crate::Entities), for per-key
+    ///   state.
+    /// - [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap), for state that is persisted in the store.
+    /// - [`Outbox`](crate::Outbox) or [`Topic`](crate::Topic), for one-way calls and events that are committed together
+    ///   with a state change.
+    /// - [`Broadcast`], for in-memory pub/sub.
+    /// - [`Resource`], for a value shared by all modules on a node.
+    /// - [`Context`], for background tasks, shutdown signals and the current epoch.
     ///
-    /// The start of the application reports an invalid or duplicate name, and a registration that contradicts itself or
-    /// its factory.
+    /// The factory returns a tonic server. To return more than one, combine them with [`services`].
+    ///
+    /// The registration is validated when the application starts. Startup fails if the name is invalid or already in
+    /// use, or if the options conflict with each other or with the factory's parameters.
     pub fn new<F, P>(name: &str, factory: F) -> Self
     where
         F: Factory<P, Output: ServiceSet>,
@@ -162,9 +169,10 @@ impl Module {
         Self::of(name, factory, services, ServiceSet::into_built)
     }
 
-    /// Creates a module without a service. Its factory starts [tasks](Context::supervise), and returns `Ok(())`.
+    /// Creates a module that only runs background [tasks](Context::supervise) and has no services.
     ///
-    /// Like any module, it runs on one node unless it is replicated. Without a state, the cluster may move it at any time.
+    /// The factory starts the tasks and returns `Ok(())`. Like any other module, a worker runs on a single node unless
+    /// it is replicated. If it has no state, the cluster may move it at any time.
     ///
     /// ```
     /// use std::time::Duration;
@@ -184,70 +192,80 @@ impl Module {
         Self { state: module.state.or(Some(StateClass::None)), ..module }
     }
 
-    /// Creates a module with these services, into which `into_built` turns what the factory builds.
+    /// Creates a module that provides `services`. `into_built` converts the factory's output into those services.
     fn of<F: Factory<P>, P>(
         name: &str,
         factory: F,
         services: Vec<String>,
         into_built: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
     ) -> Self {
-        let mut needs = Needs::default();
-        F::declare(&mut needs);
+        let mut requirements = Requirements::default();
+        F::declare(&mut requirements);
         Self {
             name: name.to_owned(),
             services,
-            resources: needs.resources,
-            depends_on: needs.services.into_iter().map(Dependency::Service).collect(),
-            events: needs.events,
-            sends: needs.sends,
+            resources: requirements.resources,
+            depends_on: requirements.services.into_iter().map(Dependency::Service).collect(),
+            events: requirements.events,
+            sends: requirements.sends,
             delivers_for: None,
             descriptors: Vec::new(),
-            kind: Kind::Exclusive,
-            state: needs.states.first().map(|state| state.parameter.default_class()),
+            kind: HostingKind::Exclusive,
+            state: requirements.states.first().map(|state| state.parameter.default_class()),
             versioned: None,
             builder_calls: Vec::new(),
-            states: needs.states,
+            states: requirements.states,
             exposure: Exposure::Private,
             budget: outpost_placement::Budget::default(),
             sharding: None,
             mount: None,
-            factory: ErasedFactory::new(factory, needs.config, into_built),
+            factory: ErasedFactory::new(factory, requirements.config, into_built),
         }
     }
 
-    /// Creates a module that the program has no code for: a gRPC service in any language, with the handle `H`.
+    /// Declares a gRPC service that is implemented outside this application, in any language, and is called through the
+    /// handle `H`.
     ///
-    /// The setting `external.MODULE.address` or the placement gives its address. Other modules take the handle as a parameter,
-    /// as for any module. A module with code needs no declaration: `outpost move NAME --to external` takes it out.
+    /// The service's address is taken from the `external.MODULE.address` setting or from the placement. Other modules
+    /// call it by taking `H` as a factory parameter, just as they would for any other module.
+    ///
+    /// This declaration is not needed to replace one of the application's own modules with an external service. To do
+    /// that, run `outpost move NAME --to external`.
     #[must_use]
     pub fn external<H: Handle>(name: &str) -> Self {
-        // No node hosts a module of this kind, so the factory never runs.
-        let mut empty =
-            Self::new(name, async || Err::<factory::Nothing, crate::BoxError>("the program has no code for it".into()));
-        empty.record_builder_call(Question::Hosts, "Module::external".to_owned());
-        Self { services: vec![H::SERVICE.to_owned()], kind: Kind::External, ..empty }
+        // External modules are never hosted on a node, so this factory never runs.
+        let mut empty = Self::new(name, async || {
+            Err::<factory::NoServices, crate::BoxError>("an external module cannot run on a node".into())
+        });
+        empty.record_builder_call(ModuleOption::Hosts, "Module::external".to_owned());
+        Self { services: vec![H::SERVICE.to_owned()], kind: HostingKind::External, ..empty }
     }
 
-    /// Declares that this module calls another module, by that module's name. A handle parameter declares this by itself.
-    /// Other calls need this declaration, such as those of a stock tonic client on [`Context::channel`].
+    /// Declares a dependency on the module with the given name.
+    ///
+    /// Taking a handle as a factory parameter declares the dependency automatically. This method is only needed for
+    /// other kinds of calls, such as those made by a regular tonic client over [`Context::channel`].
     #[must_use]
     pub fn depends_on(mut self, module: &str) -> Self {
         self.depends_on.push(Dependency::Module(module.to_owned()));
         self
     }
 
-    /// Declares what happens to the module's state in a move and in a crash.
+    /// Sets the module's state class, which determines what happens to its state when the module moves or its node
+    /// crashes.
     ///
-    /// A factory that takes a [`State`](crate::State) or [`Entities`](crate::Entities) needs a class whose state moves, and [`StateClass::Checkpointed`]
-    /// needs such a factory. Otherwise the start fails.
+    /// If the factory takes [`State`](crate::State) or [`Entities`](crate::Entities), the class must be one that
+    /// transfers state during a move. Conversely, [`StateClass::Checkpointed`] requires the factory to take one of
+    /// them. The application fails to start if either condition is violated.
     #[must_use]
     pub fn state(self, class: StateClass) -> Self {
         self.declare_state(class, format!(".state(StateClass::{class:?})"))
     }
 
-    /// Declares that a crash loses no change that was answered. This is short for [`StateClass::Durable`].
+    /// Makes the module durable, so that acknowledged changes survive a crash.
     ///
-    /// The module's [`Entities`](crate::Entities) are then in the node's store, which the setting `store.url` names.
+    /// The module's [`Entities`](crate::Entities) are persisted in the store configured by `store.url`. This is
+    /// shorthand for [`StateClass::Durable`].
     ///
     /// ```
     /// # use outpost::{BoxError, Entities, Module, Shards};
@@ -265,52 +283,62 @@ impl Module {
         self.declare_state(StateClass::Durable, ".durable()".to_owned())
     }
 
-    /// Records that the registration has versions for the type `T`. `code` is the call that has given them.
+    /// Records that versions were declared for the state type `T`. `code` is the builder call as it appears in error
+    /// messages.
     pub(crate) fn declare_versions<T: 'static>(&mut self, code: String) {
-        self.record_builder_call(Question::Versions, code);
+        self.record_builder_call(ModuleOption::Versions, code);
         self.versioned = Some((TypeId::of::<T>(), std::any::type_name::<T>()));
     }
 
-    /// Declares that the module keeps nothing in memory that callers would miss, so the cluster may move it at any time.
-    /// This is short for [`StateClass::None`].
+    /// Declares that the module has no in-memory state that needs to be preserved, so the cluster may move it at any
+    /// time.
+    ///
+    /// This is shorthand for [`StateClass::None`].
     #[must_use]
     pub fn stateless(self) -> Self {
         self.declare_state(StateClass::None, ".stateless()".to_owned())
     }
 
-    /// Declares that several nodes may host the module at the same time. The cluster chooses `hosts` nodes, unless the
-    /// placement sets another number. Only for modules that have no state, or keep it elsewhere.
+    /// Runs the module on `hosts` nodes at the same time.
+    ///
+    /// The cluster chooses the nodes, and the placement can override the count. Only modules that are stateless or
+    /// store their state externally can be replicated.
     #[must_use]
     pub fn replicated(mut self, hosts: u16) -> Self {
-        self.record_builder_call(Question::Hosts, format!(".replicated({hosts})"));
-        self.kind = Kind::Replicated(Count::Exactly(hosts));
+        self.record_builder_call(ModuleOption::Hosts, format!(".replicated({hosts})"));
+        self.kind = HostingKind::Replicated(ReplicaCount::Exactly(hosts));
         self
     }
 
-    /// Declares that every node hosts the module, unless the placement sets a number. Only for modules that have no state,
-    /// or keep it elsewhere.
+    /// Runs the module on every node, unless the placement specifies a number of hosts.
+    ///
+    /// Only modules that are stateless or store their state externally can be replicated.
     #[must_use]
     pub fn on_every_node(mut self) -> Self {
-        self.record_builder_call(Question::Hosts, ".on_every_node()".to_owned());
-        self.kind = Kind::Replicated(Count::Every);
+        self.record_builder_call(ModuleOption::Hosts, ".on_every_node()".to_owned());
+        self.kind = HostingKind::Replicated(ReplicaCount::Every);
         self
     }
 
-    /// Declares that one node hosts the module at a time. That is the default for all but web modules.
+    /// Runs the module on a single node at a time.
+    ///
+    /// This is the default for all modules except web modules.
     #[must_use]
     pub fn on_one_node(mut self) -> Self {
-        self.record_builder_call(Question::Hosts, ".on_one_node()".to_owned());
-        self.kind = Kind::Exclusive;
+        self.record_builder_call(ModuleOption::Hosts, ".on_one_node()".to_owned());
+        self.kind = HostingKind::Exclusive;
         self
     }
 
-    /// Divides the module into shards, which the cluster spreads over its nodes. The factory runs once for each shard, with
-    /// a [`State`](crate::State) of its own. Each call goes to the shard of its key.
+    /// Splits the module into shards, which are distributed across the cluster.
     ///
-    /// A module that a cluster has already hosted stays whole until an operator runs `outpost module split`.
+    /// The factory runs once per shard, and each shard has its own [`State`](crate::State). Calls are routed to the
+    /// shard that owns their key.
+    ///
+    /// If the module is already deployed unsharded, it stays that way until an operator runs `outpost module split`.
     #[must_use]
     pub fn sharded(mut self, shards: Shards) -> Self {
-        self.record_builder_call(Question::Shards, format!(".sharded({})", shards.describe()));
+        self.record_builder_call(ModuleOption::Shards, format!(".sharded({})", shards.describe()));
         if self.sharding.is_none() {
             self.builder_calls.extend_from_slice(&shards.builder_calls);
         }
@@ -318,16 +346,19 @@ impl Module {
         self
     }
 
-    /// Limits the calls that the module runs and queues, gives it threads of its own, and says how often it may restart.
+    /// Sets the module's [`Budget`], which controls its concurrency and queue limits, dedicated threads and restart
+    /// limit.
     #[must_use]
     pub fn budget(mut self, budget: Budget) -> Self {
-        self.record_builder_call(Question::Budget, format!(".budget({})", budget.describe()));
+        self.record_builder_call(ModuleOption::Budget, format!(".budget({})", budget.describe()));
         self.budget = budget.0;
         self
     }
 
-    /// Adds encoded file descriptors, with all their imports. Nodes use them for server reflection, and to compare versions
-    /// of the program. Only services whose code was not generated by `outpost-build` need this.
+    /// Registers an encoded `FileDescriptorSet` for the module's services. The set must include all imports.
+    ///
+    /// Descriptors are used for server reflection and to check compatibility between application versions. This is only
+    /// needed for services that were not generated by `outpost-build`.
     #[must_use]
     pub fn descriptors(mut self, encoded: &'static [u8]) -> Self {
         self.descriptors.push(encoded);
@@ -335,16 +366,16 @@ impl Module {
     }
 
     fn declare_state(mut self, class: StateClass, code: String) -> Self {
-        self.record_builder_call(Question::State, code);
+        self.record_builder_call(ModuleOption::State, code);
         self.state = Some(class);
         self
     }
 
-    fn record_builder_call(&mut self, question: Question, code: String) {
-        self.builder_calls.push(BuilderCall { question, code });
+    fn record_builder_call(&mut self, option: ModuleOption, code: String) {
+        self.builder_calls.push(BuilderCall { option, code });
     }
 
-    /// Returns the class of the module's state, as the log has it.
+    /// Returns the module's state class as it is recorded in the placement log.
     pub(crate) fn class(&self) -> outpost_placement::StateClass {
         match self.state {
             Some(StateClass::None) => outpost_placement::StateClass::None,
@@ -352,17 +383,18 @@ impl Module {
             Some(StateClass::Checkpointed { .. }) => outpost_placement::StateClass::Checkpointed,
             Some(StateClass::Durable) => outpost_placement::StateClass::Durable,
             Some(StateClass::Fixed) => outpost_placement::StateClass::Fixed,
-            None if self.kind == Kind::Exclusive => outpost_placement::StateClass::Fixed,
+            // An exclusive module that declares no class may still hold state in memory, so it is not safe to move.
+            None if self.kind == HostingKind::Exclusive => outpost_placement::StateClass::Fixed,
             None => outpost_placement::StateClass::None,
         }
     }
 
-    /// Returns whether the module keeps its state in the node's store.
+    /// Returns `true` if the module persists its state in the store.
     pub(crate) fn uses_store(&self) -> bool {
         self.state == Some(StateClass::Durable) && self.states.iter().any(|state| state.parameter.may_use_store())
     }
 
-    /// Returns whether the module writes entries of the outbox.
+    /// Returns `true` if the module writes to the transactional outbox.
     pub(crate) fn has_outbox(&self) -> bool {
         self.sends || !self.events.is_empty()
     }
@@ -374,57 +406,64 @@ impl Module {
         })
     }
 
-    /// Returns the declarations that do not fit the factory's state, each with its problem.
-    fn misfits(&self) -> Vec<(&'static str, String)> {
+    /// Checks that the declared options are consistent with each other and with the factory's state parameter. Returns
+    /// the name and error message of each invalid option.
+    fn option_errors(&self) -> Vec<(&'static str, String)> {
         let state = self.states.first();
         let parameter = state.map(|state| state.parameter);
-        let mut misfits = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
+        let mut option_errors = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
         if let Err(error) = self.resolve_exposure() {
-            misfits.push((self.exposure.declaration(), error.to_string()));
+            option_errors.push((self.exposure.declaration(), error.to_string()));
         }
         if self.mount.is_none()
             && self
                 .builder_calls
                 .iter()
-                .any(|it| matches!(it.question, Question::Host | Question::Prefix | Question::Origins))
+                .any(|it| matches!(it.option, ModuleOption::Host | ModuleOption::Prefix | ModuleOption::Origins))
         {
-            misfits.push(("at", "only a module of `Module::web` has a host, a prefix and allowed origins".to_owned()));
+            option_errors.push((
+                "at",
+                "a host, path prefix or allowed origins can only be set on a module created with `Module::web`"
+                    .to_owned(),
+            ));
         }
         if let Some((id, name)) = self.versioned
             && state.and_then(|state| state.entity_type) != Some(id)
         {
-            misfits
-                .push(("versions", format!("they end with `{name}`, and the factory takes no entities of that type")));
+            option_errors.push((
+                "versions",
+                format!("the latest version is `{name}`, but the factory does not take entities of that type"),
+            ));
         }
         if let Some(parameter) = parameter
             && parameter.needs_store()
             && !self.uses_store()
         {
-            misfits.push((
+            option_errors.push((
                 "state",
-                format!("the factory takes a `{parameter:?}`, so the module is durable; remove the class"),
+                format!("a factory that takes a `{parameter:?}` is always durable; remove the explicit state class"),
             ));
         }
         if !self.uses_store() && (self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities)) {
-            let problem = "the factory takes an `Outbox` or a `Topic`, whose calls are saved with a change in the node's \
-                           store; take `Entities` and add `.durable()`, or take a `DurableMap`";
-            misfits.push(("state", problem.to_owned()));
+            let problem = "the factory takes an `Outbox` or a `Topic`, which requires durable state; use `Entities` with \
+                 `.durable()`, or use a `DurableMap`";
+            option_errors.push(("state", problem.to_owned()));
         }
         if self.class() == outpost_placement::StateClass::Checkpointed && self.has_subscribers() {
-            let problem = "a checkpointed module can't subscribe to events, since a crash would lose events that it has \
-                           acknowledged; make it durable";
-            misfits.push(("state", problem.to_owned()));
+            let problem = "a checkpointed module cannot subscribe to events, because a crash would lose events that it already \
+                 acknowledged; make the module durable instead";
+            option_errors.push(("state", problem.to_owned()));
         }
         if parameter == Some(StateParameter::Durable) && self.sharding.is_some() {
-            misfits.push((
+            option_errors.push((
                 "sharded",
-                "a `Durable` is one value, which shards can't share; take a `DurableMap`".to_owned(),
+                "a `Durable` holds a single value and cannot be sharded; use a `DurableMap` instead".to_owned(),
             ));
         }
-        misfits
+        option_errors
     }
 
-    /// Returns the time between two checkpoints, or zero if the module has none.
+    /// Returns the checkpoint interval, or zero if the module is not checkpointed.
     pub(crate) fn checkpoint_every(&self) -> Duration {
         match self.state {
             Some(StateClass::Checkpointed { every }) => every,

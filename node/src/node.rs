@@ -1,4 +1,6 @@
-//! Runs a node: its handle for the application, and its stop. `start` wires the parts.
+//! The [`Node`] handle and graceful shutdown.
+//!
+//! The startup sequence is in the `start` module.
 
 pub(crate) mod app;
 mod broadcast;
@@ -29,14 +31,14 @@ use tokio::{
 use tonic_health::server::HealthReporter;
 
 use crate::{
-    broadcast::hub::Hub,
-    call::{channel::Channel, handle::Handle, route::Route, table::Table},
+    broadcast::hub::BroadcastHub,
+    call::{channel::Channel, handle::Handle, route::Route, table::ServiceTable},
     config::{Configuration, Settings},
     machine::{Runtimes, Threads},
-    migration::Order,
+    migration::DriverCommand,
     module::{Broadcast, Program, StartError},
     observe::export::Exporter,
-    server::{Facts, Phase, Server, Sockets},
+    server::{IngressServer, NodeInfo, NodePhase, SocketTracker},
     store::node_store::NodeStore,
     util::first_value,
 };
@@ -45,9 +47,13 @@ pub use app::App;
 use cluster::Cluster;
 pub use cluster::NodeFailure;
 
-/// A running node: the modules of a program that are placed on it, and the listeners for clients, nodes and operators.
+/// A handle to a running node.
 ///
-/// Dropping a node ends everything at once. [`Node::stop`] hands its modules over and lets calls finish.
+/// A node hosts the modules that the cluster places on it, and listens for clients, other nodes and operators. Nodes
+/// are created by [`App::start`].
+///
+/// Dropping the handle aborts the node immediately. Use [`Node::stop`] to hand its modules over and let in-flight calls
+/// finish first.
 ///
 /// ```no_run
 /// # use outpost_docs::{app, v1::{CounterHandle, Name}};
@@ -60,51 +66,55 @@ pub use cluster::NodeFailure;
 /// ```
 #[derive(Debug)]
 pub struct Node {
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<NodePhase>,
     health_address: Option<SocketAddr>,
     metrics_address: Option<SocketAddr>,
-    facts: Arc<Facts>,
-    ingress: Server,
-    admin: Option<Server>,
+    info: Arc<NodeInfo>,
+    ingress: IngressServer,
+    admin: Option<IngressServer>,
     health: HealthReporter,
-    /// The table of the ingress.
-    served: Arc<Table>,
+    /// Routing table for the gRPC services exposed at the ingress.
+    served: Arc<ServiceTable>,
     settings: Settings,
-    table: Arc<Table>,
-    orders: mpsc::Sender<Order>,
+    table: Arc<ServiceTable>,
+    driver_commands: mpsc::Sender<DriverCommand>,
     cluster: Cluster,
     store: Option<Arc<NodeStore>>,
-    topics: Arc<Hub>,
-    sockets: Arc<Sockets>,
-    /// The driver and the node's other background tasks. Dropping the set ends them.
+    topics: Arc<BroadcastHub>,
+    sockets: Arc<SocketTracker>,
+    /// The module driver and other background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
-    /// The module that is stuck, once the node has given all modules away.
+    /// If a module gets stuck, this receives its name after all modules have been moved off this node.
     stuck: watch::Receiver<Option<ModuleName>>,
     traces: Option<Exporter>,
     _control: Threads,
 }
 
-/// Modules' tasks get this long to end, even if calls have used up the time to stop.
-const LAST_GRACE: Duration = Duration::from_secs(5);
+/// Minimum time that module tasks are given to exit, even if draining calls used up the entire stop timeout.
+const MIN_TASK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The work that the stop of a node has cut off, and the state that it has lost. The default is a clean stop.
+/// A summary of the work that was cancelled and the state that was lost during [`Node::stop`].
+///
+/// After a clean shutdown, all counts are zero, which is also the default value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StopReport {
-    /// Calls in flight at the deadline.
+    /// Number of calls that were still in flight at the deadline.
     pub calls_cancelled: usize,
-    /// Modules' tasks that still ran at the deadline.
+    /// Number of module tasks that were still running at the deadline.
     pub tasks_aborted: usize,
-    /// Modules and shards whose state should have been saved, and was not. The log names each.
+    /// Number of modules and shards whose state could not be saved. Each one is identified in the log.
     pub states_lost: usize,
 }
 
-/// The error for a service that no module of this program serves.
+/// Error returned by [`Node::handle`] when no module provides the requested service.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no module of this program serves `{0}`")]
+#[error("service `{0}` is not provided by any module in this program")]
 pub struct UnknownServiceError(&'static str);
 
 impl Node {
-    /// The future is boxed, so that this crate compiles the start, and no application compiles it again.
+    /// Starts a node.
+    ///
+    /// The future is boxed so that the startup code is compiled once in this crate instead of in every application.
     #[inline(never)]
     pub(crate) fn start(
         app: App,
@@ -113,171 +123,191 @@ impl Node {
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let control = Threads::for_control()
-                .map_err(|error| StartError::Cluster(format!("can't start the control threads: {error}")))?;
+                .map_err(|error| StartError::Cluster(format!("failed to spawn the control threads: {error}")))?;
             let runtimes = Runtimes { control: control.clone(), workers: Threads::current() };
             control.around(Box::pin(start::wire(app, program, configuration, runtimes))).await
         })
     }
 
-    /// Returns the address for clients, with the port that was chosen if the setting said 0.
+    /// Returns the address that the ingress is listening on.
+    ///
+    /// This is useful for finding out which port was assigned when `ingress.listen` specifies port 0.
     #[must_use]
     pub fn ingress_address(&self) -> SocketAddr {
         self.ingress.address
     }
 
-    /// Returns the address for operators.
+    /// Returns the address of the admin API, or `None` if it is disabled.
     #[must_use]
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.admin.as_ref().map(|server| server.address)
     }
 
-    /// Returns the address for an orchestrator's probes, if it was set.
+    /// Returns the address that serves health probes, or `None` if `health.listen` is not set.
     #[must_use]
     pub fn health_address(&self) -> Option<SocketAddr> {
         self.health_address
     }
 
-    /// Returns the address for Prometheus, if it was set.
+    /// Returns the address of the Prometheus endpoint, or `None` if `metrics.listen` is not set.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics_address
     }
 
-    /// Returns the address for other nodes.
+    /// Returns the address that other nodes use to connect to this node.
     #[must_use]
     pub fn cluster_address(&self) -> SocketAddr {
         self.cluster.address
     }
 
-    /// Returns a transport for stock tonic clients. It reaches every module, wherever the module is.
+    /// Returns a channel for use with generated tonic clients.
+    ///
+    /// Calls on the channel are routed to whichever node currently hosts the module.
     #[must_use]
     pub fn channel(&self) -> Channel {
         Channel::new(Arc::clone(&self.table))
     }
 
-    /// Waits until the node can't be part of its cluster any more, and returns the reason: another process has its
-    /// name, a module is stuck, or its gossip, its placement log or the driver of its modules has ended. Then the node
-    /// should be stopped, and the process should end.
+    /// Waits for a failure that prevents the node from remaining in the cluster.
+    ///
+    /// This happens if another process takes over the node's name, if a module is stuck, or if a core component
+    /// (gossip, the placement log or the module driver) terminates. When this method returns, the caller should stop
+    /// the node and exit the process.
     ///
     /// # Cancel safety
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub async fn failed(&self) -> NodeFailure {
         tokio::select! {
             failure = self.cluster.failed() => failure,
-            () = self.orders.closed() => NodeFailure::Modules,
+            () = self.driver_commands.closed() => NodeFailure::Modules,
             module = first_value(self.stuck.clone()) => NodeFailure::Stuck(module),
         }
     }
 
-    /// Returns a view into this node, for the simulation.
+    /// Returns an observer that lets the simulation inspect this node.
     #[cfg(outpost_simulation)]
     #[doc(hidden)]
     #[must_use]
-    pub fn observer(&self) -> crate::observer::Observer {
-        crate::observer::Observer::new(&self.cluster, Arc::clone(&self.table))
+    pub fn observer(&self) -> crate::observer::NodeInspector {
+        crate::observer::NodeInspector::new(&self.cluster, Arc::clone(&self.table))
     }
 
-    /// Returns a handle for code that is not a module.
+    /// Returns a handle for calling a service from outside of a module, such as from a test.
     ///
     /// # Errors
-    /// [`UnknownServiceError`] if no module serves the handle's service.
+    /// Returns [`UnknownServiceError`] if no module provides the handle's service.
     pub fn handle<H: Handle>(&self) -> Result<H, UnknownServiceError> {
         let slot = self.table.service(H::SERVICE).map_err(|_| UnknownServiceError(H::SERVICE))?;
         Ok(H::from_route(Route::new(Arc::clone(slot))))
     }
 
-    /// Returns a live topic for code that is not a module.
+    /// Returns the broadcast topic for messages of type `M`, for use outside of a module.
     #[must_use]
     pub fn broadcast<M: prost::Name + Default + 'static>(&self) -> Broadcast<M> {
         Broadcast::of(&self.topics)
     }
 
-    /// Returns the table of all modules, on this node and on others.
+    /// Returns the routing table for all modules, both local and remote.
     #[cfg(feature = "measure")]
-    pub(crate) fn table(&self) -> Arc<Table> {
+    pub(crate) fn table(&self) -> Arc<ServiceTable> {
         Arc::clone(&self.table)
     }
 
-    /// Returns the facts about the node. They remain available while it stops.
-    pub(crate) fn facts(&self) -> Arc<Facts> {
-        Arc::clone(&self.facts)
+    /// Returns the node's shared status, which remains usable after [`Node::stop`] consumes the node.
+    pub(crate) fn info(&self) -> Arc<NodeInfo> {
+        Arc::clone(&self.info)
     }
 
-    /// Describes the node and its modules, as the admin API does.
+    /// Returns a description of the node and its modules, identical to the one served by the admin API.
     #[must_use]
     pub fn describe(&self) -> DescribeResponse {
-        self.facts.describe()
+        self.info.describe()
     }
 
-    /// Stops the node. It reports itself as not ready, and hands its modules over to other nodes, if there are any.
-    /// After `ingress.stop_delay` it admits no more connections, lets calls in flight finish, and ends its modules. After `node.stop_timeout`
-    /// it cuts off what is left. Modules' tasks get at least 5 seconds to end.
+    /// Shuts the node down gracefully.
+    ///
+    /// The node starts failing its readiness checks and hands its modules over to other nodes, if there are any. Once
+    /// `ingress.stop_delay` has elapsed, it stops accepting connections, waits for in-flight calls to finish and stops
+    /// its modules.
+    ///
+    /// Calls that are still running after `node.stop_timeout` are cancelled. Module tasks are always given at least 5
+    /// seconds to exit before they are aborted.
     ///
     /// # Cancel safety
-    /// Dropping the future ends everything at once, as dropping the node does.
+    /// Dropping the future aborts the node immediately, just like dropping the `Node`.
     pub async fn stop(mut self) -> StopReport {
         let deadline = Instant::now() + self.settings.node.stop_timeout.get();
-        let lost_before = self.facts.losses();
-        self.facts.stopping.set(()).ok();
-        self.phase.send_replace(Phase::Stopping);
+        // The counter covers the node's whole lifetime, but the report should only include losses during shutdown.
+        let lost_before = self.info.losses();
+        self.info.stopping.set(()).ok();
+        self.phase.send_replace(NodePhase::Stopping);
+        // The empty service name stands for the server as a whole in the gRPC health protocol.
         for service in self.served.slots().map(|slot| slot.service()).chain([""]) {
             self.health.set_service_status(service, tonic_health::ServingStatus::NotServing).await;
         }
         let port_closes = Instant::now() + self.settings.ingress.stop_delay.get();
         if self.sockets.count() > 0 {
-            // By then balancers send the clients elsewhere. The modules are still here, so each socket works until its turn.
+            // Wait for load balancers to take this node out of rotation, so that clients reconnect elsewhere. The
+            // modules have not moved yet, so each socket keeps working until it is closed.
             sleep_until(port_closes).await;
         }
-        self.sockets.end_in_turn(self.settings.node.stop_timeout.get() / 4).await;
-        let departure = self.cluster.go();
-        // Half of the time: modules that can't be handed over must not use up the time that calls in flight need.
+        self.sockets.close_gradually(self.settings.node.stop_timeout.get() / 4).await;
+        let departure = self.cluster.begin_shutdown();
+        // Limit the handover to half of the timeout, so that a module that cannot move still leaves time for in-flight
+        // calls to finish.
         let handed_over = Instant::now() + self.settings.node.stop_timeout.get() / 2;
         if timeout_at(handed_over, self.cluster.handed_over()).await.is_err() {
             let modules = abbreviate(self.cluster.not_handed_over().iter().map(ModuleName::as_str));
             tracing::warn!(
                 modules,
-                "some modules were not moved within half of node.stop_timeout: other nodes will recover them as after \
-                 a crash"
+                "timed out handing over modules after half of `node.stop_timeout`; they will fail over as if this \
+                 node had crashed"
             );
         }
+        // Keep accepting connections for the rest of `ingress.stop_delay`, even if the handover finished early.
         if Instant::now() < port_closes {
             sleep_until(port_closes).await;
         }
-        let _ = self.orders.send(Order::Drain).await;
-        // Other nodes then call the modules elsewhere, or wait until they are placed.
-        self.cluster.refuse_calls();
+        // Sending only fails if the driver has already exited, in which case there is nothing to drain.
+        let _ = self.driver_commands.send(DriverCommand::Drain).await;
+        // Peers will route rejected calls to the module's new host, or queue them until it has one.
+        self.cluster.reject_calls();
         self.topics.closed.cancel();
-        let passing = [self.ingress.passing_streams(), self.cluster.passing_streams()];
+        let proxied = [self.ingress.proxied_streams(), self.cluster.proxied_streams()];
+        // Forwarded streams may never finish on their own, so close them after the grace period.
         let end_streams = async {
             sleep(self.settings.cluster.stream_grace_period.get()).await;
-            for streams in passing {
+            for streams in proxied {
                 streams.cancel();
             }
             pending().await
         };
         let calls_cancelled = tokio::select! {
             biased;
-            cut = async { self.ingress.finish(deadline).await + self.cluster.finish_calls(deadline).await } => cut,
+            cancelled = async { self.ingress.finish(deadline).await + self.cluster.finish_calls(deadline).await } => cancelled,
             never = end_streams => never,
         };
         if calls_cancelled > 0 {
-            self.facts.tell_cut();
+            self.info.log_cancelled_calls();
         }
         self.ingress.end().await;
-        let grace = deadline.saturating_duration_since(Instant::now()).max(LAST_GRACE);
+        let grace = deadline.saturating_duration_since(Instant::now()).max(MIN_TASK_GRACE_PERIOD);
         let (done, response) = oneshot::channel();
-        let _ = self.orders.send(Order::Stop { grace, done }).await;
+        let _ = self.driver_commands.send(DriverCommand::Stop { grace, done }).await;
         let tasks_aborted = response.await.unwrap_or_default();
+        // The modules have stopped, so the mark includes their final commits.
         if let Some(store) = &self.store {
             store.write_mark().await;
         }
         self.cluster.leave(departure, deadline).await;
+        // Stop the admin API after leaving, so that operators can inspect the node throughout its shutdown.
         if let Some(admin) = self.admin {
             admin.stop(Instant::now()).await;
         }
         if let Some(traces) = self.traces {
             traces.finish().await;
         }
-        StopReport { calls_cancelled, tasks_aborted, states_lost: self.facts.losses() - lost_before }
+        StopReport { calls_cancelled, tasks_aborted, states_lost: self.info.losses() - lost_before }
     }
 }

@@ -1,12 +1,12 @@
-//! Shows calls to those who look: metrics, spans and interceptors.
+//! Call instrumentation: metrics, spans and interceptors.
 //!
-//! This room knows a module by its [`module::ModuleObserver`], and never where the module is.
+//! This layer only interacts with modules through [`module::ModuleObserver`], and is independent of module placement.
 
+pub(crate) mod app_metrics;
 pub(crate) mod counters;
 pub(crate) mod export;
 pub(crate) mod interceptor;
 pub(crate) mod module;
 pub(crate) mod observation;
-pub(crate) mod own_metrics;
 pub(crate) mod recorder;
 pub(crate) mod stats;

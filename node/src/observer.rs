@@ -1,4 +1,4 @@
-//! Shows a simulation what a node knows and does, after each step.
+//! Exposes a node's internal state so that the simulator can check invariants after each step.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -8,67 +8,68 @@ use outpost_proto::id::Incarnation;
 use tokio::sync::watch;
 
 use crate::{
-    call::table::Table,
+    call::table::ServiceTable,
     consensus::log::Log,
-    context::{call_path::CallPath, origin::Origin},
-    machine::lease_end::LeaseEnd,
+    context::{call_path::CallPath, origin::CallOrigin},
+    machine::lease_end::LeaseExpiry,
     node::cluster::Cluster,
-    server::{View, admin},
+    server::{ClusterHandle, admin},
 };
 
-/// Returns the module's state in a checkpoint, or `None` if the checkpoint is not whole.
+/// Extracts the module state from a checkpoint. Returns `None` if the checkpoint is incomplete.
 #[must_use]
 pub fn state_of(checkpoint: Bytes) -> Option<Bytes> {
     crate::migration::checkpoint::state_of(checkpoint)
 }
 
-/// Looks into a node, for checks after each step of a simulation.
+/// A handle for inspecting a node's internal state during a simulation.
 #[derive(Debug, Clone)]
-pub struct Observer {
+pub struct NodeInspector {
     me: Incarnation,
     log: Log,
     state: watch::Receiver<Arc<State>>,
-    lease_end: Arc<LeaseEnd>,
-    table: Arc<Table>,
-    view: View,
+    lease_end: Arc<LeaseExpiry>,
+    table: Arc<ServiceTable>,
+    view: ClusterHandle,
 }
 
 /// A module's assignment in the placement log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
-    /// The index of the entry that changed the assignment last.
+pub struct AssignmentRecord {
+    /// Index of the log entry that last modified the assignment.
     pub version: u64,
     /// The epoch of the assignment.
     pub epoch: u64,
-    /// The kind of the module, as placement documents name it.
+    /// The module kind, as spelled in placement documents.
     pub kind: &'static str,
-    /// The nodes that serve the module, or will.
+    /// Nodes that are serving the module or have been assigned to serve it.
     pub hosts: Vec<String>,
-    /// The name and generation of the owner. `None` for a module with several hosts.
+    /// Name and generation of the owner, or `None` if the module is not exclusive.
     pub owner: Option<(String, u64)>,
-    /// Whether the owner has reported that it serves.
+    /// Whether the owner has reported that it is serving.
     pub active: bool,
-    /// The target of the move that is being prepared.
+    /// The target node, if a move is being prepared.
     pub moving_to: Option<String>,
-    /// The epoch of the last take-over.
+    /// Epoch of the most recent failover.
     pub fence: u64,
-    /// The epoch since which nobody else has had the module. The owner may keep what it has had since then.
+    /// The epoch in which the current owner's uninterrupted ownership began. State from this epoch onward is still
+    /// valid.
     pub since: u64,
-    /// The node that serves until it releases the module to the owner: its name, its generation, and its epoch.
+    /// Name, generation and epoch of the source node, which keeps serving until it releases the module to the owner.
     pub from: Option<(String, u64, u64)>,
 }
 
-/// The placement, as one node knows it.
+/// One node's view of the placement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// The index of the last entry that the node has applied.
+    /// Index of the last log entry that the node applied.
     pub index: u64,
-    /// The assignments, by module.
-    pub records: BTreeMap<String, Record>,
+    /// Assignments, keyed by module name.
+    pub records: BTreeMap<String, AssignmentRecord>,
 }
 
-impl Observer {
-    pub(crate) fn new(cluster: &Cluster, table: Arc<Table>) -> Self {
+impl NodeInspector {
+    pub(crate) fn new(cluster: &Cluster, table: Arc<ServiceTable>) -> Self {
         let log = cluster.log.clone();
         let lease_end = Arc::clone(&cluster.lease.end);
         Self { me: cluster.me.clone(), state: log.state(), log, lease_end, table, view: cluster.view.clone() }
@@ -80,13 +81,13 @@ impl Observer {
         (self.me.node.to_string(), self.me.generation)
     }
 
-    /// Returns the index of the last entry that the node has applied.
+    /// Returns the index of the last log entry that the node applied.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.state.borrow().index
     }
 
-    /// Returns the placement, as this node knows it.
+    /// Returns this node's view of the placement.
     #[must_use]
     pub fn placement(&self) -> Placement {
         let state = Arc::clone(&self.state.borrow());
@@ -97,7 +98,7 @@ impl Observer {
                 }
                 Hosting::Replicated { .. } | Hosting::Pool { .. } | Hosting::External { .. } => (None, 0, true),
             };
-            let record = Record {
+            let record = AssignmentRecord {
                 version: assignment.version,
                 epoch: assignment.epoch.0,
                 kind: assignment.hosting.kind(),
@@ -107,78 +108,84 @@ impl Observer {
                 moving_to: assignment.moving().map(|moving| moving.to.node.to_string()),
                 fence: assignment.fence.0,
                 since,
-                from: assignment.source().map(|from| (from.who.node.to_string(), from.who.generation, from.epoch.0)),
+                from: assignment
+                    .source()
+                    .map(|from| (from.process.node.to_string(), from.process.generation, from.epoch.0)),
             };
             (module.to_string(), record)
         });
         Placement { index: state.index, records: records.collect() }
     }
 
-    /// Returns the node that leads the placement log, as far as this node knows.
+    /// Returns the leader of the placement log, according to this node.
     #[must_use]
     pub fn leader(&self) -> Option<String> {
         self.log.leadership().borrow().leader.as_ref().map(|(_, node)| node.to_string())
     }
 
-    /// Whether this node leads, and has shown that it can.
+    /// Returns `true` if this node is the leader and its leadership has been confirmed.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.log.leadership().borrow().is_me
     }
 
-    /// Returns the nodes that vote, as far as this node knows.
+    /// Returns the current voters, according to this node.
     #[must_use]
     pub fn voters(&self) -> Vec<String> {
         self.log.leadership().borrow().voters.values().map(ToString::to_string).collect()
     }
 
-    /// Returns the consensus term that this node knows.
+    /// Returns this node's current Raft term.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.log.leadership().borrow().term
     }
 
-    /// Returns the problems that `outpost status` lists at this node. It must be the machine's turn.
+    /// Returns the problems that `outpost status` would report. Must be called on this node's simulated machine.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        admin::seen(&self.view).problems
+        admin::cluster_status(&self.view).problems
     }
 
-    /// Whether the lease of this node holds.
+    /// Returns `true` if this node's lease is valid.
     #[must_use]
     pub fn lease_holds(&self) -> bool {
-        self.lease_end.holds_now()
+        self.lease_end.is_valid()
     }
 
-    /// Whether this node would admit a call of the service now. It must be the machine's turn.
+    /// Returns `true` if this node would admit a call to `service`. Must be called on this node's simulated machine.
     #[must_use]
     pub fn admits(&self, service: &str) -> bool {
         let Some(slot) = self.table.slots().find(|slot| slot.service() == service) else { return false };
-        slot.target().here().is_some_and(|local| local.gate.pass(CallPath::default(), Origin::Part).is_some())
+        slot.target().here().is_some_and(|local| local.gate.pass(CallPath::default(), CallOrigin::Part).is_some())
     }
 
-    /// Returns the first and the last hash of each shard of a service that would admit a call now. It must be the machine's turn.
+    /// Returns the inclusive hash range of each shard of `service` that would admit a call.
+    ///
+    /// Must be called on this node's simulated machine.
     #[must_use]
     pub fn admitted_hashes(&self, service: &str) -> Vec<(u16, u16)> {
         let slots = self.table.service(service).into_iter().flat_map(|slot| slot.shards_in(crate::HashRange::ALL));
         let open = slots.filter(|slot| {
-            slot.target().here().is_some_and(|it| it.gate.pass(CallPath::default(), Origin::Part).is_some())
+            slot.target().here().is_some_and(|it| it.gate.pass(CallPath::default(), CallOrigin::Part).is_some())
         });
         open.map(|slot| (slot.shard().range.first(), slot.shard().range.last())).collect()
     }
 
-    /// Returns the number of calls that wait for unplaced modules, by the node's own count.
+    /// Returns the number of calls waiting for unplaced modules, as tracked by the node.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.table.slots().map(|slot| slot.facts().waiting()).sum()
+        self.table.slots().map(|slot| slot.module_info().waiting()).sum()
     }
 
-    /// Returns how long each waiting call of a service's module has waited, and whether it waits for a start on this
-    /// node. Such a wait has no limit. It must be the machine's turn.
+    /// Returns how long each call waiting for `service` has been waiting.
+    ///
+    /// The flag is `true` if the call is waiting for the module to start on this node, in which case no timeout
+    /// applies. Must be called on this node's simulated machine.
     #[must_use]
     pub fn waits(&self, service: &str) -> Vec<(Duration, bool)> {
         let Some(slot) = self.table.slots().find(|slot| slot.service() == service) else { return Vec::new() };
-        let waits = slot.facts().waits.lock();
+        let waits = slot.module_info().waits.lock();
         waits.iter().map(|(_, (since, starts))| (since.elapsed(), *starts)).collect()
     }
 }

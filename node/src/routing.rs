@@ -1,14 +1,16 @@
-//! Sets the slots of each module from the log and from gossip: to an instance here, to other nodes, to a pool, or to an
-//! external service.
+//! Updates each module's slots based on the placement log and gossip.
+//!
+//! A slot can point to a local instance, other nodes, a pool or an external service.
 //!
 //! ```text
 //! state, members, hints ─┬─▶ destination (pure) ─▶ route ─▶ target ─▶ slots
 //! this node's instances ─┘
 //! ```
 //!
-//! **Invariant:** this room decides nothing. It turns the answer of `destination` into connections and services.
+//! **Invariant:** this layer makes no routing decisions. It only resolves the result of `destination` to connections
+//! and services.
 
-mod reaches;
+mod reachability;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +20,7 @@ use std::{
 
 use outpost_placement::{
     State,
-    destination::{Callee, Destination, LocalState, Preference, Viewpoint, affected, destination},
+    destination::{Destination, LocalState, LocalityPreference, RoutedModule, RoutingContext, affected, destination},
     migration::InstanceId,
     peer::Lifecycle,
 };
@@ -26,92 +28,92 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
 use crate::{
     call::{
-        balance::Hosts,
+        balance::HostSet,
         slot::Slot,
-        target::{External, PoolHosts, Target},
+        target::{External, PoolHosts, SlotTarget},
     },
     host::{local::Local, shard::Shard},
-    link::{Link, Links, external::Externals},
+    link::{Link, Links, external::ExternalModules},
     membership::{Members, Membership},
-    supervision::{Supervisor, Terms},
+    supervision::{ActiveBudget, Supervisor},
     util::Opaque,
 };
-use reaches::Reaches;
+use reachability::ReachabilityMonitor;
 
-/// The modules and shards of a node, with their instances.
-pub(crate) trait Program {
+/// Provides access to a node's modules and shards, and to their instances.
+pub(crate) trait ModuleLookup {
     fn names(&self) -> impl ExactSizeIterator<Item = &ModuleName>;
 
-    /// Returns the names of those that have an instance on this node.
+    /// Returns the names of the modules and shards that have an instance on this node.
     fn hosted(&self) -> impl Iterator<Item = ModuleName>;
 
     fn get(&self, name: &ModuleName) -> Option<Routable<'_>>;
 }
 
-/// A module or a shard, as far as its route depends on it.
+/// The parts of a module or shard that are needed to compute its route.
 pub(crate) struct Routable<'a> {
     pub(crate) shard: &'a Shard,
     pub(crate) slots: &'a [Arc<Slot>],
     pub(crate) supervisor: &'a Supervisor,
     pub(crate) own: LocalState,
-    /// The instance on this node, once its factory has ended.
+    /// The local instance, if its factory has completed.
     pub(crate) instance: Option<InstanceId>,
-    /// The services of that instance, by name.
+    /// The services of the local instance, paired with their names.
     pub(crate) services: &'a [(String, Local)],
 }
 
 impl Routable<'_> {
-    /// Returns the instance's service for a slot, within the module's budget.
-    fn local(&self, slot: &Slot, terms: &Terms) -> Option<Local> {
+    /// Returns the local service for a slot, with the module's budget applied.
+    fn local(&self, slot: &Slot, active_budget: &ActiveBudget) -> Option<Local> {
         let (_, local) = self.services.iter().find(|(service, _)| *service == slot.service())?;
-        Some(local.clone().within(terms.limiter.clone(), terms.executor.clone()))
+        Some(local.clone().within(active_budget.limiter.clone(), active_budget.executor.clone()))
     }
 }
 
-/// A destination, with everything that makes one target differ from another.
+/// A resolved destination. A module's slots only need to be updated when this value changes.
 #[derive(Debug, PartialEq, Eq)]
-struct Route {
+struct ResolvedRoute {
     destination: Destination,
     instance: Option<InstanceId>,
     addresses: Vec<SocketAddr>,
 }
 
-/// The facts that routes are set from.
+/// The cluster state from which routes are computed.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterView {
     pub(crate) state: Arc<State>,
     pub(crate) members: Arc<Members>,
 }
 
-/// The routes of a node.
+/// Maintains this node's routes to all modules.
 #[derive(Debug)]
-pub(crate) struct Routes {
+pub(crate) struct RouteUpdater {
     me: Incarnation,
-    prefer: Preference,
+    prefer: LocalityPreference,
     links: Arc<Links>,
-    externals: Arc<Externals>,
-    reaches: Reaches,
-    /// The route that each module's slots were last set to.
-    current: BTreeMap<ModuleName, Route>,
-    /// The facts that the routes were last set from. `None` if any route may be out of date.
+    externals: Arc<ExternalModules>,
+    reachability: ReachabilityMonitor,
+    /// The route most recently applied to each module's slots.
+    current: BTreeMap<ModuleName, ResolvedRoute>,
+    /// The view used for the last update, or `None` if all routes need to be recomputed.
     basis: Option<ClusterView>,
-    /// The modules whose route depends on an instance or a hint. These end without a change of the log.
+    /// Modules whose route depends on a local instance or a hint, either of which can change without a new log entry.
     volatile: BTreeSet<ModuleName>,
 }
 
-impl Routes {
+impl RouteUpdater {
     pub(crate) fn new(
         me: Incarnation,
-        prefer: Preference,
+        prefer: LocalityPreference,
         links: Links,
-        externals: Arc<Externals>,
+        externals: Arc<ExternalModules>,
         membership: Membership,
     ) -> Self {
         Self {
             me,
             prefer,
             links: Arc::new(links),
-            reaches: Reaches::new(Arc::clone(&externals), membership),
+            reachability: ReachabilityMonitor::new(Arc::clone(&externals), membership),
             externals,
             current: BTreeMap::new(),
             basis: None,
@@ -124,22 +126,25 @@ impl Routes {
         Arc::clone(&self.links)
     }
 
-    /// Makes the next update look at each module, since any of them may have a new hint.
-    pub(crate) fn review_all(&mut self) {
+    /// Forces the next update to recompute every route, because any module may have received a new hint.
+    pub(crate) fn invalidate_all(&mut self) {
         self.basis = None;
     }
 
-    /// Makes the next update set the slots of a module or a shard, even if its destination is the same.
+    /// Forces the next update to set the slots of a module or shard, even if its destination is unchanged.
     pub(crate) fn forget(&mut self, name: &ModuleName) {
         self.current.remove(name);
     }
 
-    /// Sets the slots of each module whose destination has changed. The work grows with the changes and with the modules of
-    /// this node, and hardly with those of the cluster.
-    pub(crate) fn update(&mut self, program: &impl Program, view: &ClusterView) {
+    /// Updates the slots of every module whose destination has changed.
+    ///
+    /// The update is incremental. Its cost depends mostly on the number of changes and local modules, rather than on
+    /// the total number of modules in the cluster.
+    pub(crate) fn update(&mut self, program: &impl ModuleLookup, view: &ClusterView) {
         let ClusterView { state, members } = view;
         let mut modules = std::mem::take(&mut self.volatile);
         match self.basis.replace(view.clone()) {
+            // An incremental update is possible only if there is a previous view and every module already has a route.
             Some(before) if self.current.len() == program.names().len() => {
                 modules.extend(affected(&before.state, &before.members, state, members).into_iter().cloned());
                 modules.extend(program.hosted());
@@ -149,20 +154,22 @@ impl Routes {
         for module in modules {
             self.update_one(&module, program, view);
         }
+        // Monitor the external addresses in use as well as those in the placement document. If a module has both, the
+        // document's address wins because it is inserted last.
         let current = self.current.iter().filter_map(|(module, route)| match &route.destination {
             Destination::External(address) => Some((module, address)),
             _ => None,
         });
-        let wanted = state.spec().1.externals().filter(|(module, _)| self.current.contains_key(*module));
-        self.reaches.watch(current.chain(wanted).collect());
-        // Gossip remembers nodes that have left.
+        let desired = state.spec().1.externals().filter(|(module, _)| self.current.contains_key(*module));
+        self.reachability.watch(current.chain(desired).collect());
+        // Gossip retains nodes that have left the cluster, so their links have to be dropped explicitly.
         self.links.keep(|node| {
             members.get(node).is_some_and(|member| member.alive || member.lifecycle != Lifecycle::Leaving)
         });
     }
 
-    /// Sets the slots of a module or a shard, if its destination has changed.
-    pub(crate) fn update_one(&mut self, name: &ModuleName, program: &impl Program, view: &ClusterView) {
+    /// Updates the slots of a single module or shard if its destination has changed.
+    pub(crate) fn update_one(&mut self, name: &ModuleName, program: &impl ModuleLookup, view: &ClusterView) {
         let Some(module) = program.get(name) else { return };
         let ClusterView { state, members } = view;
         let hint = module.shard.hint();
@@ -177,54 +184,54 @@ impl Routes {
         let contract = self.externals.contract(name);
         let own = if contract.is_some_and(|contract| contract.lacks_code) { LocalState::NoCode } else { module.own };
         let address = contract.and_then(|contract| contract.address.as_ref());
-        let from = Viewpoint { me: &self.me, members, prefer: &self.prefer };
-        let destination = destination(&from, &Callee { name, assignment, own, hint, address });
+        let from = RoutingContext { me: &self.me, members, prefer: &self.prefer };
+        let destination = destination(&from, &RoutedModule { name, assignment, own, hint, address });
         let addresses = match &destination {
-            Destination::Elsewhere { hosts, .. } | Destination::Pool { hosts, .. } => {
+            Destination::Remote { hosts, .. } | Destination::Pool { hosts, .. } => {
                 hosts.iter().filter_map(|host| members.get(host)).map(|member| member.address).collect()
             }
             _ => Vec::new(),
         };
-        let route = Route { destination, instance: module.instance, addresses };
+        let route = ResolvedRoute { destination, instance: module.instance, addresses };
         if self.current.get(name) == Some(&route) {
             return;
         }
-        tracing::debug!(module = %name, destination = ?route.destination, "calls go elsewhere now");
+        tracing::debug!(module = %name, destination = ?route.destination, "route changed");
         for slot in module.slots {
             slot.set(self.target(slot, &module, &route.destination, members));
         }
         self.current.insert(name.clone(), route);
     }
 
-    /// Returns the links to those of `hosts` whose address is known.
+    /// Returns links to `hosts`, skipping any host whose address is unknown.
     fn links_to(&self, hosts: &[NodeId], members: &Members) -> Vec<Arc<Link>> {
         hosts.iter().filter_map(|host| Some(self.links.to(host, members.get(host)?.address))).collect()
     }
 
-    fn target(&self, slot: &Slot, module: &Routable<'_>, destination: &Destination, members: &Members) -> Target {
-        let terms = module.supervisor.terms().borrow().clone();
+    fn target(&self, slot: &Slot, module: &Routable<'_>, destination: &Destination, members: &Members) -> SlotTarget {
+        let active_budget = module.supervisor.active_budget().borrow().clone();
         match destination {
-            Destination::Here => module.local(slot, &terms).map_or(Target::Starting, Target::Local),
-            Destination::Starting => Target::Starting,
-            Destination::Nowhere(why) => Target::Nowhere(why.as_str().into()),
-            Destination::Elsewhere { epoch, replicated, hosts, near, and_here } => {
-                let here = if *and_here { module.local(slot, &terms) } else { None };
+            Destination::Local => module.local(slot, &active_budget).map_or(SlotTarget::Starting, SlotTarget::Local),
+            Destination::Starting => SlotTarget::Starting,
+            Destination::Nowhere(reason) => SlotTarget::Nowhere(reason.as_str().into()),
+            Destination::Remote { epoch, replicated, hosts, near, includes_local } => {
+                let here = if *includes_local { module.local(slot, &active_budget) } else { None };
                 let links = self.links_to(hosts, members);
                 if links.is_empty() && here.is_none() {
-                    return Target::Nowhere("the address of its node is not known yet".into());
+                    return SlotTarget::Nowhere("the address of the module's host is not known yet".into());
                 }
-                Target::Hosts(Arc::new(Hosts::new(*epoch, *replicated, links, *near, here, rand::random())))
+                SlotTarget::HostSet(Arc::new(HostSet::new(*epoch, *replicated, links, *near, here, rand::random())))
             }
-            Destination::Pool { epoch, hosts, and_here } => {
-                // The module's terms follow the log in a moment, and the slot is set again then.
-                let Some(pool) = terms.pool.clone() else { return Target::Starting };
-                let here = if *and_here { module.local(slot, &terms) } else { None };
-                let hosts = Hosts::new(*epoch, true, self.links_to(hosts, members), 0, here, 0);
-                Target::Pool(PoolHosts::new(pool, hosts))
+            Destination::Pool { epoch, hosts, includes_local } => {
+                // The pool settings can lag briefly behind the log. The slot is updated again once they catch up.
+                let Some(pool) = active_budget.pool.clone() else { return SlotTarget::Starting };
+                let here = if *includes_local { module.local(slot, &active_budget) } else { None };
+                let hosts = HostSet::new(*epoch, true, self.links_to(hosts, members), 0, here, 0);
+                SlotTarget::Pool(PoolHosts::new(pool, hosts))
             }
             Destination::External(address) => {
                 let upstream = self.externals.open(slot.module(), address);
-                Target::External(Opaque::new(External { upstream, limiter: terms.limiter }))
+                SlotTarget::External(Opaque::new(External { upstream, limiter: active_budget.limiter }))
             }
         }
     }

@@ -1,17 +1,17 @@
-//! Authenticates nodes, operators and clients, and decides what each may do.
+//! Authentication and authorization for nodes, operators and clients.
 //!
 //! ```text
-//! PEM files ─▶ files: reads, checks, reloads ─▶ tls: configurations ─┬─▶ NodeTls: connects to other nodes
+//! PEM files ─▶ files: load, validate, reload ─▶ tls: rustls configs ─┬─▶ NodeTls: connects to other nodes
 //!                                                                    └─▶ Acceptor: accepts nodes, operators, clients
-//! key file ──▶ files ─▶ GossipKeys ─▶ gossip_crypto: encrypts gossip
-//! rules ─────▶ files ─▶ OperatorAdmission, CallPolicy: who may do what
+//! keyring ───▶ files ─▶ GossipKeys ─▶ gossip_crypto: encrypts gossip
+//! policies ──▶ files ─▶ OperatorAdmission, CallPolicy: authorize requests
 //! ```
 //!
-//! A certificate names its node (see `outpost_identity::Identity`). A node that connects compares this name with the node
-//! that it means. A node that accepts a connection compares the certificate's cluster with its own.
+//! Each node certificate contains the node's identity (see `outpost_identity::Identity`). The connecting side checks
+//! that it reached the node it intended to, and the accepting side checks that the peer belongs to the same cluster.
 //!
-//! **Invariant:** with certificates, a node exchanges data with another node only if an authority of the cluster has signed
-//! the other one's certificate. An operator needs such a certificate, or a token.
+//! **Invariant:** when TLS is enabled, a node only exchanges data with peers whose certificates were signed by one of
+//! the cluster's CAs. Operators need either such a certificate or a token.
 
 mod acceptor;
 pub(crate) mod caller_policy;
@@ -23,7 +23,7 @@ mod error;
 mod expiring_stream;
 mod external_trust;
 mod files;
-#[cfg_attr(outpost_simulation, expect(dead_code, reason = "a simulated machine hands on messages as they are"))]
+#[cfg_attr(outpost_simulation, expect(dead_code, reason = "gossip is not encrypted in the simulation"))]
 pub(crate) mod gossip_crypto;
 mod gossip_keys;
 mod node_tls;
@@ -44,10 +44,10 @@ pub(crate) use certificates::TrustSummary;
 pub use client::{ClientIdentity, Token};
 pub use error::TrustError;
 pub(crate) use external_trust::ExternalTrust;
-pub(crate) use files::{FileFollower, follow};
-pub(crate) use gossip_crypto::Datagrams;
+pub(crate) use files::{Reloadable, watch_files};
+pub(crate) use gossip_crypto::DatagramStats;
 pub(crate) use gossip_keys::GossipKeys;
-pub(crate) use node_tls::{NodeTls, Peer, may_speak_for, speaks_for};
+pub(crate) use node_tls::{NodeTls, Peer, verify_peer_node, verify_sender};
 pub(crate) use operator_admission::OperatorAdmission;
 pub(crate) use operators::{Operator, OperatorDenial};
 pub(crate) use public_methods::PublicMethods;

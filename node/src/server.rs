@@ -1,8 +1,8 @@
-//! Runs the listeners of a node: for clients and other nodes (`ingress`), operators (`admin`), orchestrators (`health`)
-//! and Prometheus (`metrics`).
+//! The node's listeners: `ingress` for clients and peer nodes, `admin` for operators, `health` for orchestrators, and
+//! `metrics` for Prometheus.
 //!
-//! **Invariant:** no listener changes the cluster by itself. Listeners read it through `view`, and propose changes to
-//! the log.
+//! **Invariant:** listeners never modify cluster state directly. They read it through `view` and submit changes as
+//! proposals to the placement log.
 
 pub(crate) mod admin;
 pub(crate) mod grpc_health;
@@ -10,17 +10,17 @@ pub(crate) mod health;
 pub(crate) mod ingress;
 pub(crate) mod metrics;
 pub(crate) mod plain_http;
+pub(crate) mod pool_service;
 pub(crate) mod reflection;
 pub(crate) mod reports;
-pub(crate) mod seats;
 pub(crate) mod view;
 
 pub(crate) use grpc_health::GrpcHealth;
-pub(crate) use health::Phase;
+pub(crate) use health::NodePhase;
 pub(crate) use ingress::{
-    Front, Intake, Server,
-    web::{Site, sockets::Sockets},
+    Frontend, IngressServer, Intake,
+    web::{WebRoute, sockets::SocketTracker},
 };
 pub(crate) use metrics::Telemetry;
 pub(crate) use reflection::Reflection;
-pub(crate) use view::{Facts, ModuleEntry, View};
+pub(crate) use view::{ClusterHandle, ModuleEntry, NodeInfo};

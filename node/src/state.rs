@@ -1,4 +1,6 @@
-//! Encodes the state of modules for moves, checkpoints and the store, so that other versions of the program can read it.
+//! Serialization of module state for moves, checkpoints and the store.
+//!
+//! State must remain readable by both newer and older versions of the program.
 
 pub(crate) mod error;
 pub(crate) mod format;

@@ -1,19 +1,21 @@
-//! Keeps the durable state of a node's modules in SQLite or in PostgreSQL.
+//! Durable storage for module state, backed by SQLite or PostgreSQL.
 //!
 //! ```text
-//! shard ─┬─ raise ─▶ queue ─▶ the fences of many shards ──────────────┐
-//!        ├─ save ──▶ queue ─▶ a batch: number, fences, rows, outbox ──┼─▶ engine
-//!        └─ load ──▶ queue ─▶ many keys, and the last batch's number ─┘
+//! shard ─┬─ raise ─▶ queue ─▶ fence updates for many shards ───────────┐
+//!        ├─ save ──▶ queue ─▶ batch: position, fences, rows, outbox ───┼─▶ engine
+//!        └─ load ──▶ queue ─▶ many keys, plus the last batch position ─┘
 //! ```
 //!
-//! Each queue sends what has gathered during its last request, across shards and modules. It has no timer.
+//! All three queues use group commit. Requests from any shard or module that arrive while a database request is in
+//! flight are sent together in the next one, so no batching timer is needed.
 //!
-//! **Invariant:** a batch is one transaction. It changes a shard only while that shard's fence names this node, and only if
-//! the store has each batch that it has confirmed, and no later one (INV-12).
+//! **Invariant (INV-12):** each batch is a single transaction. It modifies a shard only if the shard's fence still
+//! identifies this node as the owner, the store contains every previously confirmed batch, and no later batch has been
+//! applied.
 
 #![cfg_attr(
     not(all(feature = "postgres", feature = "sqlite")),
-    allow(dead_code, reason = "only an engine reads some parts of a request")
+    allow(dead_code, reason = "some request fields are only read by one of the engines")
 )]
 
 pub(crate) mod batch;

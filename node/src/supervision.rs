@@ -1,20 +1,22 @@
-//! Decides what follows from a module's failures, and remembers them for operators.
+//! Module supervision: decides how to respond to failures and records them for operators.
 //!
 //! ```text
 //! tasks, health check, panics, factory ─▶ supervisor ─▶ escalation (pure): task, module, other node, not ready
-//! marks of threads ─▶ stalls (pure) ────────┤   ├─▶ history (pure): what has happened; events, `outpost module tree`
-//! stores, checkpoints ──────────────────────┘   └─▶ problems (pure): what fails now; gossip, `outpost status`, metrics
+//! thread samples ─▶ stalls (pure) ──────────┤   ├─▶ history (pure): past incidents; events, `outpost module tree`
+//! stores, checkpoints ──────────────────────┘   └─▶ problems (pure): active problems; gossip, `outpost status`, metrics
 //! ```
-//! `module::tasks` runs the tasks, `migration::driver::restart` restarts modules, and `node::monitor` samples threads.
 //!
-//! **Invariant (INV-9):** each failure is counted, and leads to a restart or to a report. The failures of one module
-//! never count for another.
+//! The decisions are carried out elsewhere: `module::tasks` runs tasks, `migration::driver::restart` restarts modules,
+//! and `node::monitor` samples threads.
+//!
+//! **Invariant (INV-9):** every failure is counted and results in either a restart or a report. Failures of one module
+//! are never attributed to another.
 
 mod escalation;
 mod history;
 mod lease_watch;
 mod problems;
-mod refusal_watch;
+mod rejection_watch;
 mod stalls;
 mod starts;
 mod supervisor;
@@ -22,6 +24,6 @@ mod supervisor;
 pub(crate) use history::{Incident, RunTimes, TaskState};
 pub(crate) use lease_watch::LeaseWatch;
 pub(crate) use problems::Problem;
-pub(crate) use refusal_watch::RefusalWatch;
-pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, Stalls};
-pub(crate) use supervisor::{Supervisor, Terms};
+pub(crate) use rejection_watch::RejectionWatch;
+pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, StallDetector};
+pub(crate) use supervisor::{ActiveBudget, Supervisor};

@@ -1,4 +1,4 @@
-//! Small helpers that several layers share. They know nothing about nodes, calls or modules.
+//! General-purpose utilities that do not depend on nodes, calls or modules.
 
 mod backoff;
 mod latch;

@@ -1,104 +1,115 @@
-//! Defines [`Assignment`]: where the cluster has placed a module, and how that changes.
+//! Module assignments, which record where each module is placed, and the changes that can be applied to them.
 
 use std::{collections::BTreeSet, fmt};
 
 use outpost_proto::id::{Epoch, Incarnation, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The index of the log entry that last changed an assignment. A change is compared with it.
-pub type Version = u64;
+/// The index of the log entry that last changed an assignment.
+///
+/// Changes carry the version they were computed from and are applied with compare-and-swap semantics.
+pub type AssignmentVersion = u64;
 
-/// The cluster's decision about the place of a module.
+/// The current placement of a module, as recorded in the placement log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     /// The index of the log entry that last changed this assignment.
-    pub version: Version,
+    pub version: AssignmentVersion,
     pub epoch: Epoch,
-    /// The epoch of the last take-over. Answers of owners from before it no longer count, since nobody waited for their
-    /// calls to finish. Answers of owners that handed the module over still count, however late they arrive.
+    /// Epoch of the most recent failover.
+    ///
+    /// Responses from earlier epochs are rejected, because the failed owner's calls were never drained. Responses from
+    /// an owner that handed the module over cleanly remain valid no matter how late they arrive.
     pub fence: Epoch,
     pub hosting: Hosting,
-    /// Whether an operator chose the place. The scheduler then does not move the module for balance.
+    /// Whether an operator placed the module manually, which exempts it from rebalancing.
     pub chosen: bool,
-    /// The node that an operator has chosen for a replicated module. It gets the module once that is exclusive.
+    /// Node that an operator selected for a replicated module. This node becomes the owner once the module is made
+    /// exclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sole_host: Option<NodeId>,
-    /// The last loss of the module's state.
+    /// Most recent state loss, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost: Option<Loss>,
-    /// The owner whose state a checkpointed module has to find, from a take-over until the new owner serves.
+    pub lost: Option<LossRecord>,
+    /// Previous owner of a checkpointed module, whose checkpoint should be restored. Set on failover and cleared once
+    /// the new owner is serving.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub taken_from: Option<LastOwner>,
-    /// The address of an external module that returns to nodes. It gets the calls until a node serves the module.
+    pub failed_over_from: Option<LastOwner>,
+    /// External address of a module that is moving back into the cluster. Calls are routed to this address until a node
+    /// is serving the module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returning_from: Option<String>,
-    /// The place in which the last owner that served has kept the state. In a rollout, the next one may keep it elsewhere.
+    /// Where the last active owner kept the module's state. During a rollout, the next owner may use a different
+    /// location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kept_in: Option<Keeping>,
-    /// The last epoch at which an owner began to serve from the store. Checkpoints up to it are out of date for good.
+    pub state_location: Option<StateLocation>,
+    /// Most recent epoch at which an owner started serving from the store. Checkpoints up to this epoch are obsolete
+    /// and must never be restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_at: Option<Epoch>,
 }
 
-/// A place in which Outpost keeps the state of a module.
+/// The location where Outpost holds a module's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Keeping {
+pub enum StateLocation {
     Memory,
     Checkpoints,
-    /// The cluster's store.
+    /// The cluster's durable store.
     Store,
 }
 
-/// The owner that had a module's newest state.
+/// The owner that held the most recent state of a module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastOwner {
-    pub who: Incarnation,
-    /// The epoch since which it had the module. No checkpoint of an earlier owner has this epoch.
+    pub process: Incarnation,
+    /// Epoch at which this owner acquired the module. Checkpoints written by earlier owners have lower epochs.
     pub since: Epoch,
 }
 
-/// A loss of a module's state.
+/// A record of a module losing some or all of its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loss {
-    /// The index of the log entry that reports the loss.
+pub struct LossRecord {
+    /// Index of the log entry that reported the loss.
     pub index: u64,
     pub at: Timestamp,
-    /// The text for people: what was lost, and how old the remaining state is.
+    /// Human-readable description of what was lost and how old the remaining state is.
     pub text: String,
 }
 
-/// The place where a module runs.
+/// Describes how and where a module is hosted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hosting {
-    /// A single owner at a time.
+    /// The module runs on exactly one node at a time.
     Exclusive {
         owner: Incarnation,
-        /// The epoch since which no other node has had the module. The owner may continue with the state that it has had
-        /// since then.
+        /// The epoch at which the owner's current, uninterrupted ownership began. State from this epoch or later is
+        /// safe to reuse.
         since: Epoch,
-        /// Whether the owner has reported that it serves.
+        /// Whether the owner has reported that it is serving.
         active: bool,
         moving: Option<Move>,
-        /// The previous owner, until the new owner has reported that it serves.
-        from: Option<Box<Source>>,
+        /// Previous owner during a handover. Cleared once the new owner reports that it is serving.
+        from: Option<Box<MoveSource>>,
     },
-    /// All of these nodes at the same time.
+    /// The module runs on all of these nodes concurrently.
     Replicated { hosts: BTreeSet<NodeId> },
-    /// These nodes, each for as many calls as it has seats. Other calls wait at their callers, even if there is no host.
+    /// The module runs as a worker pool in which each host accepts a limited number of concurrent calls. Excess calls
+    /// are queued on the caller's node, even if the pool has no hosts.
     Pool { hosts: BTreeSet<NodeId> },
-    /// A service outside the program.
+    /// The module is served by an external service.
     External {
-        /// `None` if the program has no code for the module, and each node has the address in its settings.
+        /// Address of the service, or `None` if the program does not implement the module and each node reads the
+        /// address from its settings.
         address: Option<String>,
-        /// The node that an operator has chosen for the module's return.
+        /// Node that an operator selected to host the module when it moves back into the cluster.
         returns_to: Option<NodeId>,
     },
 }
 
 impl Hosting {
-    /// Returns the name of the kind, as placement documents spell it.
+    /// Returns the name of this hosting kind as it appears in placement documents.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Exclusive { .. } => "exclusive",
@@ -108,29 +119,30 @@ impl Hosting {
         }
     }
 
-    /// Returns the hosting by an owner that has yet to report that it serves.
+    /// Creates a [`Hosting::Exclusive`] whose owner has not yet reported that it is serving.
     pub(super) fn assigned(owner: Incarnation, since: Epoch) -> Self {
         Self::Exclusive { owner, since, active: false, moving: None, from: None }
     }
 }
 
-/// A move that is under way.
+/// An in-progress move of a module to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The index of the log entry that began the move.
+    /// Index of the log entry that started the move.
     pub id: u64,
     pub to: Incarnation,
     pub cause: MoveCause,
-    /// The time at which the move began. `by` names who asked for it.
+    /// Time at which the move started.
     pub at: Timestamp,
-    pub by: String,
-    /// The number of shards, if this is a split. The target is then the owner itself.
+    /// Name of the operator or node that requested the move.
+    pub author: String,
+    /// Number of shards to create, if this move is a split. A split always targets the current owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<u16>,
 }
 
 impl Move {
-    /// Returns whether an operator asked for the move.
+    /// Returns `true` if an operator requested the move.
     pub fn is_chosen(&self) -> bool {
         self.cause == MoveCause::Operator
     }
@@ -141,71 +153,80 @@ impl Move {
 #[serde(rename_all = "snake_case")]
 pub enum MoveCause {
     Operator,
-    /// The module may not stay: because of a rule, a drain, a stop or its failures.
+    /// The module has to leave its node because of a placement rule, a drain, a shutdown or repeated failures.
     Rules,
-    /// The move only evens out the load. Nobody has asked for it, so it cuts no call off.
+    /// The move rebalances load. Such moves are optional, so they never cancel in-flight calls.
     Balance,
 }
 
-/// The previous owner of a module that is being handed over. It serves until it releases the module to the new owner.
+/// The previous owner of a module that is being handed over.
+///
+/// The source keeps serving until it releases the module to the new owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
-    pub who: Incarnation,
-    /// The epoch at which the source serves.
+pub struct MoveSource {
+    pub process: Incarnation,
+    /// Epoch at which the source is serving.
     pub epoch: Epoch,
-    /// The epoch since which the source has had the module, as in [`Hosting::Exclusive`].
+    /// The epoch at which the source's uninterrupted ownership began (see [`Hosting::Exclusive`]).
     pub since: Epoch,
-    pub by: Move,
-    /// Whether somebody asked to give the move up. The source does so if it has not released the module yet.
-    pub unwanted: bool,
+    /// The move that caused the handover.
+    pub movement: Move,
+    /// Whether an abort was requested. The source honors the request only if it has not released the module yet.
+    pub abort_requested: bool,
 }
 
-/// A change of a module's assignment.
+/// A change to a module's assignment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AssignmentChange {
-    /// Assigns a first owner, or takes the module over. The proposer has made sure that the last owner no longer serves.
-    /// An owner that restarts the module assigns it to itself, for a new epoch.
+    /// Assigns the first owner, or fails the module over to a new one.
+    ///
+    /// The proposer must ensure that the previous owner is no longer serving. To restart a module, the owner assigns it
+    /// to itself, which starts a new epoch.
     Assign(Incarnation),
     /// Sets the hosts of a replicated module.
     Replicate(BTreeSet<NodeId>),
     /// Sets the hosts of a pool.
     Pool(BTreeSet<NodeId>),
-    BeginMove {
+    StartMove {
         to: Incarnation,
         cause: MoveCause,
     },
     AbortMove,
-    /// Makes the target the owner. The target proposes this once its instance has as much of the state as it can get while
-    /// the source serves. The target serves as soon as it has the rest of the state, and the source has released the
-    /// module.
+    /// Transfers ownership to the move's target node.
+    ///
+    /// The target proposes this once it has copied as much state as it can while the source is still serving. It starts
+    /// serving after it has received the remaining state and the source has released the module.
     Handover,
-    /// Gives the module back to the source. The source proposes this if it has not released the module and never will. The
-    /// target proposes it if it has never served and never will.
+    /// Reverts a handover, returning the module to the source.
+    ///
+    /// The source may propose this only if it has not released the module, and must not release it afterwards. The
+    /// target may propose it only if it has not served the module, and must not serve it afterwards.
     TakeBack,
-    /// Ends a move: the new owner reports that it serves.
+    /// Completes a move. Proposed by the new owner once it is serving.
     Moved {
-        /// The size of the state that moved, in bytes.
+        /// Size of the transferred state, in bytes.
         bytes: u64,
-        /// The time for which calls had to wait, in microseconds.
+        /// How long calls were paused, in microseconds.
         waited_us: u64,
     },
-    /// Reports that the owner serves.
+    /// Reports that the owner is serving.
     Activated,
-    /// Reports that the owner serves from a checkpoint that lacks something. The reason of the change says what.
+    /// Reports that the owner is serving from a checkpoint that is missing recent changes. The reason attached to the
+    /// command describes the loss.
     ActivatedAfterLoss,
-    /// Ends a split: the owner reports that it has closed the gate, and that each new shard has its state.
+    /// Completes a split. Proposed by the owner once it has closed the gate and every new shard has received its state.
     Split,
-    /// Sends the module's calls to a service outside the program, and ends its instances.
+    /// Routes the module's calls to an external service and stops its instances.
     MoveOut(Option<String>),
-    /// Chooses the node that an external module returns to, once the spec lets it return.
+    /// Selects the node that will host an external module once the spec allows it to move back into the cluster.
     Recall(NodeId),
-    /// Ends the return of an external module: its hosts serve, and get its calls again.
+    /// Completes an external module's move back into the cluster by routing calls to its hosts again.
     MovedIn,
 }
 
 impl AssignmentChange {
-    /// The names of the changes in metrics, in the order of [`AssignmentChange::kind`].
+    /// Metric label values for each kind of change, indexed by [`AssignmentChange::kind`].
     pub const KINDS: [&str; 10] = [
         "assigned",
         "replicated",
@@ -224,7 +245,7 @@ impl AssignmentChange {
         match self {
             Self::Assign(_) => 0,
             Self::Replicate(_) | Self::Pool(_) => 1,
-            Self::BeginMove { .. } => 2,
+            Self::StartMove { .. } => 2,
             Self::AbortMove => 3,
             Self::Handover => 4,
             Self::TakeBack => 5,
@@ -237,7 +258,7 @@ impl AssignmentChange {
 }
 
 impl Assignment {
-    /// Returns the assignment of a module that nobody has ever hosted.
+    /// Creates the initial assignment of a module that has never been placed.
     pub fn unplaced() -> Self {
         Self {
             version: 0,
@@ -246,45 +267,49 @@ impl Assignment {
             hosting: Hosting::Replicated { hosts: BTreeSet::new() },
             chosen: false,
             lost: None,
-            taken_from: None,
+            failed_over_from: None,
             returning_from: None,
             sole_host: None,
-            kept_in: None,
+            state_location: None,
             stored_at: None,
         }
     }
 
-    /// Returns the incarnation that served the module last, or `None` if nobody has served since the owner was assigned.
+    /// Returns the incarnation that is recorded as serving the module, or `None` if the current owner has not started
+    /// serving yet.
     pub(super) fn served(&self) -> Option<&Incarnation> {
         match &self.hosting {
-            Hosting::Exclusive { from: Some(from), .. } => Some(&from.who),
+            Hosting::Exclusive { from: Some(from), .. } => Some(&from.process),
             Hosting::Exclusive { owner, active: true, .. } => Some(owner),
             _ => None,
         }
     }
 
-    /// Returns the owner that has the module's newest state, or had it. `None` if nobody has ever had one.
+    /// Returns the owner that held the module's most recent state, or `None` if the module has never had any state.
     pub fn last_owner(&self) -> Option<LastOwner> {
         let Hosting::Exclusive { owner, since, active, from, .. } = &self.hosting else { return None };
         if let Some(from) = from {
-            return Some(LastOwner { who: from.who.clone(), since: from.since });
+            return Some(LastOwner { process: from.process.clone(), since: from.since });
         }
-        // After a split, a restart or a move that was given up, the owner has state before it reports that it serves.
+        // After a split, a restart or an aborted move, the owner already has state before it reports that it is
+        // serving.
         let has_state = *active || *since < self.epoch;
-        self.taken_from.clone().or_else(|| has_state.then(|| LastOwner { who: owner.clone(), since: *since }))
+        self.failed_over_from.clone().or_else(|| has_state.then(|| LastOwner { process: owner.clone(), since: *since }))
     }
 
-    /// Returns the nodes that serve the module, or will. For a module that is being handed over, this is still the source.
+    /// Returns the nodes that are serving the module or are about to.
+    ///
+    /// During a handover, this returns the source instead of the new owner.
     pub fn hosts(&self) -> Vec<&NodeId> {
         match &self.hosting {
-            Hosting::Exclusive { from: Some(from), .. } => vec![&from.who.node],
+            Hosting::Exclusive { from: Some(from), .. } => vec![&from.process.node],
             Hosting::Exclusive { owner, .. } => vec![&owner.node],
             Hosting::Replicated { hosts } | Hosting::Pool { hosts } => hosts.iter().collect(),
             Hosting::External { .. } => Vec::new(),
         }
     }
 
-    /// Returns the address outside the program that the module's calls go to, if the log has one.
+    /// Returns the external address that the module's calls are routed to, if one is recorded in the log.
     pub fn address(&self) -> Option<&String> {
         match &self.hosting {
             Hosting::External { address, .. } => address.as_ref(),
@@ -292,31 +317,32 @@ impl Assignment {
         }
     }
 
-    /// Returns whether an operator chose the module's place, or the target of its move.
+    /// Returns `true` if an operator selected the module's node or, during a move, the target node.
     pub fn is_chosen(&self) -> bool {
         self.movement().map_or(self.chosen, Move::is_chosen)
     }
 
-    /// Returns whether the assignment names a node as a host, or as the source or target of a move.
+    /// Returns `true` if `node` is a host of the module, or the source or target of its current move.
     pub fn names(&self, node: &NodeId) -> bool {
         self.hosts().contains(&node) || self.movement().is_some_and(|moving| moving.to.node == *node)
     }
 
-    /// Returns the source of a module that is being handed over.
-    pub fn source(&self) -> Option<&Source> {
+    /// Returns the source of the move if a handover is in progress.
+    pub fn source(&self) -> Option<&MoveSource> {
         match &self.hosting {
             Hosting::Exclusive { from, .. } => from.as_deref(),
             _ => None,
         }
     }
 
-    /// Returns whether the owner has reported that it serves, and no other node can serve. Only then may the module move
-    /// again.
+    /// Returns `true` if the owner is serving and no handover is in progress.
+    ///
+    /// A new move can only start from this state.
     pub fn is_settled(&self) -> bool {
         matches!(self.hosting, Hosting::Exclusive { active: true, from: None, .. })
     }
 
-    /// Returns the move that is being prepared. Giving it up changes nothing for the module.
+    /// Returns the current move if it is still being prepared and can be aborted without affecting the module.
     pub fn moving(&self) -> Option<&Move> {
         match &self.hosting {
             Hosting::Exclusive { moving, .. } => moving.as_ref(),
@@ -324,9 +350,9 @@ impl Assignment {
         }
     }
 
-    /// Returns the move that is under way, whether it is being prepared or the module is being handed over.
+    /// Returns the current move, whether it is in the preparation or the handover phase.
     pub fn movement(&self) -> Option<&Move> {
-        self.moving().or_else(|| self.source().map(|source| &source.by))
+        self.moving().or_else(|| self.source().map(|source| &source.movement))
     }
 }
 
@@ -335,7 +361,7 @@ impl fmt::Display for AssignmentChange {
         match self {
             Self::Assign(to) => write!(f, "assign to {to}"),
             Self::Replicate(hosts) => write!(f, "replicate on {hosts:?}"),
-            Self::BeginMove { to, .. } => write!(f, "begin a move to {to}"),
+            Self::StartMove { to, .. } => write!(f, "start a move to {to}"),
             Self::AbortMove => f.write_str("abort the move"),
             Self::Handover => f.write_str("hand over"),
             Self::TakeBack => f.write_str("take back"),
@@ -343,10 +369,10 @@ impl fmt::Display for AssignmentChange {
             Self::Activated | Self::ActivatedAfterLoss => f.write_str("activated"),
             Self::Split => f.write_str("split"),
             Self::Pool(hosts) => write!(f, "pool on {hosts:?}"),
-            Self::MoveOut(Some(address)) => write!(f, "call {address}"),
-            Self::MoveOut(None) => f.write_str("call the address of each node's settings"),
+            Self::MoveOut(Some(address)) => write!(f, "route calls to {address}"),
+            Self::MoveOut(None) => f.write_str("route calls to the configured external address"),
             Self::Recall(node) => write!(f, "return to {node}"),
-            Self::MovedIn => f.write_str("call its hosts"),
+            Self::MovedIn => f.write_str("route calls to the module's hosts"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Defines [`Budget`]: how much of a node a module may use, and how often it may fail.
+//! Per-module resource and restart limits.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
@@ -7,28 +7,32 @@ use serde::{Deserialize, Serialize};
 
 const CONCURRENCY: RangeInclusive<u64> = 1..=1_000_000;
 const QUEUE: RangeInclusive<u64> = 0..=1_000_000;
-/// The numbers of threads. 0 stands for the shared workers.
+/// Valid range for `threads`. A value of 0 runs the module on the shared worker threads.
 const THREADS: RangeInclusive<u64> = 0..=512;
 const RESTARTS: RangeInclusive<u64> = 0..=1000;
 const DURATIONS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(24 * 3600);
 
-/// The budget of a module on each of its hosts. A registration and a placement document can both set each value.
+/// Resource and restart limits that apply to a module on each of its hosts.
+///
+/// Every limit is optional, because it can be set either in the module's registration or in the placement document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Budget {
-    /// The most calls that run at once.
+    /// Maximum number of concurrent calls.
     pub concurrency: Option<u64>,
-    /// The most calls that wait for their turn.
+    /// Maximum number of queued calls.
     pub queue: Option<u64>,
     pub queue_timeout: Option<Duration>,
     pub queue_bytes: Option<u64>,
     pub threads: Option<u64>,
     pub restart: Option<RestartLimit>,
-    /// The tasks that an operator has stopped.
+    /// Names of the background tasks that an operator has stopped.
     pub stopped_tasks: Option<BTreeSet<String>>,
 }
 
-/// The most restarts within a time. OTP calls the two values intensity and period.
+/// The maximum number of restarts allowed within a time window.
+///
+/// This corresponds to a supervisor's restart intensity and period in Erlang/OTP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartLimit {
     pub max: u64,
@@ -36,15 +40,18 @@ pub struct RestartLimit {
 }
 
 impl Default for RestartLimit {
-    /// Returns Elixir's default.
+    /// Returns a limit of 3 restarts in 5 seconds, which matches Elixir's default.
     fn default() -> Self {
         Self { max: 3, within: Duration::from_secs(5) }
     }
 }
 
 impl Budget {
-    /// Returns the defaults of a pool. Its calls are heavy, and may have to wait for a machine.
-    pub fn of_pool() -> Self {
+    /// Returns the default budget for a pool.
+    ///
+    /// Pool calls are expected to be expensive, so each host runs one at a time. The queue timeout is long because a
+    /// call may have to wait for a new machine to start.
+    pub fn pool_defaults() -> Self {
         Self { concurrency: Some(1), queue_timeout: Some(Duration::from_secs(60)), ..Self::default() }
     }
 
@@ -52,7 +59,7 @@ impl Budget {
         *self == Self::default()
     }
 
-    /// Returns this budget, with the values of `other` where it has none.
+    /// Returns a copy of this budget with any unset values filled in from `other`.
     pub fn or(&self, other: &Self) -> Self {
         Self {
             concurrency: self.concurrency.or(other.concurrency),
@@ -65,12 +72,12 @@ impl Budget {
         }
     }
 
-    /// Returns whether an operator has stopped this task.
+    /// Returns `true` if an operator has stopped the given task.
     pub fn stops(&self, task: &str) -> bool {
         self.stopped_tasks.as_ref().is_some_and(|tasks| tasks.contains(task))
     }
 
-    /// Returns each value that is set, as TOML.
+    /// Returns the key and TOML-formatted value of every limit that is set.
     pub fn values(&self) -> Vec<(&'static str, String)> {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let restart =
@@ -82,14 +89,14 @@ impl Budget {
             ("queue_bytes", number(self.queue_bytes)),
             ("threads", number(self.threads)),
             ("restart", self.restart.map(restart)),
-            // A JSON list of texts without control characters is TOML too.
+            // A JSON array of strings is also valid TOML, as long as the strings contain no control characters.
             ("stopped_tasks", self.stopped_tasks.as_ref().and_then(|tasks| serde_json::to_string(tasks).ok())),
         ];
         values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
 
-    /// Returns the key of each value that is out of its range, with the problem.
-    pub fn faults(&self) -> Vec<(&'static str, String)> {
+    /// Validates the budget, returning the key and an error message for every value that is out of range.
+    pub fn errors(&self) -> Vec<(&'static str, String)> {
         let numbers = [
             ("concurrency", self.concurrency, CONCURRENCY),
             ("queue", self.queue, QUEUE),
@@ -98,12 +105,15 @@ impl Budget {
         ];
         let numbers = numbers.into_iter().filter_map(|(key, value, range)| {
             let value = value.filter(|value| !range.contains(value))?;
-            Some((key, format!("{value} is out of range; use a number from {} to {}", range.start(), range.end())))
+            Some((
+                key,
+                format!("{value} is out of range; expected an integer between {} and {}", range.start(), range.end()),
+            ))
         });
         let times = [("queue_timeout", self.queue_timeout), ("restart.within", self.restart.map(|limit| limit.within))];
         let times = times.into_iter().filter_map(|(key, value)| {
             let value = format_duration(value.filter(|value| !DURATIONS.contains(value))?);
-            Some((key, format!("{value} is out of range; use a time from 1ms to 24h")))
+            Some((key, format!("{value} is out of range; expected a duration between 1ms and 24h")))
         });
         numbers.chain(times).collect()
     }

@@ -1,4 +1,4 @@
-//! Packs the descriptors of a module's services for the log, and names them by a digest.
+//! Compressed, content-addressed service descriptors for storage in the placement log.
 
 use std::{
     collections::BTreeMap,
@@ -17,57 +17,61 @@ use prost_reflect::ServiceDescriptor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use sha2::{Digest as _, Sha256};
 
-/// The largest size of an unpacked interface, in bytes. It is far above any real size.
+/// Maximum size of a decompressed interface, in bytes. Real interfaces are far smaller than this.
 const MAX_SIZE: u64 = 64 << 20;
 
-/// The services of a module in one version of the program. Cheap to clone.
+/// The services that a module exposes in one version of the program.
+///
+/// This type is cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
-    /// The compressed descriptors. Uncompressed ones are large, since each service's descriptors hold all their imports.
+    /// Descriptors, compressed because each service's descriptor set includes all of its imports.
     packed: Arc<[u8]>,
 }
 
-/// The reason why descriptors can't be used.
+/// Error returned by [`Interface::services`].
 #[derive(Debug, thiserror::Error)]
 pub enum DescriptorError {
-    #[error("the descriptors of `{service}` can't be read: {problem}")]
-    Damaged { service: String, problem: String },
-    #[error("`{0}` is not in its descriptors")]
+    #[error("failed to decode descriptors for service `{service}`: {problem}")]
+    Corrupt { service: String, problem: String },
+    #[error("service `{0}` not found in descriptor set")]
     Missing(String),
     #[error(transparent)]
     Packed(#[from] io::Error),
 }
 
 impl Interface {
-    /// Packs encoded descriptors, by the names of their services, and returns their digest as well. Each service's
-    /// descriptors hold all their imports. Equal descriptors have equal digests.
+    /// Compresses encoded descriptor sets, keyed by service name, and returns the digest along with the interface.
+    ///
+    /// Each descriptor set must include all of its imports. Identical descriptors produce the same digest.
     pub fn pack(services: &BTreeMap<&str, &[u8]>) -> (String, Self) {
         let services =
             services.iter().map(|(service, set)| Service { name: (*service).into(), descriptors: set.to_vec() });
         let unpacked = Unpacked { services: services.collect() }.encode_to_vec();
+        // Hash the uncompressed bytes so that the digest doesn't depend on the compressor's output.
         let digest = HEXLOWER.encode(&Sha256::digest(&unpacked)[..16]);
         let mut packed = ZlibEncoder::new(Vec::new(), Compression::default());
         let written = packed.write_all(&unpacked).and_then(|()| packed.finish());
-        let written = written.expect("memory takes all that it is given");
+        let written = written.expect("writing to a `Vec` cannot fail");
         (digest, Self { packed: written.into() })
     }
 
-    /// Returns the packed size, in bytes.
+    /// Returns the compressed size, in bytes.
     pub fn packed_size(&self) -> usize {
         self.packed.len()
     }
 
-    /// Returns the services, so that they can be compared with others.
+    /// Decompresses and decodes the service descriptors.
     ///
     /// # Errors
-    /// The descriptors are damaged, or lack something that they name.
+    /// Returns an error if the descriptors are corrupt or refer to a definition that they do not contain.
     pub fn services(&self) -> Result<Vec<ServiceDescriptor>, DescriptorError> {
         let mut unpacked = Vec::new();
         ZlibDecoder::new(&*self.packed).take(MAX_SIZE).read_to_end(&mut unpacked)?;
         let Unpacked { services } = Unpacked::decode(&*unpacked).map_err(io::Error::other)?;
         let services = services.into_iter().map(|Service { name, descriptors }| {
             let pool = descriptors::decode(&descriptors)
-                .map_err(|problem| DescriptorError::Damaged { service: name.clone(), problem })?;
+                .map_err(|problem| DescriptorError::Corrupt { service: name.clone(), problem })?;
             pool.get_service_by_name(&name).ok_or(DescriptorError::Missing(name))
         });
         services.collect()

@@ -1,4 +1,4 @@
-//! Makes the decisions of an Outpost cluster: which node hosts which module, how a module moves, and where its calls go.
+//! Placement logic for Outpost clusters: which node hosts each module, how modules move, and where calls are routed.
 //!
 //! ```text
 //! document ─▶ spec ───┐
@@ -6,10 +6,12 @@
 //! state ──────────────┘   on the leader                                 └─▶ destination: where calls go
 //! ```
 //!
-//! The crate `outpost` carries these decisions out, and the project's model checks them. An application needs only `outpost`.
+//! The `outpost` crate executes these decisions, and the model checker verifies them. Applications should depend on
+//! `outpost` instead of using this crate directly.
 //!
-//! **Invariant:** everything here is pure: facts in, decisions out. The crate has no runtime, socket, clock or random source.
-#![expect(missing_docs, reason = "no application uses this crate, so a comment says only what a name can't")]
+//! **Invariant:** this crate is sans-IO and deterministic. It does not use a runtime, sockets, clocks or
+//! randomness.
+#![expect(missing_docs, reason = "internal crate; self-explanatory items are left undocumented")]
 
 pub mod assignment;
 mod audit;
@@ -28,18 +30,23 @@ pub mod spec;
 pub mod state;
 pub mod versions;
 
-pub use assignment::{Assignment, AssignmentChange, Hosting, Keeping, LastOwner, Move, MoveCause, Version};
+pub use assignment::{
+    Assignment, AssignmentChange, AssignmentVersion, Hosting, LastOwner, Move, MoveCause, StateLocation,
+};
 pub use budget::{Budget, RestartLimit};
-pub use document::{Document, Fault, Format};
+pub use document::{Document, DocumentError, Format};
 pub use interface::Interface;
 pub use overrides::{Incompatibility, Override};
 pub use pool::{Autoscaler, PoolSize};
-pub use scheduler::{Explanation, Facts, Limits, NodeReport, Plan, ShardLoad, Shortfall, Standing};
-pub use schema::StateSchema;
-pub use shards::{KeyField, Keys, Sharding};
-pub use spec::{Count, Kind, KindName, Pin, Spec, StateClass};
-pub use state::{
-    Claim, Command, Declarations, Event, Job, JobChange, JobStep, KnownStore, ModuleDeclaration, Node, Notice,
-    OperatorRequest, Outcome, PackedState, Proposal, Registration, Rejection, SpecVersion, Split, State, StoreReach,
+pub use scheduler::{
+    Explanation, MoveLimits, NodeCondition, NodeReport, PlacementProblem, Plan, SchedulingInfo, ShardLoad,
 };
-pub use versions::Versions;
+pub use schema::StateSchema;
+pub use shards::{KeyField, MethodKeys, Sharding};
+pub use spec::{HostingKind, KindName, Pin, ReplicaCount, Spec, StateClass};
+pub use state::{
+    Command, Declarations, Event, Job, JobChange, JobStep, KnownStore, ModuleDeclaration, Node, Notice,
+    OperatorRequest, OwnershipClaim, PackedState, Proposal, ProposalResult, Registration, Rejection, SpecVersion,
+    Split, State, StoreReachability,
+};
+pub use versions::CompatChecker;

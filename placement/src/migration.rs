@@ -1,23 +1,26 @@
-//! Decides what a node does about each module, from the assignments in the placement log. Pure.
+//! A sans-IO state machine that reconciles a node's module instances with the assignments in the placement log.
 //!
 //! ```text
 //!            Start            started      Activate       Open              Seal        drained      installed
-//! (nothing) ──────▶ Starting ────────▶ Ready ──────▶ Activating ──▶ Serving ──▶ Sealed ──────▶ empty ────────▶ Given, then ends
+//! (nothing) ──────▶ Starting ────────▶ Ready ──────▶ Activating ──▶ Serving ──▶ Sealed ──────▶ empty ────────▶ Released, then retired
 //!                       │                ▲                             ▲            │           Release          │
-//!                       ▼ failed         │ a target fills itself here, └── keeps ───┘                              │
-//!                    Failed              │ and waits for release    ◀──────────────── taken back ──────────────────┘
+//!                       ▼ failed         │ a target copies state here, └─ aborted ──┘                              │
+//!                    Failed              │ and waits for release    ◀───────────────── reverted ───────────────────┘
 //! ```
 //!
-//! **Rule 0.** An instance of an exclusive module is retired, whatever its state, if another node has owned the module
-//! since the instance's epoch. The module has been elsewhere in between, even if it is back.
+//! # Invariants
 //!
-//! **A module is released once.** After a handover, the source serves the module until it releases the module to the new
-//! owner, over the connection that the state goes by. A source that will not release the module says so to the log, and
-//! serves on at once; after that, it must not release the module. The new owner opens its gate only after the release. A
-//! new owner that can't serve says so to the log, and never serves.
+//! **Rule 0.** An instance of an exclusive module is retired, regardless of its phase, if another node has owned the
+//! module since the instance's epoch. Its state is stale even if the module has since moved back to this node.
 //!
-//! **The log knows of a state in the store before any call changes it.** So the first owner that keeps a module there opens
-//! its gate only after the log has its report. If it crashes sooner, its heir misses nothing that was acknowledged.
+//! **A module is released at most once.** After a handover, the source keeps serving until it releases the module to
+//! the new owner over the state transfer connection. A source that decides not to release the module reports this to
+//! the log and resumes serving immediately, after which it must not release the module. The new owner opens its gate
+//! only after the release. A new owner that is unable to serve reports this to the log and must not serve afterwards.
+//!
+//! **Stored state is recorded in the log before any call modifies it.** The first owner to keep a module's state in the
+//! store reports this to the log, and opens its gate only after the report is committed. If the owner crashes earlier,
+//! it has not acknowledged any writes, so its successor cannot miss any.
 
 mod messages;
 #[cfg(feature = "testing")]
@@ -32,88 +35,91 @@ use std::{
 use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 
 use crate::{
-    assignment::{Assignment, AssignmentChange, Hosting, Keeping, Version},
+    assignment::{Assignment, AssignmentChange, AssignmentVersion, Hosting, StateLocation},
     destination::LocalState,
-    peer::{InstanceReport, Stage},
+    peer::{InstanceReport, InstanceStage},
     spec::StateClass,
     state::State,
 };
 pub use messages::{MoveCommand, MoveEvent};
 #[cfg(feature = "testing")]
-pub use normal_form::Numbers;
+pub use normal_form::CounterRefs;
 
-/// Time since the node began.
-pub type Tick = Duration;
+/// Time elapsed since the node started.
+pub type Uptime = Duration;
 
-/// The id of an instance, unique on its node.
+/// Identifies a module instance within a node.
 pub type InstanceId = u64;
 
-/// The first pause before a factory that failed runs again. The pause doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause before a factory that failed runs again.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// Initial delay before retrying a failed factory. The delay doubles with each consecutive failure.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum delay before retrying a failed factory.
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The release of a module by its source.
+/// Statistics that the source of a move sends when it releases the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Release {
-    /// The time for which calls had waited by then.
+    /// How long calls had been paused at the time of the release.
     pub waited: Duration,
-    /// The calls that had to be cut off, as a text for people.
-    pub cut: String,
+    /// Human-readable summary of the calls that had to be cancelled.
+    pub cancelled: String,
 }
 
-/// The new shards of a split, and whether each has something to do before it serves.
-pub type Children = Vec<(ModuleName, bool)>;
+/// The shards created by a split, each with a flag indicating whether it has activation hooks to run.
+pub type ChildShards = Vec<(ModuleName, bool)>;
 
-/// The instances of this node, and all that its decisions depend on.
+/// The migration state machine, which tracks this node's module instances and decides what to do with each.
 #[derive(Debug, Clone)]
-pub struct Core {
+pub struct MigrationCore {
     me: Incarnation,
-    /// The state class of each module in this node's program.
+    /// State class of each module in this node's program.
     classes: BTreeMap<ModuleName, StateClass>,
-    /// The time that a source waits, with its gate closed, until its target has taken the state. After that, the source
-    /// keeps the module.
-    sealed_for: Duration,
+    /// How long the source of a move pauses calls while waiting for the target to receive the state. The move is
+    /// aborted after this time.
+    handover_timeout: Duration,
     lease: Option<u64>,
     instances: BTreeMap<ModuleName, Instance>,
-    /// The version of the assignment that each unanswered proposal is for. A module has one such proposal at a time, since
-    /// each is tried for some time.
-    asked: BTreeMap<ModuleName, Version>,
+    /// Assignment version of each module's pending proposal. The driver retries proposals on its own, so we avoid
+    /// proposing twice for the same version.
+    pending_proposals: BTreeMap<ModuleName, AssignmentVersion>,
     failures: BTreeMap<ModuleName, u32>,
     next: InstanceId,
-    /// The index of the last state in which the core has looked at all modules.
-    looked: u64,
-    /// The modules that have a task for this node in that state.
-    wanted: Vec<ModuleName>,
-    /// See [`Core::serving_copies`].
+    /// Log index at which all modules were last reconciled.
+    reconciled_index: u64,
+    /// Modules whose assignments referred to this node during the last full reconciliation.
+    assigned: Vec<ModuleName>,
+    /// Whether fault injection is enabled (see [`MigrationCore::serving_copies`]).
     serves_copies: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Instance {
     id: InstanceId,
-    phase: Phase,
-    content: Content,
-    /// The module has something to do before it serves.
+    phase: InstancePhase,
+    content: InstanceContent,
+    /// Whether the module has activation hooks that must run before it serves.
     hooks: bool,
-    /// The instance serves only after the log has confirmed it. Either it was started again after a failure, and the leader
-    /// may have assigned the module to another node meanwhile. Or it reads a checkpoint, and the log must know of its loss,
-    /// and of its state, before it writes one.
-    again: bool,
-    /// The move for which the instance does not release the module, and the reason.
-    keeps: Option<(u64, String)>,
-    /// The changes that this instance's checkpoint lacks, as a text for people. The instance keeps it until the log knows it.
+    /// Whether the instance must wait for the log to confirm its activation before serving.
+    ///
+    /// This is needed after a failed start, because the leader may have reassigned the module in the meantime. It is
+    /// also needed when restoring a checkpoint, because the log must record the restored state and any loss before the
+    /// instance writes a new checkpoint.
+    needs_confirmation: bool,
+    /// The move ID and the reason, if this instance has refused to release the module.
+    release_denied: Option<(u64, String)>,
+    /// Description of the changes missing from the restored checkpoint. Retained until it is recorded in the log.
     loss: Option<String>,
-    /// The epoch at which this instance became the one that serves. The assignment's epoch may be higher, after a move that
-    /// came to nothing. Nobody else has written to the module's own store since then, and that store has this epoch as its
-    /// fence.
+    /// Epoch at which this instance started serving.
+    ///
+    /// The assignment's epoch may be higher after an aborted move. No other instance has written to the module's
+    /// database in that case, so this epoch remains its fencing token.
     own: Epoch,
-    /// The split for which the state is divided, and its new shards.
-    children: Option<(u64, Children)>,
+    /// ID of the split for which the state has been partitioned, and the resulting shards.
+    children: Option<(u64, ChildShards)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Phase {
+enum InstancePhase {
     Starting,
     Ready,
     Activating {
@@ -123,85 +129,96 @@ enum Phase {
         epoch: Epoch,
         exclusive: bool,
     },
-    /// The gate is closed, since there is no lease, or since the log has yet to confirm that the module is served here.
+    /// The gate is closed because the node has no lease or the log has not confirmed the activation yet.
     Held {
         epoch: Epoch,
     },
-    /// The instance is sealed for a move, and could still go on. `closed` is the time at which its gate closed, if it has.
+    /// The instance is sealed for a move but can still resume. `closed` is set once its gate has closed.
     Sealed {
         epoch: Epoch,
         move_id: u64,
-        closed: Option<Tick>,
+        closed: Option<Uptime>,
     },
-    /// The module was released to its new owner. This instance keeps the state until the new owner serves.
-    Given {
+    /// The module was released to its new owner. The instance retains the state until the new owner is serving.
+    Released {
         epoch: Epoch,
         move_id: u64,
     },
-    /// The instance failed at `epoch`, and for the move `move_id` if it was for one.
+    /// The instance failed at `epoch`. `move_id` is set if a move was in progress at the time.
     Failed {
         error: String,
-        again: Tick,
+        retry_at: Uptime,
         epoch: Epoch,
         move_id: Option<u64>,
     },
-    /// The instance did not get the state that it was to have.
+    /// The state transfer to this instance failed.
     Lost {
         error: String,
     },
-    /// The instance has all of the state, but failed in what it had to do before it serves. If this node owns the module,
-    /// that is tried again with the same state.
-    Resting {
+    /// The instance has the complete state, but activation failed. If this node owns the module, activation will be
+    /// retried with the same state.
+    AwaitingRetry {
         epoch: Epoch,
         error: String,
-        again: Tick,
+        retry_at: Uptime,
     },
 }
 
-/// The state that an instance has.
+/// The origin and completeness of an instance's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Content {
-    /// The state that the factory made, or what a checkpoint made of it.
+enum InstanceContent {
+    /// State that was created by the factory or restored from a checkpoint.
     Own,
-    /// Some of the owner's state, for a move. `copied` says that no more can be had while the owner serves.
+    /// A partial copy of the owner's state, made for a move. `copied` is set once nothing more can be copied while the
+    /// owner is serving.
     Copy { move_id: u64, copied: bool },
-    /// All of the state, released by the former owner for this epoch; or a state that was given back. `at` is the time of
-    /// the release, as long as callers wait.
-    Whole { move_id: u64, epoch: Epoch, bytes: u64, release: Release, at: Option<Tick> },
+    /// The complete state, either released by the previous owner for this epoch or returned after a reverted move. `at`
+    /// is the time of the release, and is cleared once calls resume.
+    Complete { move_id: u64, epoch: Epoch, bytes: u64, release: Release, at: Option<Uptime> },
 }
 
 impl Instance {
-    fn new(id: InstanceId, phase: Phase, content: Content) -> Self {
+    fn new(id: InstanceId, phase: InstancePhase, content: InstanceContent) -> Self {
         let own = Epoch::default();
-        Self { id, phase, content, hooks: false, again: false, keeps: None, loss: None, own, children: None }
+        Self {
+            id,
+            phase,
+            content,
+            hooks: false,
+            needs_confirmation: false,
+            release_denied: None,
+            loss: None,
+            own,
+            children: None,
+        }
     }
 
-    /// Returns whether the instance refuses to release the module for this move.
-    fn keeps(&self, by: u64) -> bool {
-        self.keeps.as_ref().is_some_and(|(move_id, _)| *move_id == by)
+    /// Returns `true` if the instance has refused to release the module for the given move.
+    fn release_denied(&self, move_id: u64) -> bool {
+        self.release_denied.as_ref().is_some_and(|(denied, _)| *denied == move_id)
     }
 }
 
-impl Content {
-    /// Returns a whole state that no transfer has brought: it was given back, or comes from a split.
-    fn kept(epoch: Epoch, move_id: u64) -> Self {
-        Self::Whole { move_id, epoch, bytes: 0, release: Release::default(), at: None }
+impl InstanceContent {
+    /// Creates a value for complete state that came from a reverted move or a split, rather than from a transfer.
+    fn retained(epoch: Epoch, move_id: u64) -> Self {
+        Self::Complete { move_id, epoch, bytes: 0, release: Release::default(), at: None }
     }
 
-    /// Returns the move that the state came by.
-    fn of(&self) -> Option<u64> {
+    /// Returns the ID of the move that this state came from, if any.
+    fn source_move(&self) -> Option<u64> {
         match self {
             Self::Own => None,
-            Self::Copy { move_id, .. } | Self::Whole { move_id, .. } => Some(*move_id),
+            Self::Copy { move_id, .. } | Self::Complete { move_id, .. } => Some(*move_id),
         }
     }
 }
 
-/// The task that an assignment gives to this node.
+/// The role that this node must play for a module, according to the module's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Want {
+enum DesiredRole {
     Nothing,
-    /// Prepare to take over, by the move `id`. An operator may have `chosen` the move.
+    /// Prepare to receive the module as the target of move `id`. `chosen` is set if an operator requested the move.
     Prepare {
         id: u64,
         chosen: bool,
@@ -212,156 +229,169 @@ enum Want {
         epoch: Epoch,
         move_id: u64,
     },
-    /// Serve, with the state that this node has had since the epoch `since`.
+    /// Serve the module, reusing local state only if it dates from epoch `since` or later.
     Serve {
         epoch: Epoch,
         since: Epoch,
         exclusive: bool,
         active: bool,
     },
-    /// Keep the gate closed: this node owns the module, but has no lease.
+    /// Keep the gate closed because this node owns the module but has no lease.
     Hold {
         since: Epoch,
     },
-    /// Serve at this epoch until the module is released to the target of the move. Refuse the release if the move is
-    /// `unwanted`.
-    Give {
+    /// Serve at this epoch until the module is released to the target. If an abort was requested, refuse the release
+    /// instead.
+    HandOver {
         epoch: Epoch,
         move_id: u64,
-        unwanted: bool,
+        abort_requested: bool,
     },
 }
 
-impl Core {
-    pub fn new(me: Incarnation, classes: BTreeMap<ModuleName, StateClass>, sealed_for: Duration) -> Self {
+impl MigrationCore {
+    pub fn new(me: Incarnation, classes: BTreeMap<ModuleName, StateClass>, handover_timeout: Duration) -> Self {
         Self {
             me,
             classes,
-            sealed_for,
+            handover_timeout,
             lease: None,
             instances: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            pending_proposals: BTreeMap::new(),
             failures: BTreeMap::new(),
             next: 0,
-            looked: 0,
-            wanted: Vec::new(),
+            reconciled_index: 0,
+            assigned: Vec::new(),
             serves_copies: false,
         }
     }
 
-    /// Breaks a rule on purpose, if `is_broken`: an owner then serves a copy of the state that its source has not released.
-    /// The simulation and the model must notice that.
+    /// Enables a deliberate bug if `is_broken` is `true`. The bug lets a new owner serve its copy of the state before
+    /// the source has released the module.
+    ///
+    /// This is used to verify that the simulation and the model checker detect the violation.
     #[must_use]
     pub fn serving_copies(self, is_broken: bool) -> Self {
         Self { serves_copies: is_broken, ..self }
     }
 
-    /// Handles an event, and returns what to do now, by the state of the log.
-    pub fn on_event(&mut self, now: Tick, event: MoveEvent, state: &State) -> Vec<MoveCommand> {
+    /// Handles an event and returns the commands needed to bring this node in line with `state`.
+    pub fn on_event(&mut self, now: Uptime, event: MoveEvent, state: &State) -> Vec<MoveCommand> {
         let mut commands = Vec::new();
-        // Hundreds of modules have events at once, and none concerns another.
-        let only = event.module().filter(|_| self.looked == state.index).cloned();
+        // Hundreds of modules can emit events at the same time. Since modules are independent, we only need to
+        // reconcile the affected one unless the log has advanced.
+        let only = event.module().filter(|_| self.reconciled_index == state.index).cloned();
         match event {
             MoveEvent::Divided { module, id, move_id, shards } => {
-                if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.keeps(move_id)) {
+                if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.release_denied(move_id))
+                {
                     instance.children = Some((move_id, shards));
                 }
             }
             MoveEvent::Started { module, id, hooks } => match self.instance(&module, id) {
                 Some(instance) => {
-                    instance.phase = Phase::Ready;
+                    instance.phase = InstancePhase::Ready;
                     instance.hooks = hooks;
                 }
-                // The instance was given up meanwhile.
+                // The instance was retired while its factory was running.
                 None => commands.push(MoveCommand::Retire { module, id }),
             },
             MoveEvent::Failed { module, id, error } => self.fail(now, &module, id, error, state, &mut commands),
             MoveEvent::Lost { module, id, error } => {
                 if let Some(instance) = self.instance(&module, id)
-                    && matches!(instance.content, Content::Copy { .. })
+                    && matches!(instance.content, InstanceContent::Copy { .. })
                 {
-                    instance.phase = Phase::Lost { error };
+                    instance.phase = InstancePhase::Lost { error };
                 }
             }
             MoveEvent::Copied { module, id } => {
-                if let Some(Instance { content: Content::Copy { copied, .. }, .. }) = self.instance(&module, id) {
+                if let Some(Instance { content: InstanceContent::Copy { copied, .. }, .. }) = self.instance(&module, id)
+                {
                     *copied = true;
                 }
             }
-            MoveEvent::Given { module, id, move_id, bytes, release } => {
-                // The release may arrive before this node has applied the handover.
+            MoveEvent::Released { module, id, move_id, bytes, release } => {
+                // The release may arrive before this node has applied the handover. In that case, the epoch is filled
+                // in during a later reconciliation.
                 let source = state
                     .assignments
                     .get(&module)
                     .and_then(|assignment| Some((assignment.epoch, assignment.source()?)));
-                let epoch =
-                    source.filter(|(_, source)| source.by.id == move_id).map_or(Epoch::default(), |(epoch, _)| epoch);
+                let epoch = source
+                    .filter(|(_, source)| source.movement.id == move_id)
+                    .map_or(Epoch::default(), |(epoch, _)| epoch);
                 if let Some(instance) = self.instance(&module, id)
-                    && matches!(instance.content, Content::Copy { move_id: copied, .. } if copied == move_id)
+                    && matches!(instance.content, InstanceContent::Copy { move_id: copied, .. } if copied == move_id)
                 {
-                    instance.content = Content::Whole { move_id, epoch, bytes, release, at: Some(now) };
+                    instance.content = InstanceContent::Complete { move_id, epoch, bytes, release, at: Some(now) };
                 }
             }
             MoveEvent::Activated { module, id, loss } => {
                 if let Some(instance) = self.instance(&module, id)
-                    && let Phase::Activating { epoch } = instance.phase
+                    && let InstancePhase::Activating { epoch } = instance.phase
                 {
-                    instance.phase = Phase::Held { epoch };
+                    instance.phase = InstancePhase::Held { epoch };
                     instance.loss = loss;
                 }
             }
             MoveEvent::Closed { module, id } => {
-                if let Some(Instance { phase: Phase::Sealed { closed, .. }, .. }) = self.instance(&module, id) {
+                if let Some(Instance { phase: InstancePhase::Sealed { closed, .. }, .. }) = self.instance(&module, id) {
                     closed.get_or_insert(now);
                 }
             }
             MoveEvent::NotReceived { module, id, move_id, error } => {
-                // The module was not released, since no target has the state that the release needs. It will not be
-                // released for this move.
+                // The target can't have asked for the release, because it never received the complete state. Make sure
+                // that we don't release the module for this move later.
                 if let Some(instance) = self.instance(&module, id)
-                    && !matches!(instance.phase, Phase::Given { .. })
+                    && !matches!(instance.phase, InstancePhase::Released { .. })
                 {
-                    instance.keeps = Some((move_id, error));
+                    instance.release_denied = Some((move_id, error));
                 }
             }
-            MoveEvent::Installed { module, id, move_id: by } => {
-                // No call is inside, even if the core has not heard of that yet: otherwise there would have been no state
-                // to take. The target may ask again, if the answer was lost. A source that has asked for the module back
-                // does not release it, even if it could not open its gate again.
-                if let Some(instance) = self.instance(&module, id).filter(|instance| !instance.keeps(by))
-                    && let Phase::Sealed { epoch, move_id, .. } | Phase::Given { epoch, move_id } = instance.phase
-                    && move_id == by
+            MoveEvent::Installed { module, id, move_id: installed_move } => {
+                // All in-flight calls must have finished, or there would have been no state to transfer. The target may
+                // repeat its request if the response was lost, so releasing is idempotent. A source that has proposed
+                // reverting the move must not release the module, even if it hasn't been able to reopen its gate.
+                if let Some(instance) =
+                    self.instance(&module, id).filter(|instance| !instance.release_denied(installed_move))
+                    && let InstancePhase::Sealed { epoch, move_id, .. } | InstancePhase::Released { epoch, move_id } =
+                        instance.phase
+                    && move_id == installed_move
                 {
-                    instance.phase = Phase::Given { epoch, move_id };
+                    instance.phase = InstancePhase::Released { epoch, move_id };
                     commands.push(MoveCommand::Release { module, id, move_id });
                 }
             }
-            MoveEvent::Asked { module } => {
-                self.asked.remove(&module);
+            MoveEvent::ProposalDone { module } => {
+                self.pending_proposals.remove(&module);
             }
             MoveEvent::Lease { term } => {
+                // Gates are opened for a specific lease term, so they must be closed even if a new term starts without
+                // a gap.
                 if self.lease != term {
                     self.hold(&mut commands);
                 }
                 self.lease = term;
             }
-            MoveEvent::Look => {}
+            MoveEvent::Reconcile => {}
         }
-        if std::mem::replace(&mut self.looked, state.index) != state.index {
-            let wanted = state
+        // Scanning all assignments is only necessary when the log has advanced.
+        if std::mem::replace(&mut self.reconciled_index, state.index) != state.index {
+            let assigned = state
                 .assignments
                 .iter()
-                .filter(|(module, assignment)| self.want(module, assignment, state) != Want::Nothing);
-            self.wanted = wanted.map(|(module, _)| module.clone()).collect();
+                .filter(|(module, assignment)| self.desired_role(module, assignment, state) != DesiredRole::Nothing);
+            self.assigned = assigned.map(|(module, _)| module.clone()).collect();
         }
-        for module in only.map_or_else(|| self.concerned(), |module| BTreeSet::from([module])) {
-            self.look_at(now, &module, state, &mut commands);
+        for module in only.map_or_else(|| self.relevant_modules(), |module| BTreeSet::from([module])) {
+            self.reconcile(now, &module, state, &mut commands);
         }
+        // Opening the gate counts as a successful start, which resets the backoff.
         for command in &commands {
             if let MoveCommand::Open { module, id, .. } = command
                 && let Some(instance) = self.instance(module, *id)
             {
-                instance.again = false;
+                instance.needs_confirmation = false;
                 instance.loss = None;
                 self.failures.remove(module);
             }
@@ -369,23 +399,26 @@ impl Core {
         commands
     }
 
-    /// Returns the modules that this node has, or is asked to have. A parent sorts before its shards.
-    fn concerned(&self) -> BTreeSet<ModuleName> {
+    /// Returns the modules that are running on this node or are assigned to it.
+    ///
+    /// A parent module sorts before its shards, so a completed split is handled before the shards are reconciled.
+    fn relevant_modules(&self) -> BTreeSet<ModuleName> {
         let children =
             self.instances.values().flat_map(|instance| &instance.children).flat_map(|(_, children)| children);
-        self.wanted.iter().chain(children.map(|(shard, _)| shard)).chain(self.instances.keys()).cloned().collect()
+        self.assigned.iter().chain(children.map(|(shard, _)| shard)).chain(self.instances.keys()).cloned().collect()
     }
 
     fn instance(&mut self, module: &ModuleName, id: InstanceId) -> Option<&mut Instance> {
         self.instances.get_mut(module).filter(|instance| instance.id == id)
     }
 
-    /// Closes the gates of exclusive modules, since their lease was lost or replaced. A gate opens again when there is a
-    /// lease and the assignment asks for it.
+    /// Closes the gates of all exclusive modules after the lease was lost or replaced.
+    ///
+    /// Each gate is reopened once the node has a lease, provided that the module is still assigned to it.
     fn hold(&mut self, commands: &mut Vec<MoveCommand>) {
         for (module, instance) in &mut self.instances {
-            if let Phase::Serving { epoch, exclusive: true } = instance.phase {
-                instance.phase = Phase::Held { epoch };
+            if let InstancePhase::Serving { epoch, exclusive: true } = instance.phase {
+                instance.phase = InstancePhase::Held { epoch };
                 commands.push(MoveCommand::Close { module: module.clone(), id: instance.id });
             }
         }
@@ -393,7 +426,7 @@ impl Core {
 
     fn fail(
         &mut self,
-        now: Tick,
+        now: Uptime,
         module: &ModuleName,
         id: InstanceId,
         error: String,
@@ -403,161 +436,185 @@ impl Core {
         let failures = self.failures.get(module).copied().unwrap_or_default();
         let assignment = state.assignments.get(module);
         let Some(instance) = self.instances.get_mut(module).filter(|instance| instance.id == id) else { return };
-        // The step that failed was done meanwhile, or given up.
+        // Ignore stale failures from a step that has since completed or been abandoned.
         if matches!(
             (&instance.phase, &instance.content),
-            (Phase::Ready, Content::Whole { .. }) | (Phase::Serving { .. } | Phase::Given { .. }, _)
+            (InstancePhase::Ready, InstanceContent::Complete { .. })
+                | (InstancePhase::Serving { .. } | InstancePhase::Released { .. }, _)
         ) {
             return;
         }
-        let pause = (FIRST_PAUSE * 2_u32.pow(failures.min(10))).min(MAX_PAUSE);
-        let again = now + pause;
+        // The exponent is capped so that the calculation cannot overflow.
+        let backoff = (INITIAL_BACKOFF * 2_u32.pow(failures.min(10))).min(MAX_BACKOFF);
+        let retry_at = now + backoff;
         self.failures.insert(module.clone(), failures + 1);
-        // The instance stays, since it may have the only copy of the state.
-        if let (Phase::Activating { epoch }, Content::Whole { .. }) = (&instance.phase, &instance.content) {
-            instance.phase = Phase::Resting { epoch: *epoch, error, again };
+        // Don't retire the instance, because it may hold the only copy of the state.
+        if let (InstancePhase::Activating { epoch }, InstanceContent::Complete { .. }) =
+            (&instance.phase, &instance.content)
+        {
+            instance.phase = InstancePhase::AwaitingRetry { epoch: *epoch, error, retry_at };
             return;
         }
         let epoch = assignment.map_or(Epoch::default(), |assignment| assignment.epoch);
         let move_id = assignment.and_then(Assignment::movement).map(|moving| moving.id);
-        if instance.phase != Phase::Starting {
+        // If the factory itself failed, there is no instance to retire.
+        if instance.phase != InstancePhase::Starting {
             commands.push(MoveCommand::Retire { module: module.clone(), id });
         }
-        instance.phase = Phase::Failed { error, again, epoch, move_id };
+        instance.phase = InstancePhase::Failed { error, retry_at, epoch, move_id };
     }
 
-    /// Ends the pauses after the failures of a module and its shards.
+    /// Resets the failure backoff of a module and its shards so that they are retried immediately.
     pub fn retry_now(&mut self, module: &ModuleName) {
         self.failures.retain(|shard, _| shard.module() != module.as_str());
         for (_, instance) in self.instances.iter_mut().filter(|(shard, _)| shard.module() == module.as_str()) {
-            if let Phase::Failed { again, .. } | Phase::Resting { again, .. } = &mut instance.phase {
-                *again = Tick::ZERO;
+            if let InstancePhase::Failed { retry_at, .. } | InstancePhase::AwaitingRetry { retry_at, .. } =
+                &mut instance.phase
+            {
+                *retry_at = Uptime::ZERO;
             }
         }
     }
 
-    /// Returns what the node runs, for other nodes.
+    /// Returns a report for each instance on this node, to be gossiped to its peers.
     pub fn hosting(&self) -> BTreeMap<ModuleName, InstanceReport> {
         let hosted = self.instances.iter().map(|(module, instance)| {
             let (epoch, state, error) = match &instance.phase {
-                Phase::Starting => (Epoch::default(), Stage::Starting, None),
-                Phase::Ready => (Epoch::default(), Stage::Ready, None),
-                Phase::Activating { epoch } => (*epoch, Stage::Ready, None),
-                Phase::Serving { epoch, .. } => (*epoch, Stage::Serving, None),
-                Phase::Held { epoch } | Phase::Sealed { epoch, .. } | Phase::Given { epoch, .. } => {
-                    (*epoch, Stage::Draining, None)
+                InstancePhase::Starting => (Epoch::default(), InstanceStage::Starting, None),
+                InstancePhase::Ready => (Epoch::default(), InstanceStage::Ready, None),
+                InstancePhase::Activating { epoch } => (*epoch, InstanceStage::Ready, None),
+                InstancePhase::Serving { epoch, .. } => (*epoch, InstanceStage::Serving, None),
+                InstancePhase::Held { epoch }
+                | InstancePhase::Sealed { epoch, .. }
+                | InstancePhase::Released { epoch, .. } => (*epoch, InstanceStage::Draining, None),
+                InstancePhase::Failed { error, epoch, .. } => (*epoch, InstanceStage::Failed, Some(error.clone())),
+                // Report the instance as ready, because the module itself didn't fail and a later move may succeed.
+                InstancePhase::Lost { error } => (Epoch::default(), InstanceStage::Ready, Some(error.clone())),
+                // If we reported this instance as failed, the leader would start the module on another node without its
+                // state.
+                InstancePhase::AwaitingRetry { error, epoch, .. } => {
+                    (*epoch, InstanceStage::Ready, Some(error.clone()))
                 }
-                Phase::Failed { error, epoch, .. } => (*epoch, Stage::Failed, Some(error.clone())),
-                // The instance is reported as ready, since another move may succeed.
-                Phase::Lost { error } => (Epoch::default(), Stage::Ready, Some(error.clone())),
-                // An instance that is reported as failed would be started elsewhere, without its state.
-                Phase::Resting { error, epoch, .. } => (*epoch, Stage::Ready, Some(error.clone())),
             };
             (module.clone(), InstanceReport { epoch, state, error, bytes: 0, inside: None })
         });
         hosted.collect()
     }
 
-    /// Returns the instance of each module, and how calls should see it.
+    /// Returns the ID and routing state of each module's instance.
     pub fn instances(&self) -> BTreeMap<ModuleName, (InstanceId, LocalState)> {
-        self.instances.iter().map(|(module, instance)| (module.clone(), self.seen(instance))).collect()
+        self.instances.iter().map(|(module, instance)| (module.clone(), self.local_state(instance))).collect()
     }
 
-    /// Returns the instance of one module, and how calls should see it.
+    /// Returns the ID and routing state of the given module's instance, if there is one.
     pub fn instance_of(&self, module: &ModuleName) -> Option<(InstanceId, LocalState)> {
-        self.instances.get(module).map(|instance| self.seen(instance))
+        self.instances.get(module).map(|instance| self.local_state(instance))
     }
 
-    fn seen(&self, instance: &Instance) -> (InstanceId, LocalState) {
-        let own = match instance.phase {
-            Phase::Failed { .. } | Phase::Resting { .. } => LocalState::Failed,
-            Phase::Lost { .. } => LocalState::Nothing,
-            // Another node serves.
-            _ if matches!(instance.content, Content::Copy { .. }) => LocalState::Nothing,
-            Phase::Starting => LocalState::Starting,
-            Phase::Given { .. } => LocalState::Given,
-            // For a replicated module, which needs no lease, `Held` means the same as `Starting`.
-            Phase::Ready | Phase::Activating { .. } | Phase::Held { .. } | Phase::Sealed { .. }
+    fn local_state(&self, instance: &Instance) -> (InstanceId, LocalState) {
+        let local = match instance.phase {
+            InstancePhase::Failed { .. } | InstancePhase::AwaitingRetry { .. } => LocalState::Failed,
+            InstancePhase::Lost { .. } => LocalState::Nothing,
+            // The source is still serving.
+            _ if matches!(instance.content, InstanceContent::Copy { .. }) => LocalState::Nothing,
+            InstancePhase::Starting => LocalState::Starting,
+            InstancePhase::Released { .. } => LocalState::Released,
+            // Replicated modules don't need a lease, so `Held` is equivalent to `Starting` for them.
+            InstancePhase::Ready
+            | InstancePhase::Activating { .. }
+            | InstancePhase::Held { .. }
+            | InstancePhase::Sealed { .. }
                 if self.lease.is_none() =>
             {
                 LocalState::Held
             }
-            Phase::Ready | Phase::Activating { .. } => LocalState::Starting,
-            Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. } => LocalState::Instance,
+            InstancePhase::Ready | InstancePhase::Activating { .. } => LocalState::Starting,
+            InstancePhase::Serving { .. } | InstancePhase::Held { .. } | InstancePhase::Sealed { .. } => {
+                LocalState::Instance
+            }
         };
-        (instance.id, own)
+        (instance.id, local)
     }
 
-    fn want(&self, module: &ModuleName, assignment: &Assignment, state: &State) -> Want {
+    fn desired_role(&self, module: &ModuleName, assignment: &Assignment, state: &State) -> DesiredRole {
         let epoch = assignment.epoch;
-        // Hosts are names of nodes, so they outlast an upgrade that removes the module.
+        // Hosts are identified by node name, so this node may still be listed after an upgrade that removed the module.
         let has_code = || state.nodes.get(&self.me.node).is_none_or(|own| own.modules.contains_key(module));
         match &assignment.hosting {
             Hosting::Replicated { hosts } | Hosting::Pool { hosts } if hosts.contains(&self.me.node) && has_code() => {
-                Want::Serve { epoch, since: Epoch::default(), exclusive: false, active: true }
+                DesiredRole::Serve { epoch, since: Epoch::default(), exclusive: false, active: true }
             }
             Hosting::Exclusive { owner, from: Some(from), .. } if *owner == self.me => {
-                Want::Receive { epoch, move_id: from.by.id }
+                DesiredRole::Receive { epoch, move_id: from.movement.id }
             }
-            Hosting::Exclusive { from: Some(from), .. } if from.who == self.me => {
-                Want::Give { epoch: from.epoch, move_id: from.by.id, unwanted: from.unwanted }
-            }
+            Hosting::Exclusive { from: Some(from), .. } if from.process == self.me => DesiredRole::HandOver {
+                epoch: from.epoch,
+                move_id: from.movement.id,
+                abort_requested: from.abort_requested,
+            },
             Hosting::Exclusive { owner, since, active, .. } if *owner == self.me => match self.lease {
-                None => Want::Hold { since: *since },
-                Some(_) => Want::Serve { epoch, since: *since, exclusive: true, active: *active },
+                None => DesiredRole::Hold { since: *since },
+                Some(_) => DesiredRole::Serve { epoch, since: *since, exclusive: true, active: *active },
             },
             Hosting::Exclusive { owner, moving: Some(moving), .. } if moving.to == self.me => {
-                Want::Prepare { id: moving.id, chosen: moving.is_chosen(), from: owner.clone() }
+                DesiredRole::Prepare { id: moving.id, chosen: moving.is_chosen(), from: owner.clone() }
             }
-            _ => Want::Nothing,
+            _ => DesiredRole::Nothing,
         }
     }
 
-    /// Returns whether this node's version of a module keeps its state in the cluster's store.
+    /// Returns `true` if this node's version of the module stores its state in the cluster's store.
     fn uses_store(&self, module: &ModuleName, state: &State) -> bool {
         let declared = state.nodes.get(&self.me.node).and_then(|own| own.modules.get(module.module()));
         declared.is_some_and(|declared| declared.uses_store)
     }
 
-    fn look_at(&mut self, now: Tick, module: &ModuleName, state: &State, commands: &mut Vec<MoveCommand>) {
+    fn reconcile(&mut self, now: Uptime, module: &ModuleName, state: &State, commands: &mut Vec<MoveCommand>) {
         let assignment = state.assignments.get(module);
-        let want = assignment.map_or(Want::Nothing, |assignment| self.want(module, assignment, state));
+        let desired_role =
+            assignment.map_or(DesiredRole::Nothing, |assignment| self.desired_role(module, assignment, state));
         let version = assignment.map_or(0, |assignment| assignment.version);
+        // A completed split removes the parent's assignment.
         if assignment.is_none() {
-            self.hand_to_children(module, commands);
+            self.promote_children(module, commands);
         }
         if let Some(instance) = self.instances.get(module)
-            && is_of_the_past(now, instance, &want, self.serves_copies)
+            && is_obsolete(now, instance, &desired_role, self.serves_copies)
         {
             commands.push(MoveCommand::Retire { module: module.clone(), id: instance.id });
             self.instances.remove(module);
         }
-        if let (Want::Serve { .. }, Some(assignment)) = (&want, assignment)
+        if let (DesiredRole::Serve { .. }, Some(assignment)) = (&desired_role, assignment)
             && self.split(now, module, assignment, commands)
         {
             return;
         }
         let lease = self.lease;
         let class = self.classes.get(module.module()).copied().unwrap_or_default();
-        let kept_in = assignment.and_then(|assignment| assignment.kept_in);
-        // An earlier version of the module may have written them.
-        let has_checkpoints = class == StateClass::Checkpointed || kept_in == Some(Keeping::Checkpoints);
-        let enters_store = kept_in != Some(Keeping::Store) && self.uses_store(module, state);
-        let mut propose = |commands: &mut Vec<MoveCommand>, change, why: String| {
-            let known = self.asked.insert(module.clone(), version);
+        let state_location = assignment.and_then(|assignment| assignment.state_location);
+        // Even if this version isn't checkpointed, an earlier version may have written checkpoints.
+        let has_checkpoints = class == StateClass::Checkpointed || state_location == Some(StateLocation::Checkpoints);
+        let enters_store = state_location != Some(StateLocation::Store) && self.uses_store(module, state);
+        let mut propose = |commands: &mut Vec<MoveCommand>, change, reason: String| {
+            let known = self.pending_proposals.insert(module.clone(), version);
             if known != Some(version) {
-                commands.push(MoveCommand::Propose { module: module.clone(), expect: version, change, why });
+                commands.push(MoveCommand::Propose { module: module.clone(), expect: version, change, reason });
             }
         };
         let Some(instance) = self.instances.get_mut(module) else {
-            match want {
-                Want::Nothing | Want::Give { .. } => {}
-                // The instance has ended, and its copy of the state is gone.
-                Want::Receive { .. } => {
-                    propose(commands, AssignmentChange::TakeBack, format!("it has ended on {}", self.me.node))
-                }
-                Want::Prepare { .. } | Want::Serve { .. } | Want::Hold { .. } => {
-                    self.instances.insert(module.clone(), Instance::new(self.next, Phase::Starting, Content::Own));
+            match desired_role {
+                DesiredRole::Nothing | DesiredRole::HandOver { .. } => {}
+                // The instance was stopped, so its copy of the state is gone and the source has to resume.
+                DesiredRole::Receive { .. } => propose(
+                    commands,
+                    AssignmentChange::TakeBack,
+                    format!("the target instance on {} was stopped", self.me.node),
+                ),
+                DesiredRole::Prepare { .. } | DesiredRole::Serve { .. } | DesiredRole::Hold { .. } => {
+                    self.instances.insert(
+                        module.clone(),
+                        Instance::new(self.next, InstancePhase::Starting, InstanceContent::Own),
+                    );
                     commands.push(MoveCommand::Start { module: module.clone(), id: self.next });
                     self.next += 1;
                 }
@@ -570,224 +627,240 @@ impl Core {
             let term = if exclusive { lease } else { None };
             commands.push(MoveCommand::Open { module: module.clone(), id, epoch, own, term });
         };
-        let unsaid = matches!(want, Want::Serve { active: false, .. });
-        let awaits_log = instance.again || enters_store;
-        match (&mut instance.phase, want) {
-            (Phase::Failed { again, .. }, Want::Serve { .. } | Want::Hold { .. }) if now >= *again => {
+        let is_unreported = matches!(desired_role, DesiredRole::Serve { active: false, .. });
+        let awaits_log = instance.needs_confirmation || enters_store;
+        match (&mut instance.phase, desired_role) {
+            (InstancePhase::Failed { retry_at, .. }, DesiredRole::Serve { .. } | DesiredRole::Hold { .. }) if now >= *retry_at => {
+                // Use a new ID so that late events from the failed attempt are ignored.
                 instance.id = self.next;
                 self.next += 1;
-                instance.phase = Phase::Starting;
-                instance.content = Content::Own;
-                instance.again = true;
+                instance.phase = InstancePhase::Starting;
+                instance.content = InstanceContent::Own;
+                instance.needs_confirmation = true;
                 commands.push(MoveCommand::Start { module, id: instance.id });
             }
-            (Phase::Failed { error, .. } | Phase::Lost { error }, Want::Prepare { .. }) => {
-                let why = format!("it can't be on {}: {error}", self.me.node);
-                propose(commands, AssignmentChange::AbortMove, why);
+            (InstancePhase::Failed { error, .. } | InstancePhase::Lost { error }, DesiredRole::Prepare { .. }) => {
+                let reason = format!("failed to start the module on {}: {error}", self.me.node);
+                propose(commands, AssignmentChange::AbortMove, reason);
             }
-            // The instance has never served, and can't.
+            // The target failed before serving any calls, so it is safe to return the module to the source.
             (
-                Phase::Failed { error, .. } | Phase::Lost { error } | Phase::Resting { error, .. },
-                Want::Receive { .. },
+                InstancePhase::Failed { error, .. } | InstancePhase::Lost { error } | InstancePhase::AwaitingRetry { error, .. },
+                DesiredRole::Receive { .. },
             ) => {
-                let why = format!("it can't be on {}: {error}", self.me.node);
-                propose(commands, AssignmentChange::TakeBack, why);
+                let reason = format!("failed to start the module on {}: {error}", self.me.node);
+                propose(commands, AssignmentChange::TakeBack, reason);
             }
-            (Phase::Ready, Want::Prepare { id: move_id, from, .. }) => match &instance.content {
-                Content::Own => {
-                    instance.content = Content::Copy { move_id, copied: false };
+            (InstancePhase::Ready, DesiredRole::Prepare { id: move_id, from, .. }) => match &instance.content {
+                InstanceContent::Own => {
+                    instance.content = InstanceContent::Copy { move_id, copied: false };
                     commands.push(MoveCommand::Fill { module, id, move_id, from });
                 }
-                Content::Copy { copied: false, .. } => {}
-                Content::Copy { .. } | Content::Whole { .. } => propose(commands, AssignmentChange::Handover, String::new()),
+                InstanceContent::Copy { copied: false, .. } => {}
+                InstanceContent::Copy { .. } | InstanceContent::Complete { .. } => propose(commands, AssignmentChange::Handover, String::new()),
             },
-            (Phase::Ready, Want::Receive { epoch, .. }) => {
-                let Content::Whole { epoch: own, .. } = &mut instance.content else { return };
+            (InstancePhase::Ready, DesiredRole::Receive { epoch, .. }) => {
+                // The state is only complete once the source has released the module, so wait until then.
+                let InstanceContent::Complete { epoch: own, .. } = &mut instance.content else { return };
                 *own = epoch;
                 instance.own = epoch;
                 if instance.hooks {
-                    instance.phase = Phase::Activating { epoch };
+                    instance.phase = InstancePhase::Activating { epoch };
                     commands.push(MoveCommand::Activate { module, id, epoch, restore: false });
                 } else if lease.is_some() {
-                    instance.phase = Phase::Held { epoch };
-                    self.look_at(now, &module, state, commands);
+                    instance.phase = InstancePhase::Held { epoch };
+                    self.reconcile(now, &module, state, commands);
                 }
             }
-            (Phase::Held { epoch }, Want::Receive { .. }) if lease.is_some() => {
+            (InstancePhase::Held { epoch }, DesiredRole::Receive { .. }) if lease.is_some() => {
                 let epoch = *epoch;
+                // When the module first enters the store, the gate stays closed until the log has recorded the move.
                 if !enters_store {
-                    instance.phase = Phase::Serving { epoch, exclusive: true };
+                    instance.phase = InstancePhase::Serving { epoch, exclusive: true };
                     open(commands, epoch, instance.own, true);
                 }
-                if let Content::Whole { release, at, .. } = &mut instance.content {
+                if let InstanceContent::Complete { release, at, .. } = &mut instance.content {
                     release.waited += at.take().map_or(Duration::ZERO, |at| now - at);
                 }
-                let (moved, cut) = moved(&instance.content);
-                propose(commands, moved, cut);
+                let (moved, cancelled) = moved(&instance.content);
+                propose(commands, moved, cancelled);
             }
-            (Phase::Serving { .. }, Want::Receive { .. }) => {
-                let (moved, cut) = moved(&instance.content);
-                propose(commands, moved, cut);
+            (InstancePhase::Serving { .. }, DesiredRole::Receive { .. }) => {
+                let (moved, cancelled) = moved(&instance.content);
+                propose(commands, moved, cancelled);
             }
-            (Phase::Ready, Want::Serve { epoch, exclusive, active, .. }) => {
-                let restore = has_checkpoints && instance.content == Content::Own;
+            (InstancePhase::Ready, DesiredRole::Serve { epoch, exclusive, active, .. }) => {
+                let restore = has_checkpoints && instance.content == InstanceContent::Own;
                 instance.own = epoch;
-                instance.again |= restore;
+                instance.needs_confirmation |= restore;
                 if instance.hooks || restore {
-                    instance.phase = Phase::Activating { epoch };
+                    instance.phase = InstancePhase::Activating { epoch };
                     commands.push(MoveCommand::Activate { module, id, epoch, restore });
                 } else if !active && awaits_log {
-                    instance.phase = Phase::Held { epoch };
+                    instance.phase = InstancePhase::Held { epoch };
                     propose(commands, AssignmentChange::Activated, String::new());
                 } else {
-                    instance.phase = Phase::Serving { epoch, exclusive };
+                    instance.phase = InstancePhase::Serving { epoch, exclusive };
                     open(commands, epoch, epoch, exclusive);
-                    if unsaid {
+                    if is_unreported {
                         propose(commands, AssignmentChange::Activated, String::new());
                     }
                 }
             }
-            (Phase::Resting { again, .. }, Want::Serve { .. }) if now >= *again => {
-                instance.phase = Phase::Ready;
-                self.look_at(now, &module, state, commands);
+            (InstancePhase::AwaitingRetry { retry_at, .. }, DesiredRole::Serve { .. }) if now >= *retry_at => {
+                instance.phase = InstancePhase::Ready;
+                self.reconcile(now, &module, state, commands);
             }
-            // The leader may have assigned a failed module to another node.
-            (Phase::Held { epoch: own }, Want::Serve { epoch, active: false, .. }) if awaits_log => {
+            // Wait for the log's confirmation, because the leader may have reassigned the module after it failed.
+            (InstancePhase::Held { epoch: own }, DesiredRole::Serve { epoch, active: false, .. }) if awaits_log => {
                 *own = epoch;
                 match instance.loss.clone() {
                     Some(loss) => propose(commands, AssignmentChange::ActivatedAfterLoss, loss),
                     None => propose(commands, AssignmentChange::Activated, String::new()),
                 }
             }
-            // The node has a lease again, or the move that the instance was sealed for was given up.
-            (Phase::Held { .. } | Phase::Sealed { .. }, Want::Serve { epoch, exclusive, .. }) => {
-                instance.phase = Phase::Serving { epoch, exclusive };
+            // Either the node has regained its lease, or the move that sealed the instance was aborted.
+            (InstancePhase::Held { .. } | InstancePhase::Sealed { .. }, DesiredRole::Serve { epoch, exclusive, .. }) => {
+                instance.phase = InstancePhase::Serving { epoch, exclusive };
                 open(commands, epoch, instance.own, exclusive);
-                if unsaid {
+                if is_unreported {
                     propose(commands, AssignmentChange::Activated, String::new());
                 }
             }
-            (Phase::Serving { epoch: own, exclusive: was }, Want::Serve { epoch, exclusive, .. }) => {
-                let other = (*own, *was) != (epoch, exclusive);
+            (InstancePhase::Serving { epoch: own, exclusive: was }, DesiredRole::Serve { epoch, exclusive, .. }) => {
+                let has_changed = (*own, *was) != (epoch, exclusive);
+                // An instance that remains exclusive keeps its fencing token (see `Instance::own`).
                 if !(*was && exclusive) {
                     instance.own = epoch;
                 }
-                instance.phase = Phase::Serving { epoch, exclusive };
-                if other {
+                instance.phase = InstancePhase::Serving { epoch, exclusive };
+                if has_changed {
                     open(commands, epoch, instance.own, exclusive);
                 }
-                if unsaid {
+                if is_unreported {
                     propose(commands, AssignmentChange::Activated, String::new());
                 }
             }
-            (Phase::Serving { epoch, .. }, Want::Hold { .. }) => {
-                instance.phase = Phase::Held { epoch: *epoch };
+            (InstancePhase::Serving { epoch, .. }, DesiredRole::Hold { .. }) => {
+                instance.phase = InstancePhase::Held { epoch: *epoch };
                 commands.push(MoveCommand::Close { module, id });
             }
-            // Until the release, this node serves the module and no other node does, whatever becomes of the proposal.
-            (phase @ (Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. }), Want::Give { epoch, move_id, .. })
-                if let Some((kept, why)) = &instance.keeps
-                    && *kept == move_id =>
+            // No other node can serve without the release, so we can resume without waiting for the proposal to commit.
+            (phase @ (InstancePhase::Serving { .. } | InstancePhase::Held { .. } | InstancePhase::Sealed { .. }), DesiredRole::HandOver { epoch, move_id, .. })
+                if let Some((denied, reason)) = &instance.release_denied
+                    && *denied == move_id =>
             {
-                propose(commands, AssignmentChange::TakeBack, why.clone());
-                if lease.is_some() && !matches!(phase, Phase::Serving { .. }) {
-                    *phase = Phase::Serving { epoch, exclusive: true };
+                propose(commands, AssignmentChange::TakeBack, reason.clone());
+                if lease.is_some() && !matches!(phase, InstancePhase::Serving { .. }) {
+                    *phase = InstancePhase::Serving { epoch, exclusive: true };
                     open(commands, epoch, instance.own, true);
                 }
             }
-            (Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. }, Want::Give { move_id, unwanted: true, .. }) => {
-                instance.keeps = Some((move_id, "it was asked for".to_owned()));
-                self.look_at(now, &module, state, commands);
+            (InstancePhase::Serving { .. } | InstancePhase::Held { .. } | InstancePhase::Sealed { .. }, DesiredRole::HandOver { move_id, abort_requested: true, .. }) => {
+                instance.release_denied = Some((move_id, "an abort was requested".to_owned()));
+                self.reconcile(now, &module, state, commands);
             }
-            (Phase::Serving { .. } | Phase::Held { .. }, Want::Give { epoch, move_id, .. }) if lease.is_some() => {
-                // If no state travels, no call has to leave before others enter at the target. So the gate closes at once.
-                instance.phase = Phase::Sealed { epoch, move_id, closed: (!class.travels()).then_some(now) };
+            (InstancePhase::Serving { .. } | InstancePhase::Held { .. }, DesiredRole::HandOver { epoch, move_id, .. }) if lease.is_some() => {
+                // If there is no state to transfer, the target doesn't have to wait for in-flight calls to drain, so
+                // the gate closes immediately.
+                instance.phase = InstancePhase::Sealed { epoch, move_id, closed: (!class.travels()).then_some(now) };
                 commands.push(MoveCommand::Seal { module, id, move_id, term: lease });
             }
-            (Phase::Sealed { closed: Some(closed), .. }, Want::Give { move_id, .. })
-                if now - *closed >= self.sealed_for =>
+            (InstancePhase::Sealed { closed: Some(closed), .. }, DesiredRole::HandOver { move_id, .. })
+                if now - *closed >= self.handover_timeout =>
             {
-                let within = humantime::format_duration(self.sealed_for);
-                let why = format!("its target did not take the state within {within} (cluster.handover_timeout)");
-                instance.keeps = Some((move_id, why));
-                self.look_at(now, &module, state, commands);
+                let within = humantime::format_duration(self.handover_timeout);
+                let reason = format!("the target node did not receive the state within {within} (`cluster.handover_timeout`)");
+                instance.release_denied = Some((move_id, reason));
+                self.reconcile(now, &module, state, commands);
             }
-            // The new owner can't serve, or is gone.
-            (Phase::Given { epoch, move_id }, Want::Serve { .. }) => {
-                instance.content = Content::kept(*epoch, *move_id);
-                instance.phase = Phase::Ready;
-                self.look_at(now, &module, state, commands);
+            // The new owner failed or disappeared, so resume with the state that we retained.
+            (InstancePhase::Released { epoch, move_id }, DesiredRole::Serve { .. }) => {
+                instance.content = InstanceContent::retained(*epoch, *move_id);
+                instance.phase = InstancePhase::Ready;
+                self.reconcile(now, &module, state, commands);
             }
             (
-                Phase::Starting
-                | Phase::Activating { .. }
-                | Phase::Failed { .. }
-                | Phase::Lost { .. }
-                | Phase::Resting { .. }
-                | Phase::Given { .. },
+                InstancePhase::Starting
+                | InstancePhase::Activating { .. }
+                | InstancePhase::Failed { .. }
+                | InstancePhase::Lost { .. }
+                | InstancePhase::AwaitingRetry { .. }
+                | InstancePhase::Released { .. },
                 _,
             )
-            | (Phase::Ready | Phase::Held { .. } | Phase::Sealed { .. }, Want::Hold { .. })
-            // Without a lease, there is nothing to keep or to release.
-            | (_, Want::Give { .. })
-            | (Phase::Held { .. } | Phase::Sealed { .. }, Want::Receive { .. })
-            // Instances in these cases were retired above.
-            | (_, Want::Nothing)
-            | (Phase::Serving { .. } | Phase::Held { .. } | Phase::Sealed { .. }, Want::Prepare { .. }) => {}
+            | (InstancePhase::Ready | InstancePhase::Held { .. } | InstancePhase::Sealed { .. }, DesiredRole::Hold { .. })
+            // Without a lease, the source can neither resume serving nor seal the module.
+            | (_, DesiredRole::HandOver { .. })
+            | (InstancePhase::Held { .. } | InstancePhase::Sealed { .. }, DesiredRole::Receive { .. })
+            // `is_obsolete` has already retired the instance in these cases.
+            | (_, DesiredRole::Nothing)
+            | (InstancePhase::Serving { .. } | InstancePhase::Held { .. } | InstancePhase::Sealed { .. }, DesiredRole::Prepare { .. }) => {}
         }
     }
 }
 
-/// Returns the change that a new owner proposes once it serves, and the calls that were cut off for the move.
-fn moved(content: &Content) -> (AssignmentChange, String) {
-    let (bytes, Release { waited, cut }) = match content {
-        Content::Whole { bytes, release, .. } => (*bytes, release.clone()),
-        Content::Own | Content::Copy { .. } => Default::default(),
+/// Returns the change that completes a move, along with a summary of the calls that the move cancelled.
+fn moved(content: &InstanceContent) -> (AssignmentChange, String) {
+    let (bytes, Release { waited, cancelled }) = match content {
+        InstanceContent::Complete { bytes, release, .. } => (*bytes, release.clone()),
+        InstanceContent::Own | InstanceContent::Copy { .. } => Default::default(),
     };
-    (AssignmentChange::Moved { bytes, waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX) }, cut)
+    (AssignmentChange::Moved { bytes, waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX) }, cancelled)
 }
 
-/// Returns whether an instance must end before anything else is done. Another instance may follow it.
-fn is_of_the_past(now: Tick, instance: &Instance, want: &Want, serves_copies: bool) -> bool {
+/// Returns `true` if the instance is obsolete and must be retired before a new one can be started.
+fn is_obsolete(now: Uptime, instance: &Instance, desired_role: &DesiredRole, serves_copies: bool) -> bool {
     let content = &instance.content;
-    match (&instance.phase, want) {
-        // A failure is kept for a while, so that the leader hears of it before it plans the same move again. But if an
-        // operator asks again, the module is started again.
-        (Phase::Failed { again, .. }, Want::Nothing | Want::Give { .. }) => now >= *again,
-        (Phase::Failed { again, move_id, .. }, Want::Prepare { id, chosen, .. }) => {
-            now >= *again || (*chosen && *move_id != Some(*id))
+    match (&instance.phase, desired_role) {
+        // Keep a failed instance around until its backoff expires, so that the leader learns about the failure instead
+        // of planning the same move again. A new move requested by an operator skips the backoff.
+        (InstancePhase::Failed { retry_at, .. }, DesiredRole::Nothing | DesiredRole::HandOver { .. }) => {
+            now >= *retry_at
         }
-        (Phase::Failed { .. }, _) => false,
-        (_, Want::Nothing) => true,
-        // The state is for another move, or for a move that came to nothing.
-        (Phase::Starting | Phase::Ready | Phase::Lost { .. }, Want::Prepare { id, .. }) => {
-            content.of().is_some_and(|move_id| move_id != *id)
+        (InstancePhase::Failed { retry_at, move_id, .. }, DesiredRole::Prepare { id, chosen, .. }) => {
+            now >= *retry_at || (*chosen && *move_id != Some(*id))
         }
-        (Phase::Starting | Phase::Ready | Phase::Lost { .. }, Want::Receive { move_id, .. }) => {
-            content.of() != Some(*move_id)
-        }
-        (Phase::Lost { .. }, _) => true,
-        (Phase::Starting | Phase::Ready, Want::Serve { since, .. } | Want::Hold { since }) => match content {
-            Content::Own => false,
-            Content::Copy { .. } => !serves_copies,
-            Content::Whole { epoch, .. } => epoch < since,
-        },
-        (Phase::Starting | Phase::Ready, Want::Give { .. }) => false,
-        // The instance served as the owner, and the module is on its way back.
-        (_, Want::Prepare { .. }) => true,
-        (Phase::Serving { exclusive: false, .. }, _) | (_, Want::Serve { exclusive: false, .. }) => false,
+        (InstancePhase::Failed { .. }, _) => false,
+        (_, DesiredRole::Nothing) => true,
+        // The state was copied for a different move, which has since been aborted.
         (
-            Phase::Activating { epoch: own }
-            | Phase::Serving { epoch: own, .. }
-            | Phase::Held { epoch: own }
-            | Phase::Sealed { epoch: own, .. }
-            | Phase::Given { epoch: own, .. }
-            | Phase::Resting { epoch: own, .. },
-            want,
-        ) => match want {
-            Want::Serve { since, .. } | Want::Hold { since } => own < since,
-            Want::Receive { epoch, .. } | Want::Give { epoch, .. } => own != epoch,
-            Want::Nothing | Want::Prepare { .. } => true,
+            InstancePhase::Starting | InstancePhase::Ready | InstancePhase::Lost { .. },
+            DesiredRole::Prepare { id, .. },
+        ) => content.source_move().is_some_and(|move_id| move_id != *id),
+        (
+            InstancePhase::Starting | InstancePhase::Ready | InstancePhase::Lost { .. },
+            DesiredRole::Receive { move_id, .. },
+        ) => content.source_move() != Some(*move_id),
+        (InstancePhase::Lost { .. }, _) => true,
+        (
+            InstancePhase::Starting | InstancePhase::Ready,
+            DesiredRole::Serve { since, .. } | DesiredRole::Hold { since },
+        ) => match content {
+            InstanceContent::Own => false,
+            // A copy that the source never released may be missing acknowledged writes.
+            InstanceContent::Copy { .. } => !serves_copies,
+            // Rule 0: the state is stale if it predates the current period of ownership.
+            InstanceContent::Complete { epoch, .. } => epoch < since,
+        },
+        (InstancePhase::Starting | InstancePhase::Ready, DesiredRole::HandOver { .. }) => false,
+        // The instance belongs to an earlier ownership period, and the module is now moving back to this node.
+        (_, DesiredRole::Prepare { .. }) => true,
+        (InstancePhase::Serving { exclusive: false, .. }, _) | (_, DesiredRole::Serve { exclusive: false, .. }) => {
+            false
+        }
+        (
+            InstancePhase::Activating { epoch: own }
+            | InstancePhase::Serving { epoch: own, .. }
+            | InstancePhase::Held { epoch: own }
+            | InstancePhase::Sealed { epoch: own, .. }
+            | InstancePhase::Released { epoch: own, .. }
+            | InstancePhase::AwaitingRetry { epoch: own, .. },
+            desired_role,
+        ) => match desired_role {
+            DesiredRole::Serve { since, .. } | DesiredRole::Hold { since } => own < since,
+            DesiredRole::Receive { epoch, .. } | DesiredRole::HandOver { epoch, .. } => own != epoch,
+            DesiredRole::Nothing | DesiredRole::Prepare { .. } => true,
         },
     }
 }

@@ -1,7 +1,7 @@
-//! Names the values of `cluster.allow_incompatible`. Each lets one rollout of one module pass one check.
+//! Override tokens for `cluster.allow_incompatible`, each of which bypasses one check for one rollout of one module.
 //!
-//! A value such as `api:cart:5f0c2a9e` ends in a digest of the two sides that the check has compared. So a value that stays
-//! in the settings matches no later rollout.
+//! A token such as `api:cart:5f0c2a9e` ends with a digest of the two versions being compared, so a token that is left
+//! in the settings has no effect on later rollouts.
 
 use std::fmt;
 
@@ -12,23 +12,23 @@ use sha2::{Digest as _, Sha256};
 
 use crate::state::Node;
 
-/// A check that can stop a rollout.
+/// A compatibility check that can block a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RolloutCheck {
     /// The two versions must be able to call each other.
     Api,
-    /// No saved call may wait for a retired method that goes.
+    /// A retired method must not be removed while deliveries to it are pending.
     Backlog,
-    /// A service with state must stay in its module.
+    /// A stateful service must stay in the same module.
     Rename,
-    /// A state must not enter the store, since the earlier version would not find it there.
+    /// State must not move into the store, because the previous version would not find it there after a rollback.
     Durable,
     /// A module whose state is in the store must stay durable.
     NotDurable,
-    /// Each version must be able to read and to keep what the other one stores.
+    /// Each version must be able to read and preserve the state written by the other.
     Schema,
     /// The new version must be able to read samples of the running version's state.
-    Trial,
+    StateCheck,
 }
 
 impl RolloutCheck {
@@ -40,46 +40,47 @@ impl RolloutCheck {
             Self::Durable => "durable",
             Self::NotDurable => "not-durable",
             Self::Schema => "schema",
-            Self::Trial => "trial",
+            Self::StateCheck => "state-check",
         }
     }
 }
 
-/// A value of `cluster.allow_incompatible`.
+/// An entry in `cluster.allow_incompatible`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Override(String);
 
 impl Override {
-    /// Returns the value that skips a check. `rollout` has the facts that tell this rollout from any other.
+    /// Creates the token that bypasses `check`. `rollout` must contain enough values to uniquely identify the rollout.
     pub(crate) fn new(check: RolloutCheck, module: &ModuleName, rollout: &[&str]) -> Self {
         let digest = Sha256::digest(rollout.join("\n"));
         Self(format!("{}:{module}:{}", check.name(), HEXLOWER.encode(&digest[..4])))
     }
 
-    /// Returns the value that lets the node `own` be ready without having read a module's state from `owner`.
-    pub fn of_trial(module: &ModuleName, own: &Node, owner: &Node) -> Self {
+    /// Creates the token that allows node `own` to become ready without passing the state check against `owner`.
+    pub fn for_state_check(module: &ModuleName, own: &Node, owner: &Node) -> Self {
         let schemas = [own, owner].map(|node| format!("{:?}", node.modules.get(module).map(|it| &it.schema)));
         let mut rollout = vec![own.version.as_str(), owner.version.as_str(), &schemas[0], &schemas[1]];
-        // One release may have several builds, such as one for each architecture, which must share one value.
+        // A release may have several builds (one per architecture, for example) that need to share a token, so we only
+        // include the build if the versions are equal.
         if own.version == owner.version {
             rollout.extend([own.build.as_str(), owner.build.as_str()]);
         }
-        Self::new(RolloutCheck::Trial, module, &rollout)
+        Self::new(RolloutCheck::StateCheck, module, &rollout)
     }
 }
 
-/// Writes the value with quotes, as it stands in the settings.
+/// Formats the token as a quoted string that can be pasted into the settings.
 impl fmt::Display for Override {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.0)
     }
 }
 
-/// A reason to refuse a rollout.
+/// An incompatibility that blocks a rollout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Incompatibility {
-    /// The module, the difference and the remedy, for people.
+    /// Human-readable description of the affected module, the incompatible change and how to fix it.
     pub problem: String,
     pub allowed_by: Override,
 }

@@ -1,10 +1,10 @@
-//! Defines the size of a pool, and decides how many hosts the pool wants.
+//! Pool size limits and autoscaling.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-/// The rules of a pool, as far as a document gives them.
+/// The scaling rules for a pool, as specified in the placement document. Accessors supply defaults for unset values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PoolSize {
@@ -26,7 +26,7 @@ impl PoolSize {
         self.max.unwrap_or(10).max(self.min())
     }
 
-    /// Returns the time for which a host stays after the pool last needed it.
+    /// Returns how long an idle host is kept before it is removed from the pool.
     pub fn idle(self) -> Duration {
         self.idle.unwrap_or(Duration::from_secs(60))
     }
@@ -36,18 +36,23 @@ impl PoolSize {
     }
 }
 
-/// The memory of a pool's demand. The pool grows at once, and shrinks after `idle`, as with the stabilization window of
-/// Kubernetes' autoscaler.
+/// Computes the desired size of a pool from its recent demand.
+///
+/// The pool scales up immediately, but only scales down after the idle timeout has elapsed. This is similar to the
+/// stabilization window of the Kubernetes Horizontal Pod Autoscaler.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
-    /// The time at which each number of hosts was last needed.
+    /// Maps each pool size to the last time that demand required that many hosts.
     needed: BTreeMap<u16, Duration>,
 }
 
 impl Autoscaler {
-    /// Returns the hosts that the pool wants. `demand` is the mean number of calls that run or wait, in hundredths.
+    /// Records the current demand and returns the desired number of hosts.
+    ///
+    /// `demand` is the average number of running and queued calls, multiplied by 100.
     pub fn hosts(&mut self, now: Duration, demand: u64, concurrency: u64, size: PoolSize) -> u16 {
-        // Nodes measure at different times. A tenth of a host's work is no reason for another host.
+        // Nodes sample their demand at different times, so the total is noisy. Allow 10% of one host's capacity as
+        // slack before adding a host, but always use at least one host if there is any demand.
         let hosts = demand.saturating_sub(10 * concurrency).div_ceil(100 * concurrency).max(demand.min(1));
         self.needed.retain(|_, at| now.saturating_sub(*at) < size.idle());
         self.needed.insert(size.clamp(u16::try_from(hosts).unwrap_or(u16::MAX)), now);
@@ -60,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pool_grows_at_once_and_shrinks_after_its_idle_time() {
+    fn pool_scales_up_immediately_and_down_after_idle_timeout() {
         let mut scaler = Autoscaler::default();
         let size = PoolSize { max: Some(5), ..PoolSize::default() };
         let steps =

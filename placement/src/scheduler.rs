@@ -1,18 +1,23 @@
-//! Plans the next changes of the placement. Pure: the same facts give the same plan.
+//! The placement scheduler.
+//!
+//! The scheduler is a pure function that computes the next set of assignment changes. The same input always produces
+//! the same plan.
 //!
 //! ```text
-//! facts ─▶ survey: the rules that hold, who may host what ─▶ targets: where each module belongs ─▶ steps: the next change
-//!            (survey.rs)                                       (exclusive, replicated, sharded)      of an assignment (step.rs)
-//!                                                                     └─▶ balance.rs: moves that only even out the load
+//! input ─▶ context: effective rules, eligible nodes ─▶ targets: desired hosts of each module ─▶ steps: next change to
+//!            (context.rs)                                (exclusive, replicated, sharded)       each assignment (step.rs)
+//!                                                                      └─▶ balance.rs: rebalancing moves
 //! ```
-//! The targets leave modules where they are whenever the rules allow it. So a plan is empty once an earlier plan was
-//! carried out. The steps lead to the targets, with one change of an assignment at a time. Each change names the version of
-//! its assignment. So a plan from outdated facts changes nothing.
 //!
-//! **Invariant:** a module whose state can't move leaves only a node that loses the state anyway. No module is assigned to
-//! a second owner before the lease of the first owner has ended.
+//! Modules stay on their current hosts whenever the rules allow it, so the plan becomes empty once the cluster has
+//! converged. Each plan moves an assignment at most one step toward its target. Every change carries the assignment
+//! version that it was computed from, which means that a plan based on stale input has no effect.
+//!
+//! **Invariant:** a module with non-transferable state is only moved off a node if that state would be lost anyway. A
+//! module is never assigned to a new owner until the previous owner's lease has expired.
 
 mod balance;
+mod context;
 mod exclusive;
 mod explain;
 #[cfg(test)]
@@ -24,7 +29,6 @@ mod replicated;
 mod shard_tests;
 mod sharded;
 mod step;
-mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -40,52 +44,52 @@ use std::{
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 
 use super::{
-    assignment::{Assignment, AssignmentChange, Version},
-    shards::Shards,
+    assignment::{Assignment, AssignmentChange, AssignmentVersion},
+    shards::ShardMap,
     spec::Spec,
     state::{Declarations, ModuleDeclaration, State},
 };
+use context::SchedulingContext;
+pub(crate) use context::satisfies;
+pub use context::{FilterReason, missing_label};
 pub use explain::{Explanation, explain};
-use survey::Survey;
-pub(crate) use survey::satisfies;
-pub use survey::{Obstacle, missing_label};
 use targets::Targets;
 
-/// The facts that the scheduler decides from.
+/// A snapshot of the cluster, used as the input to the scheduler.
 #[derive(Debug, Clone)]
-pub struct Facts<'a> {
+pub struct SchedulingInfo<'a> {
     pub spec: &'a Spec,
-    /// The time, used only for pins that expire.
+    /// Current time, which is only used to expire pins.
     pub now: Timestamp,
-    /// Every node that has joined and was not forgotten.
-    pub nodes: BTreeMap<NodeId, NodeFacts>,
+    /// All nodes that have joined the cluster and have not been removed.
+    pub nodes: BTreeMap<NodeId, NodeSchedulingInfo>,
     pub declared: BTreeMap<ModuleName, ModuleDeclaration>,
     pub assignments: &'a BTreeMap<ModuleName, Assignment>,
-    pub shards: &'a Shards,
+    pub shards: &'a ShardMap,
     pub loads: BTreeMap<ModuleName, ShardLoad>,
-    /// Incarnations that no longer serve anything and never will: their lease has ended for good, or they have left.
-    /// Incarnations of forgotten nodes may be missing here.
+    /// Incarnations that have permanently stopped serving, because their lease expired or they left the cluster.
+    /// Incarnations of removed nodes may be omitted.
     pub ended: BTreeSet<Incarnation>,
-    /// The index up to which every incarnation that may still serve something has applied the log.
+    /// Highest log index that has been applied by every incarnation that might still be serving.
     pub applied_by_all: u64,
-    pub limits: Limits,
-    pub reports: Reports,
+    pub limits: MoveLimits,
+    pub reports: RuntimeReports,
 }
 
-/// The facts that only external modules and pools depend on.
+/// Scheduler input that is only relevant to external modules and pools.
 #[derive(Debug, Clone, Default)]
-pub struct Reports {
-    /// The reasons why a module can't move to its address yet.
+pub struct RuntimeReports {
+    /// Reasons why each module cannot be switched to its external address yet.
     pub unreached: BTreeMap<ModuleName, Vec<String>>,
-    /// The number of hosts that each pool wants.
+    /// Desired number of hosts for each pool.
     pub wanted: BTreeMap<ModuleName, u16>,
-    /// The hosts of each pool on which a call runs.
+    /// Hosts of each pool that are currently running a call.
     pub busy: BTreeMap<ModuleName, BTreeSet<NodeId>>,
-    /// The index up to which every node whose lease has not ended has applied the log.
+    /// Highest log index that has been applied by every node with an unexpired lease.
     pub applied_by_leased: u64,
 }
 
-impl Reports {
+impl RuntimeReports {
     fn is_busy(&self, module: &ModuleName, node: &NodeId) -> bool {
         self.busy.get(module).is_some_and(|hosts| hosts.contains(node))
     }
@@ -94,7 +98,7 @@ impl Reports {
 /// The measured load of a shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShardLoad {
-    /// The calls in a second.
+    /// Number of calls per second.
     pub calls: u32,
     pub kibibytes: u32,
 }
@@ -108,7 +112,7 @@ impl Sum for ShardLoad {
     }
 }
 
-/// A load is written in brackets after a space. No load is no text.
+/// Formats the load as a parenthesized suffix with a leading space, or as an empty string if there is no load.
 impl fmt::Display for ShardLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self == Self::default() {
@@ -118,81 +122,87 @@ impl fmt::Display for ShardLoad {
     }
 }
 
-/// The facts about a node.
+/// The scheduler's view of a single node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeFacts {
-    /// The generation of the incarnation that is in force.
+pub struct NodeSchedulingInfo {
+    /// Generation of the node's current incarnation.
     pub generation: u64,
     pub labels: BTreeMap<String, String>,
     pub cordoned: bool,
-    pub standing: Standing,
-    /// Whether modules whose state can't move have to leave, too: the node is about to end, or an operator has asked for
-    /// it.
-    pub lets_go: bool,
-    /// The modules of the node's program.
+    pub condition: NodeCondition,
+    /// Whether modules with non-transferable state must also be moved off the node, either because it is shutting down
+    /// or because an operator requested it.
+    pub may_discard_state: bool,
+    /// Modules declared by the node's program.
     pub modules: Declarations,
-    /// Modules that the node reports as served.
+    /// Modules that the node reports it is serving.
     pub serves: BTreeSet<ModuleName>,
-    /// Modules whose factory failed on the node lately, with the reason. The node serves none of them for now.
+    /// Modules whose factory recently failed on the node, along with the error. The node is temporarily ineligible for
+    /// these modules.
     pub failed: BTreeMap<ModuleName, String>,
-    /// Modules whose factory failed or hung the last time that the node ran it, for any shard.
+    /// Modules whose factory failed or hung the last time it ran on this node, regardless of the shard.
     pub cannot_start: BTreeSet<ModuleName>,
-    /// Modules that have failed or stalled on the node lately, with the reason. They belong elsewhere, if they can go.
+    /// Modules that recently failed or stalled on the node, along with the reason. These are placed on other nodes if
+    /// possible.
     pub avoids: BTreeMap<ModuleName, String>,
-    /// Modules whose version on the node does not fit earlier ones, with the reason. The node keeps those that it hosts.
+    /// Modules for which the node's version is incompatible with an earlier version, along with the reason. If the node
+    /// already hosts such a module, it continues to do so.
     pub unfit: BTreeMap<ModuleName, String>,
-    /// The modules that may begin empty on the node, although the store has their state.
+    /// Modules that are allowed to start empty on the node even though they have state in the store.
     pub leaving_store: BTreeSet<ModuleName>,
-    /// Whether the node has yet to try the states of other programs. They belong elsewhere, if they can go.
-    pub is_on_trial: bool,
-    /// Whether the node runs the version of the program that came last. While some node does not, no module moves for
-    /// balance: a rollout causes enough moves.
+    /// Whether the node still needs to verify that it can read state written by other builds. Until it does, modules
+    /// with transferable state are placed on other nodes if possible.
+    pub needs_state_check: bool,
+    /// Whether the node is running the most recently deployed version of the program. Rebalancing is paused while any
+    /// live node is outdated, since a rollout already causes many moves.
     pub newest: bool,
-    /// The first generation whose checkpoints are on the node's disk, and nowhere else. `None` if the node keeps none there,
-    /// or if an operator has given them up.
+    /// Earliest generation whose checkpoints exist only on this node's disk. This is `None` if the node does not store
+    /// checkpoints locally, or if an operator has discarded them.
     pub checkpoints_since: Option<u64>,
-    /// The reason why the node may host no module whose state is in the cluster's store.
+    /// Reason why the node cannot host modules that keep their state in the cluster's store, if any.
     pub store_problem: Option<String>,
-    /// Whether the node was seen to run or to crash. After a stop of all nodes, those that start late are not known yet.
+    /// Whether the node has been observed to be either running or crashed. After a full cluster restart, this is
+    /// `false` for nodes that have not come back up yet.
     pub is_known: bool,
 }
 
-/// The condition of a node.
+/// The availability of a node for scheduling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// The node hosts modules, and may get more.
+pub enum NodeCondition {
+    /// The node is running and can accept more modules.
     Ready,
-    /// The node hosts modules, and gives them away.
+    /// The node is running, but its modules are being moved to other nodes.
     Draining,
-    /// The node does not answer, or is not ready yet. `Facts::ended` tells whether it may still serve.
-    Silent,
-    /// The node has left, and hosts nothing.
+    /// The node is not responding or is not ready yet. It may still be serving unless it is listed in
+    /// `SchedulingInfo::ended`.
+    Unresponsive,
+    /// The node has left the cluster and no longer hosts any modules.
     Left,
 }
 
-impl Standing {
+impl NodeCondition {
     fn is_up(self) -> bool {
         matches!(self, Self::Ready | Self::Draining)
     }
 
-    /// Returns why a node in this condition gets no module.
-    pub(crate) fn obstacle(self) -> Option<Obstacle<'static>> {
+    /// Returns the reason a node in this condition cannot accept modules, or `None` if it can.
+    pub(crate) fn filter_reason(self) -> Option<FilterReason<'static>> {
         match self {
             Self::Ready => None,
-            Self::Draining => Some(Obstacle::Draining),
-            Self::Silent => Some(Obstacle::Silent),
-            Self::Left => Some(Obstacle::Left),
+            Self::Draining => Some(FilterReason::Draining),
+            Self::Unresponsive => Some(FilterReason::Unresponsive),
+            Self::Left => Some(FilterReason::Left),
         }
     }
 }
 
-/// The facts about a node that are not in the log. They come from gossip, and from the node's lease.
+/// Observed state of a node that comes from gossip and leases rather than from the placement log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeReport {
-    pub standing: Standing,
-    /// Whether the node was asked to end.
+    pub condition: NodeCondition,
+    /// Whether the node has been asked to shut down.
     pub ends: bool,
-    /// Whether gossip knows this process of the node, alive or dead.
+    /// Whether the node's current incarnation has appeared in gossip, as either alive or dead.
     pub is_known: bool,
     pub serves: BTreeSet<ModuleName>,
     pub failed: BTreeMap<ModuleName, String>,
@@ -201,48 +211,53 @@ pub struct NodeReport {
     pub unfit: BTreeMap<ModuleName, String>,
 }
 
-/// The limits of the scheduler.
+/// Limits on the number of concurrent moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// The number of moves under way, for whatever reason, at which no module begins to move for balance. Shards
-    /// are small, so only `max_concurrent_moves` bounds them; 0 keeps them in place too.
+pub struct MoveLimits {
+    /// Concurrency limit for rebalancing. A rebalancing move only starts if the total number of moves in progress is
+    /// below this value.
+    ///
+    /// Shards are small, so shard rebalancing is limited only by `max_concurrent_moves`. A value of 0 disables
+    /// rebalancing for both modules and shards.
     pub max_rebalance_moves: usize,
-    /// The number of moves under way, for whatever reason, at which no further move begins at all.
+    /// Maximum number of moves that can be in progress at the same time, regardless of their cause.
     pub max_concurrent_moves: usize,
 }
 
-/// The changes to make, and the rules that can't be met.
+/// The output of the scheduler: a set of changes to apply, and any rules that cannot be satisfied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The changes, at most one for each module, in the order of the modules' names. Those of shards follow.
+    /// Changes to apply, with at most one per module. Modules are sorted by name and come before shards.
     pub changes: Vec<PlanStep>,
-    /// Modules that nobody hosts or will host, or that have fewer hosts than asked for.
-    pub unplaced: Vec<Shortfall>,
-    /// Modules that are hosted, but not as their rules want it.
-    pub misplaced: Vec<Shortfall>,
+    /// Modules that have no host, or fewer hosts than requested.
+    pub unplaced: Vec<PlacementProblem>,
+    /// Modules that are hosted in violation of their placement rules.
+    pub misplaced: Vec<PlacementProblem>,
 }
 
-/// A change to propose.
+/// A single assignment change to be proposed to the placement log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanStep {
     pub module: ModuleName,
-    /// The version of the assignment that the change is for; 0 if there is none.
-    pub expect: Version,
+    /// Assignment version that the change applies to, or 0 if the module has no assignment yet.
+    pub expect: AssignmentVersion,
     pub change: AssignmentChange,
-    /// The reason, for people.
+    /// Human-readable reason for the change.
     pub reason: String,
 }
 
-/// A module whose rules are not met.
+/// A module whose placement rules are not satisfied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shortfall {
+pub struct PlacementProblem {
     pub module: ModuleName,
-    /// The reasons, for people.
+    /// Human-readable explanations of the problem.
     pub reasons: Vec<String>,
 }
 
-impl<'a> Facts<'a> {
-    /// Combines the log's state with the observations. A node without an observation counts as silent.
+impl<'a> SchedulingInfo<'a> {
+    /// Builds the scheduler input from the replicated state and the observed state of each node.
+    ///
+    /// Nodes that are missing from `observed` are treated as unresponsive.
     pub fn new(
         state: &'a State,
         spec: &'a Spec,
@@ -250,26 +265,27 @@ impl<'a> Facts<'a> {
         observed: &BTreeMap<NodeId, NodeReport>,
         mut ended: BTreeSet<Incarnation>,
         applied_by_all: u64,
-        mut limits: Limits,
+        mut limits: MoveLimits,
     ) -> Self {
         let mut nodes = BTreeMap::new();
         for (node, record) in &*state.nodes {
             let seen = observed.get(node);
-            let standing = match seen {
-                _ if record.left => Standing::Left,
-                Some(seen) if record.draining && seen.standing == Standing::Ready => Standing::Draining,
-                Some(seen) => seen.standing,
-                None => Standing::Silent,
+            let condition = match seen {
+                _ if record.left => NodeCondition::Left,
+                Some(seen) if record.draining && seen.condition == NodeCondition::Ready => NodeCondition::Draining,
+                Some(seen) => seen.condition,
+                None => NodeCondition::Unresponsive,
             };
-            if standing == Standing::Left {
+            // A node that has left no longer serves anything, so there is no need to wait for its lease to expire.
+            if condition == NodeCondition::Left {
                 ended.insert(Incarnation { node: node.clone(), generation: record.generation });
             }
-            let facts = NodeFacts {
+            let info = NodeSchedulingInfo {
                 generation: record.generation,
                 labels: record.labels.clone(),
                 cordoned: record.cordoned,
-                standing,
-                lets_go: record.lets_go || seen.is_some_and(|seen| seen.ends),
+                condition,
+                may_discard_state: record.may_discard_state || seen.is_some_and(|seen| seen.ends),
                 modules: record.modules.clone(),
                 serves: seen.map(|seen| seen.serves.clone()).unwrap_or_default(),
                 failed: seen.map(|seen| seen.failed.clone()).unwrap_or_default(),
@@ -277,19 +293,23 @@ impl<'a> Facts<'a> {
                 avoids: seen.map(|seen| seen.avoids.clone()).unwrap_or_default(),
                 unfit: seen.map(|seen| seen.unfit.clone()).unwrap_or_default(),
                 leaving_store: state.leaving_store.clone(),
-                is_on_trial: record.is_on_trial,
+                needs_state_check: record.needs_state_check,
                 newest: true,
-                checkpoints_since: (record.keeps_checkpoints && !record.lets_go).then_some(record.marker_since),
+                checkpoints_since: (record.keeps_checkpoints && !record.may_discard_state)
+                    .then_some(record.marker_since),
                 store_problem: state.store_problem(record),
                 is_known: seen.is_some_and(|seen| seen.is_known),
             };
-            nodes.insert(node.clone(), facts);
+            nodes.insert(node.clone(), info);
         }
-        let versions = nodes.iter().filter(|(_, facts)| facts.standing.is_up()).map(|(node, _)| &state.nodes[node]);
+        // Only live nodes determine the newest version, so that a rolled-back version stops counting once its nodes are
+        // gone.
+        let versions = nodes.iter().filter(|(_, info)| info.condition.is_up()).map(|(node, _)| &state.nodes[node]);
         let newest = versions.max_by_key(|record| record.version_since).map(|record| &record.version);
-        for (node, facts) in &mut nodes {
-            facts.newest = newest.is_none_or(|newest| state.nodes[node].version == *newest);
-            if facts.standing.is_up() && !facts.newest {
+        for (node, info) in &mut nodes {
+            info.newest = newest.is_none_or(|newest| state.nodes[node].version == *newest);
+            if info.condition.is_up() && !info.newest {
+                // A rollout is in progress, so pause rebalancing until it completes.
                 limits.max_rebalance_moves = 0;
             }
         }
@@ -306,77 +326,84 @@ impl<'a> Facts<'a> {
             ended,
             applied_by_all,
             limits,
-            reports: Reports::default(),
+            reports: RuntimeReports::default(),
         }
     }
 
-    /// Returns whether an incarnation no longer serves anything, and never will.
+    /// Returns `true` if the incarnation has permanently stopped serving.
     fn has_ended(&self, incarnation: &Incarnation) -> bool {
         self.ended.contains(incarnation) || !self.nodes.contains_key(&incarnation.node)
     }
 
-    /// Returns whether an incarnation is the one in force, and runs.
+    /// Returns `true` if this is the node's current incarnation and the node is up.
     fn runs(&self, incarnation: &Incarnation) -> bool {
         self.nodes
             .get(&incarnation.node)
-            .is_some_and(|node| node.generation == incarnation.generation && node.standing.is_up())
+            .is_some_and(|node| node.generation == incarnation.generation && node.condition.is_up())
     }
 
-    /// Returns whether another node may take over from an incarnation: it does not run, and its lease has ended.
+    /// Returns `true` if it is safe to fail over from the incarnation, meaning that it is not running and its lease has
+    /// expired.
     fn is_gone(&self, incarnation: &Incarnation) -> bool {
         self.has_ended(incarnation) && !self.runs(incarnation)
     }
 
-    /// Returns the number of moves that are under way.
+    /// Returns the number of moves in progress.
     fn moves(&self) -> usize {
         self.assignments.values().filter_map(Assignment::movement).count()
     }
 
-    /// Returns a change for the present version of a module's assignment.
+    /// Creates a plan step that applies `change` to the current version of the module's assignment.
     fn step(&self, module: &ModuleName, change: AssignmentChange, reason: String) -> PlanStep {
         let expect = self.assignments.get(module).map_or(0, |assignment| assignment.version);
         PlanStep { module: module.clone(), expect, change, reason }
     }
 
     fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
-        self.nodes.get(node).map(|facts| Incarnation { node: node.clone(), generation: facts.generation })
+        self.nodes.get(node).map(|info| Incarnation { node: node.clone(), generation: info.generation })
     }
 }
 
-/// Returns a node where a module, or each of its shards, would belong if `host` had crashed.
-pub fn successors(mut facts: Facts<'_>, host: &Incarnation, module: &ModuleName) -> BTreeMap<ModuleName, Incarnation> {
-    facts.nodes.entry(host.node.clone()).and_modify(|node| node.standing = Standing::Left);
-    facts.ended.insert(host.clone());
-    let survey = Survey::of(&facts);
-    let targets = Targets::find(&survey);
+/// Returns the node that a module, or each of its shards, would fail over to if `host` crashed.
+pub fn successors(
+    mut info: SchedulingInfo<'_>,
+    host: &Incarnation,
+    module: &ModuleName,
+) -> BTreeMap<ModuleName, Incarnation> {
+    info.nodes.entry(host.node.clone()).and_modify(|node| node.condition = NodeCondition::Left);
+    info.ended.insert(host.clone());
+    let context = SchedulingContext::of(&info);
+    let targets = Targets::find(&context);
     let successor = |name: &ModuleName| {
-        let mut nodes = targets.of(name).filter(|_| !targets.is_homeless(name));
-        Some((name.clone(), nodes.find_map(|node| facts.incarnation(node).filter(|it| facts.runs(it)))?))
+        let mut nodes = targets.of(name).filter(|_| !targets.is_unplaceable(name));
+        Some((name.clone(), nodes.find_map(|node| info.incarnation(node).filter(|it| info.runs(it)))?))
     };
-    facts.assignments.keys().filter(|name| name.module() == module.as_str()).filter_map(successor).collect()
+    info.assignments.keys().filter(|name| name.module() == module.as_str()).filter_map(successor).collect()
 }
 
-/// Returns the changes that should be made next.
-pub fn plan(facts: &Facts<'_>) -> Plan {
-    let survey = Survey::of(facts);
-    let targets = Targets::find(&survey);
-    let mut plan = step::steps(&survey, &targets);
-    balance::balance(&survey, &targets, &mut plan);
-    // Whole modules do not wait for hundreds of shards.
+/// Computes the next set of assignment changes.
+pub fn plan(info: &SchedulingInfo<'_>) -> Plan {
+    let context = SchedulingContext::of(info);
+    let targets = Targets::find(&context);
+    let mut plan = step::steps(&context, &targets);
+    balance::balance(&context, &targets, &mut plan);
+    // Sort modules before shards, so that they are not queued behind hundreds of shard moves.
     plan.changes.sort_by_cached_key(|planned| {
-        (planned.module.is_shard(), facts.shards.range(&planned.module), planned.module.clone())
+        (planned.module.is_shard(), info.shards.range(&planned.module), planned.module.clone())
     });
-    let mut left = facts.limits.max_concurrent_moves.saturating_sub(facts.moves());
+    // Drop any moves that exceed the concurrency limit. A later plan will pick them up.
+    let mut left = info.limits.max_concurrent_moves.saturating_sub(info.moves());
     plan.changes.retain(|planned| match planned.change {
-        AssignmentChange::BeginMove { .. } => {
-            let begins = left > 0;
+        AssignmentChange::StartMove { .. } => {
+            let has_capacity = left > 0;
             left = left.saturating_sub(1);
-            begins
+            has_capacity
         }
         _ => true,
     });
-    if facts.limits.max_rebalance_moves > 0 {
-        sharded::balance(&survey, &targets, left, &mut plan);
+    // Shards are rebalanced last, using whatever capacity the other moves have left.
+    if info.limits.max_rebalance_moves > 0 {
+        sharded::balance(&context, &targets, left, &mut plan);
     }
     plan.unplaced.sort_by(|a, b| a.module.cmp(&b.module));
     plan.misplaced.sort_by(|a, b| a.module.cmp(&b.module));

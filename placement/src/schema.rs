@@ -1,55 +1,57 @@
-//! Describes the stored form of a module's state, and finds the changes of it that could not be rolled back.
+//! Schemas of serialized module state, and detection of schema changes that cannot be rolled back.
 //!
-//! A version keeps the fields that it does not know, and writes them back to the same path. So a struct may gain or lose an
-//! optional field, unless it is inside a list: an element has no identity that would survive a change of the list.
+//! Unknown fields are preserved and written back at the same path, so optional fields can be added to or removed from a
+//! struct. The exception is structs inside a list, because list elements have no stable identity to attach the fields
+//! to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The form of a state, as far as its `Deserialize` reveals it.
+/// The schema of a module's state, inferred from its `Deserialize` implementation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateSchema {
-    /// The number that `Module::versions` gives the form.
+    /// State version declared with `Module::versions`.
     pub version: u32,
-    pub root: Shape,
-    /// The structs and enums. They have numbers, since a type may contain itself.
+    pub root: ValueShape,
+    /// Struct and enum definitions, referenced by index to allow for recursive types.
     pub definitions: Vec<Definition>,
 }
 
-/// The form of one value.
+/// The serialized shape of a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shape {
-    /// A value without parts, by serde's name for its type. The name of a string with a format lists samples that it accepts.
+pub enum ValueShape {
+    /// A primitive value, identified by its serde type name. For strings with a specific format, the name also lists
+    /// sample values that the type accepts.
     Scalar(String),
-    Optional(Box<Shape>),
-    List(Box<Shape>),
-    /// An array or a tuple. Only its first element is known, since a probe can't get past it.
+    Optional(Box<ValueShape>),
+    List(Box<ValueShape>),
+    /// An array or tuple. Only the first element's shape is known, because schema probing stops there.
     Tuple {
         length: usize,
-        first: Box<Shape>,
+        first: Box<ValueShape>,
     },
     Map {
-        keys: Box<Shape>,
-        values: Box<Shape>,
+        keys: Box<ValueShape>,
+        values: Box<ValueShape>,
     },
     /// An index into [`StateSchema::definitions`].
     Defined(usize),
-    /// A value whose type does not say what it expects: a tagged or untagged enum, a struct with `flatten`.
+    /// A value whose shape cannot be inferred, such as a tagged or untagged enum or a struct that uses `flatten`.
     Opaque,
 }
 
-/// A struct or an enum.
+/// The definition of a struct or enum in a [`StateSchema`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Definition {
     Struct { fields: BTreeMap<String, Field>, denies_unknown: bool },
-    Enum(BTreeMap<String, Shape>),
+    Enum(BTreeMap<String, ValueShape>),
 }
 
-/// A field of a struct.
+/// A struct field in a [`StateSchema`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
-    pub shape: Shape,
+    pub shape: ValueShape,
     /// Whether the field is known to have no default.
     pub is_required: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -57,78 +59,83 @@ pub struct Field {
 }
 
 impl StateSchema {
-    /// Returns the reasons why programs with these two schemas can't take turns with one state.
+    /// Returns a description of each change in `next` that would prevent the two versions from reading each other's
+    /// state.
     pub fn one_way_changes(&self, next: &Self) -> Vec<String> {
         if self.version != next.version {
             return vec![format!(
-                "the state's version changes from {} to {}, and a program can't read a later version than its own",
+                "state version changed from {} to {}, and older programs cannot read newer state versions",
                 self.version, next.version
             )];
         }
-        let Comparison { found, renames, .. } = self.compare(next);
+        let SchemaComparison { found, renames, .. } = self.compare(next);
         [renames, found].concat()
     }
 
-    /// Returns the changes after which `next` would read a default in place of a stored value, without any error.
+    /// Returns the changes that would cause `next` to silently replace a stored value with its default.
     pub fn renames(&self, next: &Self) -> Vec<String> {
         if self.version == next.version { self.compare(next).renames } else { Vec::new() }
     }
 
-    fn compare<'a>(&'a self, next: &'a Self) -> Comparison<'a> {
+    fn compare<'a>(&'a self, next: &'a Self) -> SchemaComparison<'a> {
         let mut comparison =
-            Comparison { old: self, new: next, seen: BTreeSet::new(), found: Vec::new(), renames: Vec::new() };
+            SchemaComparison { old: self, new: next, seen: BTreeSet::new(), found: Vec::new(), renames: Vec::new() };
         comparison.shapes(&self.root, &next.root, "state");
         comparison
     }
 
-    fn kind<'a>(&self, shape: &'a Shape) -> &'a str {
+    fn kind<'a>(&self, shape: &'a ValueShape) -> &'a str {
         match shape {
-            Shape::Scalar(name) => name,
-            Shape::Optional(_) => "option",
-            Shape::List(_) => "list",
-            Shape::Tuple { .. } => "array or tuple",
-            Shape::Map { .. } => "map",
-            Shape::Defined(index) if matches!(self.definitions.get(*index), Some(Definition::Enum(_))) => "enum",
-            Shape::Defined(_) => "struct",
-            Shape::Opaque => "unknown",
+            ValueShape::Scalar(name) => name,
+            ValueShape::Optional(_) => "option",
+            ValueShape::List(_) => "list",
+            ValueShape::Tuple { .. } => "array or tuple",
+            ValueShape::Map { .. } => "map",
+            ValueShape::Defined(index) if matches!(self.definitions.get(*index), Some(Definition::Enum(_))) => "enum",
+            ValueShape::Defined(_) => "struct",
+            ValueShape::Opaque => "unknown",
         }
     }
 }
 
-/// The mark of a list's element in a path.
+/// Path segment that denotes a list element.
 const ELEMENT: &str = "[]";
 
-struct Comparison<'a> {
+struct SchemaComparison<'a> {
     old: &'a StateSchema,
     new: &'a StateSchema,
-    /// The pairs of definitions that were compared, each with whether that was inside a list.
+    /// Pairs of definitions that have already been compared, and whether they were inside a list. This stops the
+    /// recursion for self-referential types.
     seen: BTreeSet<(usize, usize, bool)>,
     found: Vec<String>,
     renames: Vec<String>,
 }
 
-impl Comparison<'_> {
-    fn shapes(&mut self, old: &Shape, new: &Shape, path: &str) {
+impl SchemaComparison<'_> {
+    fn shapes(&mut self, old: &ValueShape, new: &ValueShape, path: &str) {
         match (old, new) {
-            // The trial compares samples of such values.
-            (Shape::Opaque, _) | (_, Shape::Opaque) => {}
+            // Opaque values can't be compared statically. The state check covers them using samples of real state.
+            (ValueShape::Opaque, _) | (_, ValueShape::Opaque) => {}
             _ if self.old.kind(old) != self.new.kind(new) => {
-                let change = format!("`{path}` changes its type from {} to {}", self.old.kind(old), self.new.kind(new));
+                let change = format!("type of `{path}` changed from {} to {}", self.old.kind(old), self.new.kind(new));
                 self.found.push(change);
             }
-            (Shape::Optional(old), Shape::Optional(new)) => self.shapes(old, new, path),
-            (Shape::List(old), Shape::List(new)) => self.shapes(old, new, &format!("{path}{ELEMENT}")),
-            (Shape::Tuple { length: old_length, first: old }, Shape::Tuple { length: new_length, first: new }) => {
+            (ValueShape::Optional(old), ValueShape::Optional(new)) => self.shapes(old, new, path),
+            (ValueShape::List(old), ValueShape::List(new)) => self.shapes(old, new, &format!("{path}{ELEMENT}")),
+            (
+                ValueShape::Tuple { length: old_length, first: old },
+                ValueShape::Tuple { length: new_length, first: new },
+            ) => {
                 if old_length != new_length {
-                    self.found.push(format!("`{path}` changes its length from {old_length} to {new_length}"));
+                    self.found.push(format!("length of `{path}` changed from {old_length} to {new_length}"));
                 }
                 self.shapes(old, new, &format!("{path}{ELEMENT}"));
             }
-            (Shape::Map { keys: old_keys, values: old }, Shape::Map { keys: new_keys, values: new }) => {
+            (ValueShape::Map { keys: old_keys, values: old }, ValueShape::Map { keys: new_keys, values: new }) => {
                 self.shapes(old_keys, new_keys, &format!("{path}.<key>"));
                 self.shapes(old, new, &format!("{path}.*"));
             }
-            (Shape::Defined(old), Shape::Defined(new)) => self.definitions(*old, *new, path),
+            (ValueShape::Defined(old), ValueShape::Defined(new)) => self.definitions(*old, *new, path),
             _ => {}
         }
     }
@@ -151,16 +158,17 @@ impl Comparison<'_> {
         }
     }
 
-    fn variants(&mut self, old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>, path: &str) {
+    fn variants(&mut self, old: &BTreeMap<String, ValueShape>, new: &BTreeMap<String, ValueShape>, path: &str) {
         for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
             match old.get(name).zip(new.get(name)) {
                 Some((old, new)) => self.shapes(old, new, &format!("{path}.{name}")),
-                None => self.found.push(format!("only one version can read the variant `{name}` of `{path}`")),
+                None => self.found.push(format!("variant `{name}` of `{path}` exists in only one version")),
             }
         }
     }
 
-    /// Checks that the version with the fields `other` can live with the fields that only `one` has.
+    /// Checks for fields that are in `one` but not in `other`, and records those that make the two versions
+    /// incompatible.
     fn extra_fields(
         &mut self,
         one: &BTreeMap<String, Field>,
@@ -169,16 +177,16 @@ impl Comparison<'_> {
         path: &str,
     ) {
         for (name, field) in one.iter().filter(|(name, _)| !other.contains_key(*name)) {
-            let obstacle = if field.is_required {
-                "it has no `#[serde(default)]`"
+            let reason = if field.is_required {
+                "the field is missing `#[serde(default)]`"
             } else if other_denies_unknown {
-                "the other one has `deny_unknown_fields`"
+                "the other version uses `deny_unknown_fields`"
             } else if path.contains(ELEMENT) {
-                "the other one can't keep a field inside a list"
+                "unknown fields cannot be preserved inside a list"
             } else {
                 continue;
             };
-            self.found.push(format!("only one version has the field `{path}.{name}`, and {obstacle}"));
+            self.found.push(format!("field `{path}.{name}` exists in only one version, and {reason}"));
         }
     }
 
@@ -187,14 +195,16 @@ impl Comparison<'_> {
         let added = new.keys().find(|name| !old.contains_key(*name));
         if let Some((removed, added)) = removed.zip(added) {
             self.renames.push(format!(
-                "`{path}` loses `{removed}` and gains `{added}`, as in a rename; if they are unrelated, use two releases"
+                "field `{removed}` was removed from `{path}` and `{added}` was added, which looks like a rename; if \
+                 the changes are unrelated, ship them in separate releases"
             ));
         }
         for (name, old) in old {
             let Some(new) = new.get(name) else { continue };
             if let Some(alias) = old.aliases.iter().find(|alias| !new.aliases.contains(alias)) {
-                self.renames
-                    .push(format!("`{path}.{name}` loses its alias `{alias}`, which stored states may still have"));
+                self.renames.push(format!(
+                    "alias `{alias}` was removed from `{path}.{name}`, but stored state may still use it"
+                ));
             }
             self.shapes(&old.shape, &new.shape, &format!("{path}.{name}"));
         }

@@ -1,12 +1,12 @@
-//! Records which shards each module has, and which field of each method is its key.
+//! Tracks the shards of each module and the request field that each method is sharded by.
 //!
 //! ```text
-//! cart ─ split ─┬─▶ cart/0                            Each leaf has an assignment, as an exclusive module has.
-//!               └─▶ cart/1 ─ split ─┬─▶ cart/1.0      A name is never used again.
+//! cart ─ split ─┬─▶ cart/0                            Each leaf is assigned like an exclusive module.
+//!               └─▶ cart/1 ─ split ─┬─▶ cart/1.0      Shard names are never reused.
 //!                                   └─▶ cart/1.1
 //! ```
 //!
-//! **Invariant:** the ranges of a module's shards cover each hash exactly once.
+//! **Invariant:** the ranges of a module's shards cover the entire hash space without overlapping.
 
 use std::collections::BTreeMap;
 
@@ -16,71 +16,72 @@ use outpost_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The sharding that a module's registration asks for.
+/// The sharding configuration declared in a module's registration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharding {
-    /// The first number of shards.
+    /// Initial number of shards.
     pub count: u16,
-    pub keys: Keys,
+    pub keys: MethodKeys,
 }
 
-/// The key of each method, by the method's path.
+/// A map from method paths to their shard key fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keys(pub BTreeMap<String, KeyField>);
+pub struct MethodKeys(pub BTreeMap<String, KeyField>);
 
-/// The key of a method.
+/// The request field that holds a method's shard key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyField {
-    /// The path of the field, for people. A version may rename a field.
+    /// Field path, for display only. It is not compared, because a new version is allowed to rename the field.
     pub name: String,
-    /// The numbers and the type of the field, or `ANY`, or `EACH`.
+    /// Field numbers and type of the key, or one of the special values `ANY` and `EACH`.
     pub wire: String,
 }
 
-impl Keys {
-    /// Returns why a program with `other` keys would send a key to another shard.
+impl MethodKeys {
+    /// Returns an error message if a program that uses `other` would route some key to a different shard.
     fn conflict(&self, other: &Self) -> Option<String> {
         self.0.iter().find_map(|(method, ours)| {
             let KeyField { name, wire } = other.0.get(method).filter(|theirs| theirs.wire != ours.wire)?;
             Some(format!(
-                "the key of {method} is `{}` ({}), and this version has `{name}` ({wire})",
+                "{method} is sharded by `{}` ({}), but this version uses `{name}` ({wire})",
                 ours.name, ours.wire
             ))
         })
     }
 
-    /// Returns whether two programs have the same methods, and read each key from the same field.
-    pub(super) fn route_alike(&self, other: &Self) -> bool {
+    /// Returns `true` if both programs have the same methods and read each shard key from the same field.
+    pub(super) fn routes_identically(&self, other: &Self) -> bool {
         self.0.keys().eq(other.0.keys()) && self.conflict(other).is_none()
     }
 }
 
-/// The shards of all modules.
+/// The shard layout of all sharded modules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shards {
-    /// The range of each present shard.
+pub struct ShardMap {
+    /// Hash range of each current shard.
     ranges: BTreeMap<ModuleName, HashRange>,
-    /// The number of shards that each module or shard was split into.
+    /// Number of child shards for each module or shard that has been split.
     splits: BTreeMap<ModuleName, u16>,
-    pub(super) keys: BTreeMap<ModuleName, Keys>,
+    pub(super) keys: BTreeMap<ModuleName, MethodKeys>,
 }
 
-impl Shards {
+impl ShardMap {
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Returns whether a shard exists now.
+    /// Returns `true` if the shard currently exists.
     pub fn has(&self, shard: &ModuleName) -> bool {
         self.ranges.contains_key(shard)
     }
 
-    /// Returns the range of a present shard. A module has all hashes.
+    /// Returns the hash range of a current shard, or the full range for any other name.
     pub fn range(&self, shard: &ModuleName) -> HashRange {
         self.ranges.get(shard).copied().unwrap_or(HashRange::ALL)
     }
 
-    /// Returns the present shards of a module, in the order of their ranges. A module that is not split has none.
+    /// Returns the current shards of a module, sorted by hash range. The list is empty if the module has not been
+    /// split.
     pub fn of(&self, module: &str) -> Vec<(&ModuleName, HashRange)> {
         if !self.is_split(module) {
             return Vec::new();
@@ -95,29 +96,26 @@ impl Shards {
         self.splits.contains_key(name)
     }
 
-    /// Returns all past splits with their counts. A parent comes before its shards.
+    /// Returns an iterator over all past splits and their shard counts. Parents are yielded before their children.
     pub fn splits(&self) -> impl Iterator<Item = (&ModuleName, u16)> {
         self.splits.iter().map(|(parent, count)| (parent, *count))
     }
 
-    /// Checks whether a module or a shard can become `count` shards.
-    pub(super) fn may_split(&self, parent: &ModuleName, count: u16) -> Result<(), String> {
+    /// Checks that a module or shard can be split into `count` shards.
+    pub(super) fn check_split(&self, parent: &ModuleName, count: u16) -> Result<(), String> {
         if self.is_split(parent.as_str()) || (parent.is_shard() && !self.has(parent)) {
-            return Err(
-                "it is split already; name one of its shards, as `outpost module hosts MODULE` lists them".to_owned()
-            );
+            return Err("already split; specify one of the shards listed by `outpost module hosts MODULE`".to_owned());
         }
         let others = self.of(parent.module()).len().saturating_sub(1);
+        // The count is bounded by the per-module shard limit, and every new shard needs at least one hash value.
         let max = usize::from(MAX_SHARDS).saturating_sub(others).min(self.range(parent).size() as usize);
         if !(2..=max).contains(&usize::from(count)) {
-            return Err(format!(
-                "it can't become {count} shards: a split makes at least 2, and there is room for {max}"
-            ));
+            return Err(format!("cannot split into {count} shards: the count must be at least 2 and at most {max}"));
         }
         Ok(())
     }
 
-    /// Replaces a module or a shard by `count` shards, and returns their names.
+    /// Splits a module or shard into `count` shards and returns their names.
     pub(super) fn split(&mut self, parent: &ModuleName, count: u16) -> Vec<ModuleName> {
         let range = self.ranges.remove(parent).unwrap_or(HashRange::ALL);
         self.splits.insert(parent.clone(), count);
@@ -125,10 +123,11 @@ impl Shards {
         parent.shards(count).collect()
     }
 
-    /// Returns why a program can't run beside the shards of a module.
+    /// Returns an error message if a program's sharding configuration is incompatible with the module's existing
+    /// shards.
     pub(super) fn conflict(&self, module: &ModuleName, program: Option<&Sharding>) -> Option<String> {
         match (self.keys.get(module)?, program) {
-            (_, None) => Some("the module is sharded, and this version does not register it so".to_owned()),
+            (_, None) => Some("the module is sharded, but this version does not register it as sharded".to_owned()),
             (keys, Some(program)) => keys.conflict(&program.keys),
         }
     }

@@ -1,4 +1,4 @@
-//! Defines the spec: what operators ask for, as rules for the kind, the number and the place of a module's hosts.
+//! The placement spec, which describes the desired kind, replica count and location of each module.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,45 +10,48 @@ use serde::{Deserialize, Serialize};
 
 use super::{Budget, PoolSize, state::ModuleDeclaration};
 
-/// The rules of a placement document.
+/// The desired placement, as defined by a placement document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
-    /// The rules for modules that the document does not name, and for what a named module leaves open.
+    /// Fallback rules for modules that are not listed in the document or that leave a rule unset.
     pub default: Rules,
     pub modules: BTreeMap<ModuleName, Rules>,
 }
 
-/// The rules for a module. A rule that is absent comes from the default, and then from the module's registration. A rule
-/// that is present, even an empty list, replaces the default's rule.
+/// The placement rules for a module.
+///
+/// An unset rule is inherited from the `[default]` section, and then from the module's registration. A rule that is set
+/// replaces the default entirely, even if it is an empty list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rules {
     pub kind: Option<KindName>,
-    /// The number of hosts of a replicated module.
-    pub replicas: Option<Count>,
-    /// Labels that a host must have.
+    /// Number of hosts for a replicated module.
+    pub replicas: Option<ReplicaCount>,
+    /// Labels that a node must have in order to host the module.
     pub require: Option<BTreeMap<String, String>>,
-    /// The label over whose values the hosts of a replicated module are spread evenly.
+    /// Node label used to spread replicas evenly, such as `zone`.
     pub spread: Option<String>,
-    /// Modules that must be on each host of this module.
+    /// Modules that must be present on every host of this module (`affinity` in the document).
     pub with: Option<BTreeSet<ModuleName>>,
-    /// Modules that must not share a node with this module. The rule holds in both directions, whichever of the two has it.
+    /// Modules that must not share a node with this module (`anti_affinity` in the document). The rule is symmetric, so
+    /// only one of the two modules needs to declare it.
     pub apart: Option<BTreeSet<ModuleName>>,
-    /// The node that the module is bound to. A default has none.
+    /// Node that the module is pinned to. This is not allowed in the `[default]` section.
     pub pin: Option<Pin>,
     #[serde(skip_serializing_if = "Budget::is_empty")]
     pub budget: Budget,
-    /// The address that the module has while it is external.
+    /// Address of the service that handles calls while the module is external.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Whether the module may become external although it has state (INV-11).
+    /// Whether a stateful module is allowed to become external, which discards its state (INV-11).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub lose_state: bool,
+    pub discard_state: bool,
     #[serde(skip_serializing_if = "PoolSize::is_empty")]
     pub pool: PoolSize,
 }
 
-/// A kind as a document asks for it, without the count.
+/// The value of the `kind` key in a placement document. Unlike [`HostingKind`], it does not include a host count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KindName {
@@ -58,37 +61,39 @@ pub enum KindName {
     Pool,
 }
 
-/// The class of a module's state: what happens to it when the module moves, and when the module's node crashes.
+/// Describes what happens to a module's state when the module is moved or its node crashes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StateClass {
-    /// The module has no state. It may be started anywhere at any time.
+    /// The module is stateless and can be started on any node at any time.
     #[default]
     None,
-    /// The state moves with the module, and is lost in a crash.
+    /// State is transferred when the module moves, but is lost in a crash.
     Ephemeral,
-    /// The state moves with the module. A crash loses only the changes since the last checkpoint.
+    /// State is transferred when the module moves. A crash only loses changes made since the last checkpoint.
     Checkpointed,
-    /// The module keeps its state in a store of its own, which a replaced owner can't write to.
+    /// State is persisted in a store that rejects writes from previous owners.
     Durable,
-    /// The state can't move, so the module stays where it is. Classes that only a newer version knows are read as this one.
-    #[serde(other)] // has to be the last
+    /// State cannot be transferred, so the module is not moved automatically. Unknown classes from newer versions also
+    /// deserialize to this variant.
+    #[serde(other)] // must be the last variant
     Fixed,
 }
 
 impl StateClass {
-    /// Returns whether the module has state, so that two hosts would have two states.
+    /// Returns `true` if the module is stateful and therefore cannot have more than one host.
     pub fn is_some(self) -> bool {
         self != Self::None
     }
 
-    /// Returns whether the state moves with the module. A move then waits for the calls inside before it transfers the
-    /// rest.
+    /// Returns `true` if the state is transferred when the module moves.
+    ///
+    /// Moving such a module waits for in-flight calls to complete before the final transfer.
     pub fn travels(self) -> bool {
         matches!(self, Self::Ephemeral | Self::Checkpointed | Self::Durable)
     }
 
-    /// Returns the name of the class, for people.
+    /// Returns the display name of the state class.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -100,31 +105,32 @@ impl StateClass {
     }
 }
 
-/// The way in which a module should be hosted.
+/// Specifies how a module is hosted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
-    /// A single node at a time. The module may hold state.
+pub enum HostingKind {
+    /// The module runs on one node at a time and can be stateful.
     Exclusive,
-    /// Several nodes. The module has no state, or synchronises its copies itself.
-    Replicated(Count),
-    /// The module runs on as many nodes as its demand needs: now on `hosts`. Only a spec asks for this.
+    /// The module runs on multiple nodes. It must be stateless or synchronize its replicas itself.
+    Replicated(ReplicaCount),
+    /// The module is scaled with demand, and `hosts` is its current desired size. This kind can only be set in a
+    /// placement document.
     Pool { size: PoolSize, hosts: u16 },
-    /// No node, since the program has no code for the module.
+    /// The module is not implemented in the program and does not run on any node.
     External,
 }
 
-impl Kind {
-    /// Returns the number of hosts, if several nodes may serve the module at a time.
-    pub fn replicas(self) -> Option<Count> {
+impl HostingKind {
+    /// Returns the desired number of hosts for a replicated module or pool, or `None` for other kinds.
+    pub fn replicas(self) -> Option<ReplicaCount> {
         match self {
             Self::Replicated(count) => Some(count),
-            Self::Pool { hosts, .. } => Some(Count::Exactly(hosts)),
+            Self::Pool { hosts, .. } => Some(ReplicaCount::Exactly(hosts)),
             Self::Exclusive | Self::External => None,
         }
     }
 
-    /// Returns the kind as a document names it.
+    /// Returns the name used for this kind in a placement document.
     pub fn name(self) -> KindName {
         match self {
             Self::Exclusive => KindName::Exclusive,
@@ -135,22 +141,22 @@ impl Kind {
     }
 }
 
-/// The number of nodes that host a replicated module.
+/// The desired number of hosts for a replicated module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Count {
-    /// Every node that may host the module.
+pub enum ReplicaCount {
+    /// Run one replica on every eligible node.
     Every,
-    /// This number of nodes. Only a pool may have none.
+    /// Run exactly this many replicas. Zero is only valid for pools.
     Exactly(u16),
 }
 
-impl Count {
-    /// The most hosts that a module may ask for.
+impl ReplicaCount {
+    /// Maximum number of hosts that can be requested for a module.
     pub const MAX: u16 = 1000;
 }
 
-/// The binding of a module to a node, until somebody removes the pin or it expires.
+/// A rule that binds a module to a specific node until the pin is removed or expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     pub node: NodeId,
@@ -158,50 +164,52 @@ pub struct Pin {
     pub expires: Option<Timestamp>,
 }
 
-/// The rules that hold for a module, with their origins.
+/// The rules that apply to a module after merging its own section, the defaults and its registration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EffectiveRules {
-    /// The kind of the module. One with code keeps its kind until it has moved to its `external` address.
-    pub kind: Kind,
-    /// The address, if the module should be external.
+    /// Kind of the module. A module that is implemented in the program keeps its declared kind until it has moved to
+    /// its `external` address.
+    pub kind: HostingKind,
+    /// External address of the module, if it is configured as external.
     pub external: Option<String>,
     pub require: BTreeMap<String, String>,
-    /// The label over whose values the hosts are spread. Only a replicated module has one.
+    /// Node label used to spread replicas. This is always `None` for exclusive modules.
     pub spread: Option<String>,
     pub with: BTreeSet<ModuleName>,
     pub apart: BTreeSet<ModuleName>,
-    /// The pin, if it has not expired.
+    /// The active pin, if any. Expired pins are stored in `origins` instead.
     pub pin: Option<Pin>,
-    pub origins: Origins,
+    pub origins: RuleOrigins,
 }
 
-/// The origin of each rule.
+/// Records where each effective rule was defined.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Origins {
-    pub kind: Origin,
-    pub replicas: Origin,
-    pub require: Origin,
-    pub spread: Origin,
-    pub with: Origin,
-    pub apart: Origin,
-    /// Whether the spec asks for a replicated module, but the module has state and so stays exclusive.
+pub struct RuleOrigins {
+    pub kind: RuleOrigin,
+    pub replicas: RuleOrigin,
+    pub require: RuleOrigin,
+    pub spread: RuleOrigin,
+    pub with: RuleOrigin,
+    pub apart: RuleOrigin,
+    /// Whether the spec requests a replicated module or pool, but the module stays exclusive because it is stateful or
+    /// sharded.
     pub kept_exclusive: bool,
     pub expired_pin: Option<Pin>,
 }
 
-/// The place where a rule was given.
+/// The location where a rule was defined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum RuleOrigin {
     /// The module's registration in the program.
     Registration,
-    /// `[default]` of the spec.
+    /// The `[default]` section of the placement document.
     Default,
-    /// The module's own table in the spec.
+    /// The module's own section of the placement document.
     Module,
 }
 
 impl Spec {
-    /// Returns the address of a module that should be external.
+    /// Returns the address of a module if it is configured as external.
     pub fn external(&self, module: &ModuleName) -> Option<&String> {
         self.modules.get(module).filter(|rules| rules.kind == Some(KindName::External))?.address.as_ref()
     }
@@ -218,24 +226,24 @@ impl Spec {
         self.modules.keys().filter_map(|module| Some((module, self.pool(module)?)))
     }
 
-    /// Returns the rules that hold for a module now.
+    /// Resolves the rules that apply to a module at time `now`.
     pub fn effective(&self, module: &ModuleName, declared: &ModuleDeclaration, now: Timestamp) -> EffectiveRules {
         let none = Rules::default();
         let own = self.modules.get(module.module()).unwrap_or(&none);
         let default = &self.default;
 
-        let (asked, kind_from) = pick(own.kind.as_ref(), default.kind.as_ref());
-        let asked = asked.copied().unwrap_or(declared.kind.name());
+        let (requested, kind_from) = pick(own.kind.as_ref(), default.kind.as_ref());
+        let requested = requested.copied().unwrap_or(declared.kind.name());
         let has_one_owner = declared.state.is_some() || declared.sharding.is_some();
-        let kept_exclusive = has_one_owner && matches!(asked, KindName::Replicated | KindName::Pool);
+        let kept_exclusive = has_one_owner && matches!(requested, KindName::Replicated | KindName::Pool);
         let (count, replicas_from) = pick(own.replicas.as_ref(), default.replicas.as_ref());
-        let count = count.copied().or(declared.kind.replicas()).unwrap_or(Count::Every);
-        let kind = match asked {
-            _ if declared.kind == Kind::External => Kind::External,
-            _ if has_one_owner => Kind::Exclusive,
-            KindName::Exclusive => Kind::Exclusive,
-            KindName::Replicated => Kind::Replicated(count),
-            KindName::Pool => Kind::Pool { size: own.pool, hosts: own.pool.min() },
+        let count = count.copied().or(declared.kind.replicas()).unwrap_or(ReplicaCount::Every);
+        let kind = match requested {
+            _ if declared.kind == HostingKind::External => HostingKind::External,
+            _ if has_one_owner => HostingKind::Exclusive,
+            KindName::Exclusive => HostingKind::Exclusive,
+            KindName::Replicated => HostingKind::Replicated(count),
+            KindName::Pool => HostingKind::Pool { size: own.pool, hosts: own.pool.min() },
             KindName::External => declared.kind,
         };
 
@@ -243,6 +251,7 @@ impl Spec {
         let (spread, spread_from) = pick(own.spread.as_ref(), default.spread.as_ref());
         let (with, with_from) = pick(own.with.as_ref(), default.with.as_ref());
         let (apart, apart_from) = pick(own.apart.as_ref(), default.apart.as_ref());
+        // A list inherited from `[default]` can contain the module itself, so filter it out.
         let others = |modules: Option<&BTreeSet<ModuleName>>| {
             modules.into_iter().flatten().filter(|other| *other != module).cloned().collect()
         };
@@ -252,14 +261,15 @@ impl Spec {
         };
         EffectiveRules {
             kind,
-            // A later version of the module may have state that the placement does not know of.
-            external: self.external(module).filter(|_| own.lose_state || !has_one_owner).cloned(),
+            // Check `discard_state` again here, because the module may have become stateful in a version deployed after
+            // the document was validated.
+            external: self.external(module).filter(|_| own.discard_state || !has_one_owner).cloned(),
             require: require.cloned().unwrap_or_default(),
-            spread: spread.filter(|_| kind != Kind::Exclusive).cloned(),
+            spread: spread.filter(|_| kind != HostingKind::Exclusive).cloned(),
             with: others(with),
             apart: others(apart),
             pin,
-            origins: Origins {
+            origins: RuleOrigins {
                 kind: kind_from,
                 replicas: replicas_from,
                 require: require_from,
@@ -273,22 +283,22 @@ impl Spec {
     }
 }
 
-/// Returns the module's own rule, or else the default's, with its origin.
-fn pick<'a, T>(own: Option<&'a T>, default: Option<&'a T>) -> (Option<&'a T>, Origin) {
+/// Returns the module's own rule if it is set and the default rule otherwise, along with its origin.
+fn pick<'a, T>(own: Option<&'a T>, default: Option<&'a T>) -> (Option<&'a T>, RuleOrigin) {
     match (own, default) {
-        (Some(own), _) => (Some(own), Origin::Module),
-        (None, Some(default)) => (Some(default), Origin::Default),
-        (None, None) => (None, Origin::Registration),
+        (Some(own), _) => (Some(own), RuleOrigin::Module),
+        (None, Some(default)) => (Some(default), RuleOrigin::Default),
+        (None, None) => (None, RuleOrigin::Registration),
     }
 }
 
-/// Returns the number that a required label such as `">=16"` asks for.
-pub fn least(wanted: &str) -> Option<f64> {
-    wanted.strip_prefix(">=")?.trim().parse().ok().filter(|least: &f64| least.is_finite())
+/// Parses the lower bound from a label requirement such as `">=16"`.
+pub fn parse_minimum(wanted: &str) -> Option<f64> {
+    wanted.strip_prefix(">=")?.trim().parse().ok().filter(|min: &f64| min.is_finite())
 }
 
 impl EffectiveRules {
-    /// Returns each rule that holds, with its origin: `kind = exclusive (registration)`.
+    /// Formats each rule along with its origin, such as `kind = exclusive (registration)`.
     pub fn lines(&self) -> Vec<String> {
         let from = &self.origins;
         if let Some(address) = &self.external {
@@ -297,48 +307,49 @@ impl EffectiveRules {
 
         let mut lines = vec![match (self.kind, from.kept_exclusive) {
             (_, true) => format!(
-                "kind = exclusive (registration: a second host would not see its state; {} asks in vain)",
+                "kind = exclusive (registration; the {} section is overridden because the module is stateful or \
+                 sharded)",
                 from.kind
             ),
-            (Kind::Exclusive, _) => format!("kind = exclusive ({})", from.kind),
-            (Kind::Pool { .. }, _) => format!("kind = pool ({})", from.kind),
-            (Kind::Replicated(_), _) => format!("kind = replicated ({})", from.kind),
-            (Kind::External, _) => return vec!["kind = external (registration)".to_owned()],
+            (HostingKind::Exclusive, _) => format!("kind = exclusive ({})", from.kind),
+            (HostingKind::Pool { .. }, _) => format!("kind = pool ({})", from.kind),
+            (HostingKind::Replicated(_), _) => format!("kind = replicated ({})", from.kind),
+            (HostingKind::External, _) => return vec!["kind = external (registration)".to_owned()],
         }];
         match self.kind {
-            Kind::Replicated(count) => lines.push(format!("replicas = {count} ({})", from.replicas)),
-            Kind::Pool { size, hosts } => lines.push(format!(
-                "min = {}, max = {}, idle_timeout = {}; hosts wanted now: {hosts}",
+            HostingKind::Replicated(count) => lines.push(format!("replicas = {count} ({})", from.replicas)),
+            HostingKind::Pool { size, hosts } => lines.push(format!(
+                "min = {}, max = {}, idle_timeout = {} (desired hosts: {hosts})",
                 size.min(),
                 size.max(),
                 humantime::format_duration(size.idle())
             )),
-            Kind::Exclusive | Kind::External => {}
+            HostingKind::Exclusive | HostingKind::External => {}
         }
         for (label, value) in &self.require {
             lines.push(format!("require {label} = {value} ({})", from.require));
         }
         if let Some(label) = &self.spread {
-            lines.push(format!("spread over {label} ({})", from.spread));
+            lines.push(format!("spread = {label} ({})", from.spread));
         }
-        for (rule, modules, from) in [("with", &self.with, from.with), ("apart from", &self.apart, from.apart)] {
+        for (rule, modules, from) in [("affinity", &self.with, from.with), ("anti_affinity", &self.apart, from.apart)] {
             if !modules.is_empty() {
                 let modules: Vec<&str> = modules.iter().map(ModuleName::as_str).collect();
-                lines.push(format!("{rule} {} ({from})", modules.join(", ")));
+                lines.push(format!("{rule} = {} ({from})", modules.join(", ")));
             }
         }
         if let Some(pin) = &self.pin {
             lines.push(format!("pin = {pin} (module)"));
         }
         if let Some(pin) = &from.expired_pin {
-            lines.push(format!("pin = {pin} (module; it has expired, and does not hold)"));
+            lines.push(format!("pin = {pin} (module; expired)"));
         }
         lines
     }
 }
 
 impl Pin {
-    /// Returns whether the pin has not expired.
+    /// Returns `true` if the pin has not expired at time `now`.
     pub fn holds(&self, now: Timestamp) -> bool {
         self.expires.is_none_or(|expires| now < expires)
     }
@@ -365,7 +376,7 @@ impl fmt::Display for KindName {
     }
 }
 
-impl fmt::Display for Count {
+impl fmt::Display for ReplicaCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Every => f.write_str("every"),
@@ -374,7 +385,7 @@ impl fmt::Display for Count {
     }
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for RuleOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Registration => "registration",
@@ -396,7 +407,7 @@ mod tests {
     #[test]
     fn missing_rules_come_from_default_then_registration() {
         let mut spec = Spec::default();
-        let plain = declared(Kind::Exclusive, false);
+        let plain = declared(HostingKind::Exclusive, false);
         let of = |spec: &Spec| spec.effective(&module("cart"), &plain, Timestamp(0)).lines();
         assert_eq!(of(&spec), ["kind = exclusive (registration)"]);
         spec.default.kind = Some(KindName::Replicated);
@@ -405,35 +416,36 @@ mod tests {
             of(&spec),
             ["kind = replicated (default)", "replicas = every (registration)", "require zone = a (default)"]
         );
-        let own = Rules { replicas: Some(Count::Exactly(2)), require: Some(BTreeMap::new()), ..Rules::default() };
+        let own =
+            Rules { replicas: Some(ReplicaCount::Exactly(2)), require: Some(BTreeMap::new()), ..Rules::default() };
         spec.modules.insert(module("cart"), own);
         assert_eq!(of(&spec), ["kind = replicated (default)", "replicas = 2 (module)"]);
     }
 
     #[test]
-    fn stateful_module_is_exclusive_whatever_the_spec_says() {
+    fn stateful_module_is_exclusive_regardless_of_spec() {
         let mut spec = Spec::default();
         spec.default.kind = Some(KindName::Replicated);
-        let effective = spec.effective(&module("cart"), &declared(Kind::Exclusive, true), Timestamp(0));
-        assert_eq!(effective.kind, Kind::Exclusive);
+        let effective = spec.effective(&module("cart"), &declared(HostingKind::Exclusive, true), Timestamp(0));
+        assert_eq!(effective.kind, HostingKind::Exclusive);
         assert_eq!(
             effective.lines(),
-            ["kind = exclusive (registration: a second host would not see its state; default asks in vain)"]
+            ["kind = exclusive (registration; the default section is overridden because the module is stateful or \
+                 sharded)"]
         );
     }
 
     #[test]
-    fn a_pin_holds_until_it_expires() {
+    fn pin_is_active_until_it_expires() {
         let node = NodeId::parse("node-2").unwrap();
         let pin = Pin { node, reason: "local GPU".into(), expires: Some(Timestamp(1000)) };
         let rules = Rules { pin: Some(pin), ..Rules::default() };
         let spec = Spec { modules: [(module("cart"), rules)].into(), ..Spec::default() };
-        let plain = declared(Kind::Exclusive, false);
+        let plain = declared(HostingKind::Exclusive, false);
         assert!(spec.effective(&module("cart"), &plain, Timestamp(999)).pin.is_some());
         let after = spec.effective(&module("cart"), &plain, Timestamp(1000));
         assert_eq!(after.pin, None);
-        let line =
-            "pin = node-2, \"local GPU\", until 1970-01-01T00:00:01Z (module; it has expired, and does not hold)";
+        let line = "pin = node-2, \"local GPU\", until 1970-01-01T00:00:01Z (module; expired)";
         assert_eq!(after.lines()[1], line);
     }
 }

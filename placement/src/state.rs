@@ -1,23 +1,25 @@
-//! The state machine of the placement log. Pure: nodes that apply the same commands in the same order have the same state.
+//! The replicated state machine behind the placement log.
 //!
-//! Each module has an assignment with a version. A change names the version that it was made for. If the assignment has
-//! another version by now, the change does nothing. So a delayed change can never undo a later one, even where the epoch is
-//! the same again, for example after a move that was given up.
+//! The state machine is deterministic, so nodes that apply the same commands in the same order reach the same state.
+//!
+//! Each module has a versioned assignment. A change specifies the version it expects and is rejected if the assignment
+//! has been modified since. This ensures that a delayed change cannot undo a later one, even if the epoch is unchanged,
+//! as it is after an aborted move.
 //!
 //! ```text
 //!                        ┌───── AbortMove ─────┐
 //!                        ▼                     │
-//! (none) ─ Assign ─▶ settled ─ BeginMove ─▶ moving ─ Handover ─▶ handed over, epoch + 1 ─ Moved ─▶ settled
+//! (none) ─ Assign ─▶ settled ─ StartMove ─▶ moving ─ Handover ─▶ handed over, epoch + 1 ─ Moved ─▶ settled
 //!                        ▲                                            │
-//!                        └── TakeBack, or Assign (take-over), epoch + 1
+//!                        └── TakeBack, or Assign (failover), epoch + 1
 //! ```
 //!
-//! **The log does not decide who serves a module that is being handed over.** The two nodes settle this between themselves.
-//! The source serves until it releases the module, which it can't take back. Then the target serves, and reports so. So
-//! nobody waits for a log entry while no node serves.
+//! **The log does not decide which node serves a module during a handover.** The source and target coordinate directly:
+//! the source serves until it irrevocably releases the module, and then the target starts serving and reports this to
+//! the log. As a result, no log write is needed while calls are paused.
 //!
-//! `TakeBack` is for a source that has not released the module, or for a target that has never served. If these nodes can't
-//! be asked, the module is taken over, as from any owner.
+//! `TakeBack` may only be proposed by a source that has not released the module or by a target that has never served
+//! it. If those nodes are unreachable, the module goes through a regular failover.
 
 mod adoption;
 mod assignments;
@@ -45,15 +47,15 @@ use outpost_proto::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    assignment::{Assignment, AssignmentChange, Keeping, Loss, Version},
-    audit::Audit,
+    assignment::{Assignment, AssignmentChange, AssignmentVersion, LossRecord, StateLocation},
+    audit::AuditLog,
     interface::Interface,
     overrides::Override,
     schema::StateSchema,
-    shards::{Sharding, Shards},
-    spec::{Kind, Spec, StateClass},
+    shards::{ShardMap, Sharding},
+    spec::{HostingKind, Spec, StateClass},
 };
-pub use adoption::Claim;
+pub use adoption::OwnershipClaim;
 use copy_on_write::CopyOnWrite;
 use event_draft::EventDraft;
 pub use jobs::{Job, JobChange, JobStep};
@@ -61,149 +63,157 @@ pub use nodes::Registration;
 pub use orphans::Orphan;
 pub use programs::PackedState;
 pub use split::Split;
-pub use store::{KnownStore, StoreReach};
+pub use store::{KnownStore, StoreReachability};
 
-/// The number of spec versions that are kept for a rollback.
-const HISTORY: usize = 20;
-/// The number of events that are kept.
-const EVENTS: usize = 256;
-/// The number of operators' requests that are remembered. A node repeats a request for ten seconds at most.
-const REQUESTS: usize = 256;
+/// Number of spec versions retained for rollback.
+const MAX_SPEC_VERSIONS: usize = 20;
+/// Maximum number of events to retain.
+const MAX_EVENTS: usize = 256;
+/// Number of operator request IDs retained for deduplication. Nodes retry a request for at most ten seconds.
+const MAX_REQUEST_IDS: usize = 256;
 
-/// All decisions of the cluster.
+/// The replicated state of the cluster, produced by applying the placement log.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
-    /// The index of the last entry that was applied.
+    /// Index of the last applied entry.
     pub index: u64,
-    /// The cluster's identity, made up by the first entry. Empty before.
+    /// Cluster ID, or an empty string until the first entry has been applied.
     pub cluster: String,
     pub nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
-    /// The interfaces of the modules on nodes that have not left, by digest.
+    /// Module interfaces used by the cluster's current nodes, keyed by digest.
     pub interfaces: CopyOnWrite<BTreeMap<String, KnownInterface>>,
-    /// The index of the entry that brought the last new interface or schema, or the last new version of the program.
+    /// Index of the last entry that introduced a new interface, schema or program version.
     pub interfaces_since: u64,
-    /// The assignments of the modules.
+    /// Current assignment of each module and shard.
     pub assignments: BTreeMap<ModuleName, Assignment>,
-    #[serde(default, skip_serializing_if = "Shards::is_empty")]
-    pub shards: Shards,
-    /// The kept versions of the spec, the newest last. Never empty once a spec was set.
+    #[serde(default, skip_serializing_if = "ShardMap::is_empty")]
+    pub shards: ShardMap,
+    /// Retained spec versions, oldest first. Never empty once a spec has been set.
     pub specs: CopyOnWrite<VecDeque<SpecVersion>>,
-    /// The highest epoch that an earlier cluster has used. Each new epoch is above it.
+    /// Highest epoch used by a previous cluster. All new epochs are greater than this.
     pub epochs_above: Epoch,
-    /// The claims of the modules whose data an operator has adopted from another cluster.
-    pub adoptions: BTreeMap<ModuleName, Claim>,
-    /// The store that has the state of the durable modules, once a node has reached one.
+    /// Ownership claims for modules whose data an operator has adopted from another cluster.
+    pub adoptions: BTreeMap<ModuleName, OwnershipClaim>,
+    /// Store that holds the state of durable modules. Set when the first node connects to a store.
     pub store: Option<KnownStore>,
-    /// The last loss that a node has reported for each module, apart from those of take-overs.
-    pub losses: BTreeMap<ModuleName, Loss>,
-    /// The states that no program uses any more, by their modules.
+    /// Most recent state loss that a node has reported for each module, excluding losses caused by failovers.
+    pub losses: BTreeMap<ModuleName, LossRecord>,
+    /// State that is no longer used by any running program, keyed by module.
     pub orphans: BTreeMap<ModuleName, Orphan>,
-    /// The modules that an override lets begin empty, although the store has their state. A durable version ends that.
+    /// Modules that are allowed, by an override, to start empty even though they have state in the store. A module is
+    /// removed from this set when a durable version of it registers.
     pub leaving_store: BTreeSet<ModuleName>,
-    /// The number of times that a module has returned to the store. Each return voids the overrides that let modules leave.
+    /// Counts how often a module has been switched back to durable. Each increment invalidates the existing
+    /// `not-durable` overrides.
     pub returns_to_store: u64,
-    /// The jobs on a schedule, by their module and their name.
+    /// Scheduled jobs, keyed by module name and then by job name.
     pub jobs: CopyOnWrite<BTreeMap<String, BTreeMap<String, Job>>>,
-    /// Members that must never come back, since a log may name them.
+    /// Raft IDs of removed members. These can never rejoin, because existing log entries may still refer to them.
     pub retired: BTreeSet<RaftId>,
-    /// The number of members that an operator wants to vote; 0 leaves it to the cluster.
-    pub voters_set: u32,
+    /// Number of voters requested by an operator, or 0 to choose automatically.
+    pub desired_voters: u32,
     pub events: VecDeque<Arc<Event>>,
-    /// The audit log of the operators' changes.
-    pub audit: CopyOnWrite<Audit>,
-    /// The ids of the operators' last changes, each with the index of its entry.
+    /// Audit log of operator changes.
+    pub audit: CopyOnWrite<AuditLog>,
+    /// IDs of recent operator requests, each paired with the index of the entry that applied it.
     pub requests: CopyOnWrite<VecDeque<(u64, u64)>>,
 }
 
-/// The modules of a program.
+/// The modules declared by a program, keyed by name.
 pub type Declarations = Arc<BTreeMap<ModuleName, ModuleDeclaration>>;
 
-/// A node that has joined.
+/// The placement log's record of a registered node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub generation: u64,
-    /// The identity of the node's data directory: 128 random bits in hexadecimal.
+    /// Unique ID of the node's data directory, as 128 random bits in hexadecimal.
     pub marker: String,
-    /// The generation of the node's first process with that data directory.
+    /// Generation of the first process that used this data directory.
     pub marker_since: u64,
     pub raft_id: RaftId,
-    /// The random number of the node's last start. Empty if the node has no data directory.
+    /// Random ID of the node's most recent start. Empty if the node has no data directory.
     pub start: String,
-    /// Whether the node's log outlives its process. Only then may the node vote beside others.
+    /// Whether the node's Raft log survives restarts, which is required for it to vote in a multi-node cluster.
     pub persistent: bool,
-    /// The highest epoch that the node knows of an earlier cluster.
+    /// Highest epoch from a previous cluster that the node is aware of.
     pub epochs_above: Epoch,
-    /// The time for which the node believes that nobody takes over from it, in milliseconds.
+    /// The node's lease duration, in milliseconds. While its lease is valid, the node assumes that its modules will not
+    /// be failed over.
     pub lease_ms: u64,
     pub labels: BTreeMap<String, String>,
     pub application: String,
     pub version: String,
-    /// The index of the entry with which the first node of this version registered.
+    /// Index of the entry that registered the first node running this version.
     pub version_since: u64,
-    /// The modules of the node's program. Nodes with equal programs share one map, since each entry of the log copies the state.
+    /// Modules declared by the node's program. Nodes running the same program share one map, because the state is
+    /// cloned for every log entry.
     pub modules: Declarations,
-    /// Whether the node gets no new modules.
+    /// Whether the node is excluded from receiving new modules.
     pub cordoned: bool,
-    /// Whether the node also gives away what it hosts, and does not vote.
+    /// Whether the node is being drained. Draining moves the node's modules elsewhere and removes it from the set of
+    /// voters.
     pub draining: bool,
-    /// Whether the node gives away even modules whose state can't move. An operator has asked for this.
-    pub lets_go: bool,
-    /// Whether the node has left. It then hosts nothing any more.
+    /// Whether an operator has allowed the drain to discard state that cannot be transferred.
+    pub may_discard_state: bool,
+    /// Whether the node has left the cluster and no longer hosts any modules.
     pub left: bool,
-    /// The time at which the node left.
+    /// Time at which the node left.
     pub left_at: Timestamp,
-    /// The protocol level of the node's version of Outpost.
+    /// Protocol level of the Outpost version that the node is running.
     pub protocol: ProtocolLevel,
-    /// Whether the node keeps checkpoints in its data directory, where no other node finds them.
+    /// Whether the node writes checkpoints to its local data directory, where other nodes cannot read them.
     pub keeps_checkpoints: bool,
-    /// The store that the node reaches. `None` if no module of its program needs one.
-    pub store: Option<StoreReach>,
-    /// Tells apart two programs of one version, by their files. Empty if that is not possible.
+    /// Result of the node's attempt to connect to the store, or `None` if none of its modules need a store.
+    pub store: Option<StoreReachability>,
+    /// Fingerprint of the program's executable, used to distinguish builds with the same version. Empty if unavailable.
     pub build: String,
-    /// The node's `cluster.allow_incompatible`.
+    /// Value of the node's `cluster.allow_incompatible` setting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Override>,
-    /// Whether the node has yet to show that it can read the states of other programs. These stay away from it until then.
-    pub is_on_trial: bool,
+    /// Whether the node still has to prove that it can read state written by other program versions. Stateful modules
+    /// are not moved to the node until it has.
+    pub needs_state_check: bool,
 }
 
 impl Node {
-    /// Returns whether two nodes are known to run the same program. A developer may have left the version as it was.
-    pub fn has_program_of(&self, other: &Self) -> bool {
+    /// Returns `true` if both nodes are known to run the same program.
+    ///
+    /// This also compares builds, because developers don't always bump the version.
+    pub fn has_same_program_as(&self, other: &Self) -> bool {
         self.version == other.version && self.build == other.build && !self.build.is_empty()
     }
 }
 
-/// A module as its registration declares it.
+/// The properties of a module that are declared when it is registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModuleDeclaration {
-    /// The kind that the module has if the spec names none.
-    pub kind: Kind,
-    /// The class of the module's state.
+    /// Hosting kind to use if the spec does not specify one.
+    pub kind: HostingKind,
+    /// State class of the module.
     pub state: StateClass,
-    /// Whether the state is in the cluster's store.
+    /// Whether the state is persisted in the cluster's store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_store: bool,
-    /// Full names of the module's services.
+    /// Fully qualified names of the module's services.
     pub services: Vec<String>,
-    /// The digest of the services' descriptors, if the program has some.
+    /// Digest of the service descriptors, if the program includes them.
     pub interface: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
-    /// The form of the state, if the state travels and serde writes it.
+    /// Schema of the state, if it is transferable and serialized with serde.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<Arc<StateSchema>>,
-    /// The paths of the methods that the next release may remove.
+    /// Paths of the methods that are marked as retired and may be removed in the next release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired_methods: Vec<String>,
-    /// The paths of the methods that subscribe to an event.
+    /// Paths of the methods that subscribe to events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subscribers: Vec<String>,
 }
 
 impl ModuleDeclaration {
-    /// Returns the declaration of a module without services or shards, whose state is not in the cluster's store.
-    pub fn new(kind: Kind, state: StateClass) -> Self {
+    /// Creates a declaration for an unsharded module that has no services and does not use the cluster's store.
+    pub fn new(kind: HostingKind, state: StateClass) -> Self {
         Self {
             kind,
             state,
@@ -217,63 +227,66 @@ impl ModuleDeclaration {
         }
     }
 
-    /// Returns the place of the module's state. Returns `None` if it has none, or has it in a database of its own.
-    pub(crate) fn keeping(&self) -> Option<Keeping> {
+    /// Returns where the module's state is held, or `None` if the module is stateless or manages its own database.
+    pub(crate) fn state_location(&self) -> Option<StateLocation> {
         match self.state {
-            StateClass::Fixed | StateClass::Ephemeral => Some(Keeping::Memory),
-            StateClass::Checkpointed => Some(Keeping::Checkpoints),
-            StateClass::Durable => self.uses_store.then_some(Keeping::Store),
+            StateClass::Fixed | StateClass::Ephemeral => Some(StateLocation::Memory),
+            StateClass::Checkpointed => Some(StateLocation::Checkpoints),
+            StateClass::Durable => self.uses_store.then_some(StateLocation::Store),
             StateClass::None => None,
         }
     }
 
-    /// Returns whether Outpost manages a state for the module, and does not look for it in the cluster's store. Such a
-    /// version and one that uses the store can't take turns, so both directions of that rollout are refused (INV-18).
+    /// Returns `true` if the module has Outpost-managed state that is not read from the cluster's store.
+    ///
+    /// Such a version cannot share state with a version that uses the store, so a rollout between the two is rejected
+    /// in both directions (INV-18).
     pub(crate) fn ignores_store(&self) -> bool {
         self.state.travels() && !self.uses_store
     }
 }
 
-/// An interface that a module has on some nodes.
+/// A module interface that is in use on at least one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownInterface {
-    /// The index of the entry with which the first of these nodes registered.
+    /// Index of the entry that registered the first node with this interface.
     pub since: u64,
     pub interface: Interface,
-    /// The digests of the interfaces that its module had at that time. A return to one of them may be a rollback.
+    /// Digests of the module's other interfaces at the time this one was registered. A later switch to one of those
+    /// interfaces may indicate a rollback.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub replaced: BTreeSet<String>,
 }
 
-/// A version of the spec.
+/// An entry in the spec's version history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpecVersion {
-    /// The number of the version, from 1. Version 0 is the empty spec of a new cluster, and is never in the list.
+    /// Version number, starting at 1. Version 0 is the empty spec of a new cluster and is not stored in the history.
     pub version: u64,
     pub spec: Spec,
-    pub by: String,
+    pub author: String,
     pub at: Timestamp,
-    pub why: String,
+    pub reason: String,
 }
 
-/// An event that an operator may want to know.
+/// A cluster event, as shown by `outpost cluster log`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The index of the entry that the event is about.
+    /// Index of the log entry that produced the event.
     pub index: u64,
     pub at: Timestamp,
-    /// The kind of the event, such as "node-joined" or "move-started". Scripts may rely on these words.
+    /// Event kind, such as `node-joined` or `move-started`. These values are stable, so scripts can match on them.
     pub kind: String,
     pub module: Option<ModuleName>,
     pub node: Option<NodeId>,
-    /// The name of who asked for the change, or the leader's name if nobody did.
-    pub by: String,
-    /// The whole event as text, for people.
+    /// Name of the operator or node that requested the change. Automatic changes are attributed to the leader.
+    pub author: String,
+    /// Human-readable description of the event.
     pub text: String,
 }
 
 impl Event {
-    /// Returns whether the event comes from a [`Notice`].
+    /// Returns `true` if the event originated from a [`Notice`].
     pub fn is_notice(&self) -> bool {
         ["task-", "module-", "entity-", "problem-", "reminders-", "state-lost"]
             .iter()
@@ -281,31 +294,33 @@ impl Event {
     }
 }
 
-/// A command, with its author and its time.
+/// A command submitted to the placement log, along with its author and timestamp.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
     pub at: Timestamp,
-    /// The operator or the node that proposes the command.
-    pub by: String,
-    /// The operator's request. `None` if no operator asked for the command.
+    /// Name of the operator or node that proposed the command.
+    pub author: String,
+    /// Operator request that triggered the command, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<OperatorRequest>,
+    pub operator_request: Option<OperatorRequest>,
     pub command: Command,
 }
 
 impl Proposal {
-    /// Returns a proposal that no operator has asked for.
-    pub fn new(at: Timestamp, by: String, command: Command) -> Self {
-        Self { at, by, asked: None, command }
+    /// Creates a proposal that is not associated with an operator request.
+    pub fn new(at: Timestamp, author: String, command: Command) -> Self {
+        Self { at, author, operator_request: None, command }
     }
 
-    /// Returns a node's proposal that only adds an event.
-    pub fn of_notice(at: Timestamp, node: &NodeId, notice: Notice) -> Self {
+    /// Creates a proposal that records a supervision event on behalf of `node`.
+    pub fn from_notice(at: Timestamp, node: &NodeId, notice: Notice) -> Self {
         Self::new(at, node.to_string(), Command::Notice(notice))
     }
 }
 
-/// An event of supervision on the node that proposes it. No decision depends on a notice.
+/// A supervision event reported by a node.
+///
+/// Notices are informational and never affect placement decisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
     pub module: ModuleName,
@@ -314,151 +329,170 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// The kind of a notice that `outpost status` shows as a loss.
+    /// Notice kind that `outpost status` reports as a state loss.
     pub const STATE_LOST: &str = "state-lost";
 }
 
-/// A request of an operator, in the words of the node that received it. So all versions of the program write the same audit
+/// Audit information about an operator request.
+///
+/// The text is formatted by the node that received the request, so that all program versions produce an identical audit
 /// log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorRequest {
-    /// A random number. It stays the same if the node proposes the request again, since it has lost the answer.
+    /// Random ID used for deduplication. A node reuses the ID when it retries a proposal whose response was lost.
     pub id: u64,
     pub node: String,
-    /// The address that the operator called from.
+    /// Remote address of the operator.
     pub from: String,
-    /// The name of the method that the operator called.
+    /// Name of the requested operation.
     pub kind: String,
     pub text: String,
 }
 
-/// A change of the state.
+/// A command that modifies the placement state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Founds the cluster. This is the first entry of its log.
-    Found { cluster: String },
-    /// Registers a node that has started, for the first time or again.
+    /// Creates the cluster. This is always the first entry in the log.
+    CreateCluster { cluster: String },
+    /// Registers a node that has started or restarted.
     Register(Registration),
-    /// Ends the trial of a node. It has read the states of the other programs.
-    PassTrial(Incarnation),
-    /// Marks a node as left. It has stopped, and has handed over what it hosted.
+    /// Records that a node has verified that it can read the state written by other program versions.
+    PassStateCheck(Incarnation),
+    /// Records that a node has left the cluster after handing over its modules and shutting down.
     Leave(Incarnation),
-    /// Removes a node that has left, unless it is cordoned or an assignment names it. If the node comes back, it joins as it
-    /// did the first time, with or without its data.
+    /// Removes a node that has left, unless it is cordoned or referenced by an assignment.
+    ///
+    /// The node can later rejoin as a new member, with or without its data directory.
     Expire(Incarnation),
-    /// Removes a node that will not come back.
-    Forget(NodeId),
-    /// Sets whether a node may get new modules. If it may, this also ends a drain of the node.
+    /// Permanently removes a node.
+    RemoveNode(NodeId),
+    /// Cordons or uncordons a node. Uncordoning also cancels any drain in progress.
     Cordon { node: NodeId, cordoned: bool },
-    /// Lets a node give away everything that others can host, and get nothing new.
+    /// Cordons a node and moves its modules to other nodes where possible.
     Drain {
         node: NodeId,
-        why: String,
-        /// Whether the node also gives away modules whose state can't move.
-        lose_state: bool,
+        reason: String,
+        /// Whether to also move modules whose state cannot be transferred, discarding that state.
+        discard_state: bool,
     },
-    /// Sets how many members should vote: 1, 3 or 5; 0 leaves it to the cluster.
+    /// Sets the number of voters to 1, 3 or 5, or to 0 to choose automatically.
     SetVoters { count: u32 },
-    /// Replaces version `expect` of the spec.
-    SetSpec { expect: u64, spec: Spec, why: String },
-    /// Changes a module's assignment, if it still has version `expect`; 0 stands for no assignment.
-    Assignment { module: ModuleName, expect: Version, change: AssignmentChange, why: String },
-    /// Lets a module take its database over from another cluster.
+    /// Replaces the spec if its current version is `expect`.
+    SetSpec { expect: u64, spec: Spec, reason: String },
+    /// Changes a module's assignment if its current version is `expect`. Version 0 means that no assignment exists yet.
+    Assignment { module: ModuleName, expect: AssignmentVersion, change: AssignmentChange, reason: String },
+    /// Allows a module to take over a database that is owned by another cluster.
     Adopt { module: ModuleName, from: String },
-    /// Notes that a node reaches another store than it has said before.
-    ReachStore { by: Incarnation, store: StoreReach },
-    /// Makes a store that some node reaches the cluster's.
+    /// Records that a node's store connection has changed.
+    ReportStore { reporter: Incarnation, store: StoreReachability },
+    /// Switches the cluster to a different store. At least one node must already be connected to the new store.
     AdoptStore { id: String },
-    /// Begins to split a module or a shard.
+    /// Starts splitting a module or shard.
     Split(Split),
-    /// Changes the assignments of many shards. Each change is accepted or refused by itself.
+    /// Changes the assignments of multiple shards. Each change is accepted or rejected independently.
     Batch(Vec<Command>),
-    /// Changes the record of a module's job.
+    /// Updates the record of a scheduled job.
     Job { module: ModuleName, name: String, change: JobChange },
-    /// Adds an event of supervision.
+    /// Records a supervision event.
     Notice(Notice),
 }
 
-/// The reason why a command changed nothing.
+/// Error returned when the state machine rejects a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejection {
-    #[error("the cluster was founded already")]
-    Founded,
-    #[error("`{0}` is not a node of this cluster")]
-    NoNode(NodeId),
-    #[error("node `{node}` has started again since: generation {known} is newer than {seen}")]
+    #[error("the cluster has already been created")]
+    AlreadyCreated,
+    #[error("node `{0}` is not a member of this cluster")]
+    UnknownNode(NodeId),
+    #[error("node `{node}` has restarted: generation {seen} was superseded by generation {known}")]
     Superseded { node: NodeId, known: u64, seen: u64 },
     #[error(
-        "the data directory of node `{0}` belonged to a node that was forgotten or replaced; delete the directory, so that it joins as a new one"
+        "the data directory of node `{0}` belongs to a node that was removed or replaced; delete the directory to \
+         rejoin as a new node"
     )]
     Retired(NodeId),
     #[error(
-        "the data directory of node `{node}` is a copy of the directory of node `{of}`, or an old backup of it, and \
-         that node has started since; delete the directory, so that the node joins as a new one"
+        "the data directory of node `{node}` is a copy or an old backup of the one used by node `{of}`, which has \
+         started since the copy was made; delete the directory to rejoin as a new node"
     )]
-    Copied { node: NodeId, of: NodeId },
+    DataDirCopied { node: NodeId, of: NodeId },
     #[error(
-        "module `{module}` has its state in the store, and would not see it in this version; register it `.durable()`. To \
-         let it begin empty, stop all nodes, and add to their settings: `cluster.allow_incompatible = [{allowed_by}]`"
+        "module `{module}` has state in the store, but is not durable in this version; register it with `.durable()`. \
+         To start it with empty state instead, stop all nodes and set `cluster.allow_incompatible = [{allowed_by}]` on \
+         each of them"
     )]
     NotDurable { module: ModuleName, allowed_by: Override },
-    #[error("nodes with another version have joined since node `{node}` compared itself with them, by entry {index}")]
-    Uncompared { node: NodeId, index: u64 },
-    #[error("node `{0}` still hosts modules; stop it, and wait until other nodes host them")]
-    StillThere(NodeId),
     #[error(
-        "node `{node}` has protocol level {level}, and node `{other}` is registered with level {other_level}; the levels \
-         in a cluster may differ by one: change the version of Outpost by one level at a time, or remove `{other}` with \
-         `outpost node remove` if it is gone"
+        "the compatibility check of node `{node}` is out of date because a node with a different version has joined \
+         (as of log entry {index})"
+    )]
+    StaleCompatCheck { node: NodeId, index: u64 },
+    #[error("node `{0}` is still hosting modules; stop the node and wait for its modules to move to other nodes")]
+    NodeInUse(NodeId),
+    #[error(
+        "node `{node}` uses protocol level {level}, which is incompatible with level {other_level} on node `{other}`; \
+         upgrade Outpost one level at a time, or run `outpost node remove` if that node no longer exists"
     )]
     Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
-    #[error("no node reaches a store with the id `{0}`; `outpost module describe MODULE` shows what each node reaches")]
-    NoStore(String),
-    #[error("the number of voters is {0}; it must be 1, 3 or 5, or 0 for automatic")]
-    Voters(u32),
-    #[error("the placement is at version {current}, not {expected}: somebody has changed it; look at it again")]
-    SpecChanged { expected: u64, current: u64 },
-    #[error("module `{module}` was changed in between: its record is at version {current}, not {expected}")]
-    AssignmentChanged { module: ModuleName, expected: Version, current: Version },
-    #[error("can't make this change to module `{module}`: {problem}")]
-    Phase { module: ModuleName, problem: String },
     #[error(
-        "this version would give a key of module `{module}` two owners: {problem}; keep the key, or rename the module"
+        "no node is connected to store `{0}`; run `outpost module describe MODULE` to see which store each node is \
+         using"
     )]
-    OtherKey { module: ModuleName, problem: String },
+    UnknownStore(String),
+    #[error("invalid voter count {0}: expected 1, 3 or 5, or 0 for automatic")]
+    InvalidVoterCount(u32),
+    #[error(
+        "the placement was modified concurrently (expected version {expected}, found {current}); review the changes \
+         and try again"
+    )]
+    SpecChanged { expected: u64, current: u64 },
+    #[error(
+        "the assignment of module `{module}` was modified concurrently (expected version {expected}, found {current})"
+    )]
+    AssignmentChanged { module: ModuleName, expected: AssignmentVersion, current: AssignmentVersion },
+    #[error("cannot update module `{module}`: {problem}")]
+    InvalidChange { module: ModuleName, problem: String },
+    #[error(
+        "this version would route keys of module `{module}` to the wrong shard: {problem}; keep the existing shard \
+         key, or rename the module"
+    )]
+    ShardKeyMismatch { module: ModuleName, problem: String },
 }
 
-/// The result of a command: the index of its entry, or the reason why the command changed nothing.
-pub type Outcome = Result<u64, Rejection>;
+/// The result of applying a command. On success, contains the index of the command's log entry.
+pub type ProposalResult = Result<u64, Rejection>;
 
 impl State {
-    /// Returns the spec in force, with its version.
+    /// Returns the current spec and its version number.
     pub fn spec(&self) -> (u64, &Spec) {
         static NONE: std::sync::LazyLock<Spec> = std::sync::LazyLock::new(Spec::default);
         self.specs.back().map_or((0, &*NONE), |current| (current.version, &current.spec))
     }
 
-    /// Returns the incarnation of a node that is in force, if the node has not left.
+    /// Returns the current incarnation of `node`, or `None` if the node is unknown or has left.
     pub fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
         let record = self.nodes.get(node).filter(|record| !record.left)?;
         Some(Incarnation { node: node.clone(), generation: record.generation })
     }
 
-    /// Returns the incarnation in force of each node that has not left.
+    /// Returns the current incarnation of every node that has not left.
     pub fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
         self.nodes.keys().filter_map(|node| self.incarnation(node))
     }
 
-    /// Applies the log entry with this index. An operator's request is applied once: a copy gets the first one's outcome.
+    /// Applies the log entry at `index`.
+    ///
+    /// Operator requests are deduplicated by ID, so a retried request returns the result of the original.
     ///
     /// # Errors
-    /// The command does not fit the state. Only the index has changed then.
-    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+    /// Returns an error if the command is not valid in the current state, in which case only the index is updated.
+    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> ProposalResult {
         self.index = index;
-        if let Some(asked) = &proposal.asked
-            && let Some((_, first)) = self.requests.iter().find(|(id, _)| *id == asked.id)
+        // A node retries a proposal whose response was lost, so the same request may appear in the log twice.
+        if let Some(operator_request) = &proposal.operator_request
+            && let Some((_, first)) = self.requests.iter().find(|(id, _)| *id == operator_request.id)
         {
             return Ok(*first);
         }
@@ -466,16 +500,16 @@ impl State {
             Command::Batch(_) => self.apply_batch(proposal)?,
             command => vec![self.change(proposal, command)?],
         };
-        let Proposal { at, by, asked, .. } = proposal;
-        if let Some(OperatorRequest { id, node, from, kind, text }) = asked {
+        let Proposal { at, author, operator_request, .. } = proposal;
+        if let Some(OperatorRequest { id, node, from, kind, text }) = operator_request {
             self.requests.push_back((*id, index));
-            if self.requests.len() > REQUESTS {
+            if self.requests.len() > MAX_REQUEST_IDS {
                 self.requests.pop_front();
             }
             self.audit.add(AuditEntry {
                 index,
                 at_ms: at.0,
-                author: by.clone(),
+                author: author.clone(),
                 from: format!("{from} at {node}"),
                 kind: kind.clone(),
                 text: text.clone(),
@@ -483,11 +517,12 @@ impl State {
             });
         }
         for EventDraft { kind, module, node, text } in events {
-            let event = Event { index, at: *at, kind: kind.into_owned(), module, node, by: by.clone(), text };
+            let event = Event { index, at: *at, kind: kind.into_owned(), module, node, author: author.clone(), text };
             self.events.push_back(Arc::new(event));
-            if self.events.len() > EVENTS {
-                // A module that keeps failing must not push all other events out.
-                let crowded = self.events.iter().filter(|event| event.is_notice()).count() > EVENTS / 2;
+            if self.events.len() > MAX_EVENTS {
+                // Once notices fill half of the buffer, evict them first so that a crash-looping module can't push out
+                // all other events.
+                let crowded = self.events.iter().filter(|event| event.is_notice()).count() > MAX_EVENTS / 2;
                 let oldest = self.events.iter().position(|event| !crowded || event.is_notice());
                 self.events.remove(oldest.unwrap_or_default());
             }
@@ -495,8 +530,11 @@ impl State {
         Ok(index)
     }
 
-    /// Checks that an assignment has a version. A module that was split has none, and never gets one again.
-    fn is_at(&self, module: &ModuleName, expected: Version) -> Result<(), Rejection> {
+    /// Checks that a module's assignment is at the expected version.
+    ///
+    /// This always fails for a module that has been split, because its assignment is permanently replaced by those of
+    /// its shards.
+    fn check_version(&self, module: &ModuleName, expected: AssignmentVersion) -> Result<(), Rejection> {
         let current = self.assignments.get(module).map_or(0, |assignment| assignment.version);
         let exists = if module.is_shard() { self.shards.has(module) } else { !self.shards.is_split(module.as_str()) };
         if exists && current == expected {
@@ -508,49 +546,55 @@ impl State {
 
     fn change(&mut self, proposal: &Proposal, command: &Command) -> Result<EventDraft, Rejection> {
         match command {
-            Command::Batch(_) => unreachable!("a batch is applied by its members"),
-            Command::Found { cluster } => self.found(cluster),
+            Command::Batch(_) => unreachable!("batches are handled by `apply_batch`"),
+            Command::CreateCluster { cluster } => self.create_cluster(cluster),
             Command::Register(registration) => self.register(registration, proposal.at),
-            Command::PassTrial(incarnation) => self.pass_trial(incarnation),
+            Command::PassStateCheck(incarnation) => self.pass_state_check(incarnation),
             Command::Leave(incarnation) => self.leave(incarnation, proposal.at),
             Command::Expire(incarnation) => self.expire(incarnation),
-            Command::Forget(node) => self.forget(node),
+            Command::RemoveNode(node) => self.remove_node(node),
             Command::Cordon { node, cordoned } => self.cordon(node, *cordoned),
-            Command::Drain { node, why, lose_state } => Ok(self.drain(node, *lose_state)?.because(why)),
+            Command::Drain { node, reason, discard_state } => Ok(self.drain(node, *discard_state)?.because(reason)),
             Command::SetVoters { count } => self.set_voters(*count),
-            Command::SetSpec { expect, spec, why } => self.set_spec(proposal, *expect, spec, why),
-            Command::Assignment { module, expect, change, why } => {
-                self.is_at(module, *expect)?;
-                Ok(self.change_assignment(proposal, module, change, why)?.about(module).because(why))
+            Command::SetSpec { expect, spec, reason } => self.set_spec(proposal, *expect, spec, reason),
+            Command::Assignment { module, expect, change, reason } => {
+                self.check_version(module, *expect)?;
+                Ok(self.change_assignment(proposal, module, change, reason)?.about(module).because(reason))
             }
             Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
-            Command::ReachStore { by, store } => self.reach_store(by, store),
+            Command::ReportStore { reporter, store } => self.report_store(reporter, store),
             Command::AdoptStore { id } => self.adopt_store(id),
-            Command::Split(split) => Ok(self.begin_split(proposal, split)?.about(&split.module)),
+            Command::Split(split) => Ok(self.start_split(proposal, split)?.about(&split.module)),
             Command::Job { module, name, change } => self.change_job(module, name, change),
-            Command::Notice(notice) => Ok(self.note(proposal, notice)),
+            Command::Notice(notice) => Ok(self.record_notice(proposal, notice)),
         }
     }
 
-    fn found(&mut self, cluster: &str) -> Result<EventDraft, Rejection> {
+    fn create_cluster(&mut self, cluster: &str) -> Result<EventDraft, Rejection> {
         if !self.cluster.is_empty() {
-            return Err(Rejection::Founded);
+            return Err(Rejection::AlreadyCreated);
         }
         cluster.clone_into(&mut self.cluster);
-        Ok(EventDraft::new("cluster-created", format!("cluster {cluster} was founded")))
+        Ok(EventDraft::new("cluster-created", format!("created cluster {cluster}")))
     }
 
     fn set_voters(&mut self, count: u32) -> Result<EventDraft, Rejection> {
         let text = match count {
-            0 => "the cluster chooses how many members vote".to_owned(),
-            1 | 3 | 5 => format!("{count} members are to vote"),
-            _ => return Err(Rejection::Voters(count)),
+            0 => "set voter count to automatic".to_owned(),
+            1 | 3 | 5 => format!("set voter count to {count}"),
+            _ => return Err(Rejection::InvalidVoterCount(count)),
         };
-        self.voters_set = count;
+        self.desired_voters = count;
         Ok(EventDraft::new("voters-changed", text))
     }
 
-    fn set_spec(&mut self, proposal: &Proposal, expect: u64, spec: &Spec, why: &str) -> Result<EventDraft, Rejection> {
+    fn set_spec(
+        &mut self,
+        proposal: &Proposal,
+        expect: u64,
+        spec: &Spec,
+        reason: &str,
+    ) -> Result<EventDraft, Rejection> {
         let (current, _) = self.spec();
         if current != expect {
             return Err(Rejection::SpecChanged { expected: expect, current });
@@ -559,30 +603,30 @@ impl State {
         self.specs.push_back(SpecVersion {
             version,
             spec: spec.clone(),
-            by: proposal.by.clone(),
+            author: proposal.author.clone(),
             at: proposal.at,
-            why: why.to_owned(),
+            reason: reason.to_owned(),
         });
-        if self.specs.len() > HISTORY {
+        if self.specs.len() > MAX_SPEC_VERSIONS {
             self.specs.pop_front();
         }
-        Ok(EventDraft::new("placement-changed", format!("the placement is now version {version}")).because(why))
+        Ok(EventDraft::new("placement-changed", format!("updated placement to version {version}")).because(reason))
     }
 
-    fn note(&mut self, proposal: &Proposal, notice: &Notice) -> EventDraft {
+    fn record_notice(&mut self, proposal: &Proposal, notice: &Notice) -> EventDraft {
         let Notice { module, kind, text } = notice.clone();
         if kind == Notice::STATE_LOST {
             self.losses.insert(module.clone(), self.loss(proposal, text.clone()));
         }
-        EventDraft { kind: kind.into(), module: Some(module), node: NodeId::parse(&proposal.by).ok(), text }
+        EventDraft { kind: kind.into(), module: Some(module), node: NodeId::parse(&proposal.author).ok(), text }
     }
 
-    /// Returns a loss that the entry in hand reports.
-    fn loss(&self, proposal: &Proposal, text: String) -> Loss {
-        Loss { index: self.index, at: proposal.at, text }
+    /// Creates a state loss record for the entry that is being applied.
+    fn loss(&self, proposal: &Proposal, text: String) -> LossRecord {
+        LossRecord { index: self.index, at: proposal.at, text }
     }
 
-    /// Returns the epoch that follows that of an assignment.
+    /// Returns the next epoch for an assignment, skipping any epochs used by a previous cluster.
     fn next_epoch(&self, assignment: &Assignment) -> Epoch {
         assignment.epoch.max(self.epochs_above).next()
     }

@@ -1,8 +1,9 @@
-//! Decides which nodes' versions of a module are compatible. Their interfaces are in the log: state in, verdicts out.
+//! Compatibility checks between the module versions running on different nodes, based on the interfaces in the log.
 //!
-//! A caller may be on any node, and was compiled with the interfaces of that node's version. So a node may host a module
-//! only if its interface fits the earlier ones, on each node that calls. The earlier interface wins: a node with an
-//! incompatible newer one has to wait until the other nodes are gone.
+//! A call can come from any node, and each caller was compiled against the interfaces of its own version. A node can
+//! therefore host a module only if its interface is compatible with all earlier interfaces on nodes that make calls. In
+//! a conflict, the earlier interface wins, and the node with the newer interface has to wait until the other nodes are
+//! gone.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -21,58 +22,65 @@ use super::{
     state::{KnownInterface, ModuleDeclaration, Node, State},
 };
 
-/// Modules that each node must not get although its program has them, with the reason for people.
-pub type Misfits = BTreeMap<NodeId, BTreeMap<ModuleName, String>>;
+/// The modules that each node cannot host because of an incompatible interface, with a human-readable reason for each.
+pub type IncompatibleModules = BTreeMap<NodeId, BTreeMap<ModuleName, String>>;
 
-/// The results of comparing older interfaces with newer ones. They are kept, since a comparison takes milliseconds, and
-/// each look at the placement needs them.
+/// Checks interfaces for compatibility and caches the results.
+///
+/// Results are cached because a comparison takes milliseconds and is needed every time the placement is evaluated.
 #[derive(Debug, Default)]
-pub struct Versions(Mutex<HashMap<(String, String), Option<String>>>);
+pub struct CompatChecker(Mutex<HashMap<(String, String), Option<String>>>);
 
-/// A node's interface of a module that does not fit with an earlier one.
-struct Conflict<'a> {
+/// An incompatibility between a node's interface for a module and an earlier interface.
+struct InterfaceConflict<'a> {
     node: &'a NodeId,
     module: &'a ModuleName,
     problem: String,
-    /// The digests of the node's interface and of the earlier one.
+    /// Digests of the node's interface and the earlier interface, in that order.
     digests: [&'a str; 2],
 }
 
-impl Versions {
-    /// Returns the modules that each node must not get, as they do not fit earlier ones on nodes that `calls` accepts.
-    pub fn unfit(&self, state: &State, calls: impl Fn(&NodeId) -> bool) -> Misfits {
-        let mut unfit = Misfits::new();
-        for Conflict { node, module, problem, .. } in self.conflicts(state, calls) {
+impl CompatChecker {
+    /// Returns the modules that each node cannot host because they are incompatible with an earlier interface.
+    ///
+    /// A node's interfaces only count as earlier interfaces if `calls` returns `true` for that node.
+    pub fn unfit(&self, state: &State, calls: impl Fn(&NodeId) -> bool) -> IncompatibleModules {
+        let mut unfit = IncompatibleModules::new();
+        for InterfaceConflict { node, module, problem, .. } in self.conflicts(state, calls) {
             unfit.entry(node.clone()).or_default().entry(module.clone()).or_insert(problem);
         }
         unfit
     }
 
-    /// Returns all reasons why a node that is about to register does not fit with the other nodes, including silent ones.
-    /// No two have the same override.
+    /// Returns all incompatibilities between a node that is about to register and the other nodes, including
+    /// unresponsive ones.
+    ///
+    /// The results are deduplicated by override token.
     pub fn incompatibilities(
         &self,
         state: &State,
         node: &NodeId,
         record: &Node,
-        brings: &BTreeMap<String, Interface>,
+        new_interfaces: &BTreeMap<String, Interface>,
         is_debug_build: bool,
     ) -> Vec<Incompatibility> {
         let mut found = one_way_changes(state, node, record, is_debug_build);
         found.extend(states_entering_store(state, node, record, is_debug_build));
         for (other, theirs) in state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left) {
-            found.extend(second_states(record, other, theirs));
+            found.extend(renamed_stateful_services(record, other, theirs));
         }
-        let mut with = state.clone();
-        with.nodes.insert(node.clone(), record.clone());
-        for (digest, interface) in brings {
-            with.interfaces.entry(digest.clone()).or_insert_with(|| KnownInterface {
+        // Check for conflicts in a copy of the state that includes the node, treating its new interfaces as the most
+        // recent.
+        let mut joined = state.clone();
+        joined.nodes.insert(node.clone(), record.clone());
+        for (digest, interface) in new_interfaces {
+            joined.interfaces.entry(digest.clone()).or_insert_with(|| KnownInterface {
                 since: u64::MAX,
                 interface: interface.clone(),
                 replaced: BTreeSet::new(),
             });
         }
-        for conflict in self.conflicts(&with, |_| true).into_iter().filter(|conflict| conflict.node == node) {
+        for conflict in self.conflicts(&joined, |_| true).into_iter().filter(|conflict| conflict.node == node) {
             found.push(Incompatibility {
                 problem: format!("{}: {}", conflict.module, conflict.problem),
                 allowed_by: Override::new(RolloutCheck::Api, conflict.module, &conflict.digests),
@@ -83,11 +91,13 @@ impl Versions {
         found
     }
 
-    /// Compares each node's interfaces with each earlier one on the nodes that `calls` accepts.
-    fn conflicts<'a>(&self, state: &'a State, calls: impl Fn(&NodeId) -> bool) -> Vec<Conflict<'a>> {
+    /// Compares each node's interfaces with all earlier interfaces on the nodes for which `calls` returns `true`.
+    fn conflicts<'a>(&self, state: &'a State, calls: impl Fn(&NodeId) -> bool) -> Vec<InterfaceConflict<'a>> {
         let mut conflicts = Vec::new();
+        // Evict cached results for interfaces that are no longer in use.
         let known = |interface: &str| state.interfaces.contains_key(interface);
         self.verdicts().retain(|(old, new), _| known(old) && known(new));
+        // There is nothing to compare if all nodes run the same program.
         if state.programs().nth(1).is_none() {
             return conflicts;
         }
@@ -100,23 +110,27 @@ impl Versions {
                 let mut reported = Vec::new();
                 for &(other, theirs) in &nodes {
                     let Some(before) = state.interfaces.get(theirs) else { continue };
+                    // Only the node with the later interface is at fault, and each earlier interface is reported once.
                     if before.since >= own.since || !calls(other) || reported.contains(&theirs) {
                         continue;
                     }
                     let this = &state.nodes[node].version;
                     let that = &state.nodes[other].version;
+                    // The comparison is not symmetric, so order the interfaces by version number, even during a
+                    // rollback.
                     let verdict = match is_older(this, that) {
                         true => self.verdict(interface, own, theirs, before),
                         false => self.verdict(theirs, before, interface, own),
                     };
                     let Some(problem) = verdict else { continue };
-                    // If the numbers do not say which is newer, a return to a replaced interface is judged as its upgrade was.
+                    // If the version numbers don't tell us which is newer, going back to a replaced interface may be a
+                    // rollback. Allow it if the corresponding upgrade was compatible.
                     let may_be_rollback = !is_older(that, this) && before.replaced.contains(interface);
                     if may_be_rollback && self.verdict(interface, own, theirs, before).is_none() {
                         continue;
                     }
-                    let problem = format!("its version {this} does not fit with version {that} on {other}: {problem}");
-                    conflicts.push(Conflict { node, module, problem, digests: [interface, theirs] });
+                    let problem = format!("version {this} is incompatible with version {that} on {other}: {problem}");
+                    conflicts.push(InterfaceConflict { node, module, problem, digests: [interface, theirs] });
                     reported.push(theirs);
                 }
             }
@@ -124,16 +138,18 @@ impl Versions {
         conflicts
     }
 
-    /// Returns why two interfaces do not fit. The comparison runs without the lock, so two callers at once may both
-    /// compare.
+    /// Returns the reason why two interfaces are incompatible, or `None` if they are compatible.
+    ///
+    /// The lock is not held during the comparison, so concurrent callers may compute the same result twice.
     fn verdict(&self, old: &str, before: &KnownInterface, new: &str, after: &KnownInterface) -> Option<String> {
         let key = (old.to_owned(), new.to_owned());
         if let Some(verdict) = self.verdicts().get(&key) {
             return verdict.clone();
         }
         let verdict = compare(&before.interface, &after.interface).unwrap_or_else(|error| {
-            // Each node reads its own descriptors at its start, so these come from a version that packs them differently.
-            tracing::warn!(%error, "descriptors of another version can't be compared: they are taken to fit");
+            // Nodes validate their own descriptors on startup, so these must come from a version that packs them
+            // differently.
+            tracing::warn!(%error, "failed to read service descriptors from another version; assuming they are compatible");
             None
         });
         self.verdicts().insert(key, verdict.clone());
@@ -145,7 +161,7 @@ impl Versions {
     }
 }
 
-/// A node's version of a module that a joining node would replace.
+/// A version of a module that a joining node would replace.
 struct Predecessor<'a> {
     node: &'a NodeId,
     version: &'a str,
@@ -154,15 +170,20 @@ struct Predecessor<'a> {
 }
 
 impl Predecessor<'_> {
-    /// Returns whether a developer has rebuilt this program and starts it again. That needs no way back, but does need the
-    /// data. Many teams never change their version number, so that alone does not tell a rebuild from a release.
+    /// Returns `true` if `record` is a local development rebuild of this program.
+    ///
+    /// A rebuild does not need to support rollback, but it must still be able to read existing data. Many teams never
+    /// bump their version number, so an equal version is not enough to distinguish a rebuild from a release.
     fn is_rebuilt_as(&self, record: &Node, is_debug_build: bool) -> bool {
         is_debug_build && !self.is_running && self.version == record.version
     }
 }
 
-/// Returns the versions of a module that a joining node would replace: those of the other nodes, or else that of the last node
-/// that had the module. Returns none if the rollout has begun: `is_same` accepts the module of a node that has not left.
+/// Returns the versions of a module that a joining node would replace.
+///
+/// These are the versions on the other running nodes or, if there are none, the version on the last node that had the
+/// module. The result is empty if the rollout has already started, meaning that `is_same` matches the module on a node
+/// that has not left.
 fn predecessors<'a>(
     state: &'a State,
     node: &NodeId,
@@ -191,7 +212,7 @@ fn predecessors<'a>(
     last.into_iter().collect()
 }
 
-/// Returns the modules whose state a joining node would change so that the earlier version could not go on with it (INV-18).
+/// Returns the state schema changes in a joining node that would prevent a rollback to the previous version (INV-18).
 fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: bool) -> Vec<Incompatibility> {
     let mut found = Vec::new();
     for (module, declared) in record.modules.iter() {
@@ -199,23 +220,24 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: 
         for before in predecessors(state, node, module, |it| it.schema == declared.schema) {
             let Some(theirs) = &before.declared.schema else { continue };
             let is_rebuild = before.is_rebuilt_as(record, is_debug_build);
-            // A rollback is judged as the upgrade that it undoes, so it passes if that one did.
+            // Evaluate a rollback as the upgrade that it reverts, so that it passes whenever that upgrade did.
             let is_rollback = is_older(&record.version, before.version);
             let (old, new) = if is_rollback { (own, theirs) } else { (theirs, own) };
             let changes = if is_rebuild { old.renames(new) } else { old.one_way_changes(new) };
+            // Ephemeral state does not outlive its process, so a stopped predecessor leaves nothing to read.
             let is_state_gone = !before.is_running && before.declared.state == StateClass::Ephemeral;
             if changes.is_empty() || is_state_gone {
                 continue;
             }
             let relation = if is_rollback {
-                "is older, and may be unable to use the state of"
+                "may be unable to read state written by the newer"
             } else {
-                "could not be rolled back to"
+                "cannot be rolled back to"
             };
             found.push(Incompatibility {
                 problem: format!(
-                    "{module}: its version {} {relation} version {} on {}: {} (with the override, an entity that one version \
-                     changes may be unavailable in the other)",
+                    "{module}: version {} {relation} version {} on {}: {}. Overriding this check may make entities \
+                     modified by one version unavailable in the other",
                     record.version,
                     before.version,
                     before.node,
@@ -228,7 +250,8 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: 
     found
 }
 
-/// Returns the modules whose state a joining node would take into the store. The log refuses the way back (INV-18).
+/// Returns an incompatibility for each module whose state would be moved into the store by a joining node. Such a
+/// change cannot be rolled back (INV-18).
 fn states_entering_store(state: &State, node: &NodeId, record: &Node, is_debug_build: bool) -> Vec<Incompatibility> {
     let mut found = Vec::new();
     for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
@@ -236,12 +259,13 @@ fn states_entering_store(state: &State, node: &NodeId, record: &Node, is_debug_b
             if !before.declared.ignores_store() || before.is_rebuilt_as(record, is_debug_build) {
                 continue;
             }
-            // A return to the store overwrites stored entities, so the override of the first rollout must not cover it.
+            // Moving back into the store overwrites stored entities, so the override from the first rollout must not
+            // apply to it.
             let history = format!("{} {}", state.leaving_store.contains(module), state.returns_to_store);
             found.push(Incompatibility {
                 problem: format!(
-                    "{module}: its version {} moves the state into the store, and could not be rolled back to version {} on \
-                     {}, which does not look there (with the override, the state moves into the store for good)",
+                    "{module}: version {} moves the state into the store and cannot be rolled back to version {} on \
+                     {}. Overriding this check moves the state permanently",
                     record.version, before.version, before.node
                 ),
                 allowed_by: Override::new(RolloutCheck::Durable, module, &[before.version, &record.version, &history]),
@@ -251,28 +275,32 @@ fn states_entering_store(state: &State, node: &NodeId, record: &Node, is_debug_b
     found
 }
 
-/// A retired method, a subscriber or a whole service that a joining node no longer has. Saved calls may still wait for it.
+/// A retired method, subscriber or entire service that a joining node has removed, and that may still have pending
+/// deliveries.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RemovedMethod {
     pub module: ModuleName,
-    /// The path of the method. That of a whole service ends after the slash: `/shop.v1.Cart/`.
+    /// Path of the method. For an entire service, the path ends with a slash, as in `/shop.v1.Cart/`.
     pub path: String,
-    /// Whether running nodes still save events for the method, so that an empty backlog proves nothing.
+    /// Whether running nodes are still publishing events to the method, in which case an empty backlog does not make
+    /// removal safe.
     pub is_in_use: bool,
-    /// The override that gives those calls up.
+    /// Override that allows the removal and abandons the pending deliveries.
     pub allowed_by: Override,
 }
 
 impl RemovedMethod {
-    /// Returns the one of `removed` that a saved call of this method waits for: the method itself, or else its service.
-    pub fn of_call<'a>(removed: &'a BTreeSet<Self>, method: &str) -> Option<&'a Self> {
+    /// Returns the entry in `removed` that matches `method`, falling back to the entry for its service.
+    pub fn for_call<'a>(removed: &'a BTreeSet<Self>, method: &str) -> Option<&'a Self> {
         let service = &method[..=method.rfind('/')?];
         removed.iter().find(|it| it.path == method).or_else(|| removed.iter().find(|it| it.path == service))
     }
 }
 
-/// Returns the retired methods, the subscribers and the services that a joining node lacks, of the versions that it would
-/// replace. `interfaces` are the node's own.
+/// Returns the retired methods, subscribers and services that exist in the versions being replaced but not in the
+/// joining node.
+///
+/// `interfaces` are the interfaces of the joining node.
 pub fn removed_methods(
     state: &State,
     node: &NodeId,
@@ -280,7 +308,7 @@ pub fn removed_methods(
     interfaces: &BTreeMap<String, Interface>,
 ) -> BTreeSet<RemovedMethod> {
     let mut removed = BTreeSet::new();
-    // The first node of the rollout has checked.
+    // The first node in this rollout has already done the check.
     if state.programs().any(|program| *program == record.modules) {
         return removed;
     }
@@ -305,11 +333,11 @@ pub fn removed_methods(
         for before in predecessors(state, node, module, |_| false) {
             let mut paths: Vec<(String, bool)> =
                 before.declared.retired_methods.iter().map(|it| (it.clone(), false)).collect();
-            // A rollback must not be refused for the subscriber that the newer version has added. And if both versions run and
-            // have the module, the comparison of its interfaces reports the subscriber.
+            // Don't reject a rollback just because the newer version added a subscriber. If both versions are running
+            // and have the module, the interface comparison already reports the removed subscriber.
             let is_compared = before.is_running && record.modules.contains_key(module);
             if !is_older(&record.version, before.version) && !is_compared {
-                // With equal version numbers this may be a rollback too, so only a real backlog stops it.
+                // With equal version numbers this could also be a rollback, so only an actual backlog blocks it.
                 let is_in_use = before.is_running && is_older(before.version, &record.version);
                 paths.extend(before.declared.subscribers.iter().map(|it| (it.clone(), is_in_use)));
                 let gone = before.declared.services.iter().filter(|service| !services.contains(service));
@@ -327,16 +355,18 @@ pub fn removed_methods(
     removed
 }
 
-/// Returns the services that would have two states. A state belongs to the name of its module, so a renamed module would
-/// begin empty, and serve beside the old one.
-fn second_states(own: &Node, other: &NodeId, theirs: &Node) -> Vec<Incompatibility> {
+/// Returns an incompatibility for each stateful service that belongs to a different module on the other node.
+///
+/// State is keyed by module name, so a renamed module would start empty and serve alongside the old one.
+fn renamed_stateful_services(own: &Node, other: &NodeId, theirs: &Node) -> Vec<Incompatibility> {
     let their_owners = owners_of_state(theirs);
     let mut found = Vec::new();
     for (service, module) in owners_of_state(own) {
         let Some(old) = their_owners.get(service).filter(|old| **old != module) else { continue };
         found.push(Incompatibility {
             problem: format!(
-                "{module}: on {other}, {service} has its state in the module {old}, and a state does not follow a new name"
+                "{module}: the state of {service} belongs to module {old} on {other}, and renaming a module does not \
+                 migrate its state"
             ),
             allowed_by: Override::new(RolloutCheck::Rename, module, &[old.as_str(), &own.version, &theirs.version]),
         });
@@ -344,7 +374,7 @@ fn second_states(own: &Node, other: &NodeId, theirs: &Node) -> Vec<Incompatibili
     found
 }
 
-/// Returns the module of each service whose state outlasts a rollout.
+/// Maps each service to its module, including only services whose state survives a rollout.
 fn owners_of_state(node: &Node) -> BTreeMap<&String, &ModuleName> {
     let modules = node.modules.iter().filter(|(_, declared)| declared.state.travels());
     modules.flat_map(|(module, declared)| declared.services.iter().map(move |service| (service, module))).collect()
@@ -355,11 +385,14 @@ fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, Descripto
     let more = found.len().saturating_sub(1);
     Ok(found.first().map(|first| match more {
         0 => format!("{}: {}", first.what, first.problem),
-        _ => format!("{}: {} (and {more} more; `outpost cluster check-compat` lists them)", first.what, first.problem),
+        _ => format!(
+            "{}: {} (and {more} more; run `outpost cluster check-compat` to list them)",
+            first.what, first.problem
+        ),
     }))
 }
 
-/// Returns the nodes of each module that have not left, with the digest of the module's interface there.
+/// Returns, for each module, the current nodes that declare it and the interface digest on each node.
 fn by_module(state: &State) -> BTreeMap<&ModuleName, Vec<(&NodeId, &str)>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (node, record) in state.nodes.iter().filter(|(_, record)| !record.left) {
@@ -372,8 +405,10 @@ fn by_module(state: &State) -> BTreeMap<&ModuleName, Vec<(&NodeId, &str)>> {
     all
 }
 
-/// Returns whether `version` has a lower number than `than`. Without numbers it returns `false`, and the later version
-/// counts as the newer one.
+/// Returns `true` if `version` precedes `than` in semver order.
+///
+/// Returns `false` if either is not valid semver, in which case callers treat the version that registered later as
+/// newer.
 fn is_older(version: &str, than: &str) -> bool {
     let number = |text: &str| semver::Version::parse(text.strip_prefix('v').unwrap_or(text)).ok();
     number(version).zip(number(than)).is_some_and(|(version, than)| version < than)

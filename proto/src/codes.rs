@@ -1,8 +1,8 @@
-//! Names gRPC's status codes.
+//! Names and classification of gRPC status codes.
 
 use tonic::Code;
 
-/// The names of gRPC's codes, by number.
+/// Canonical names of the gRPC status codes, indexed by numeric value.
 pub const NAMES: [&str; 17] = [
     "OK",
     "CANCELLED",
@@ -23,13 +23,13 @@ pub const NAMES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// Returns the name of a code: `NOT_FOUND`.
+/// Returns the canonical name of a status code, such as `NOT_FOUND`.
 pub fn name(code: Code) -> &'static str {
     NAMES[code as usize]
 }
 
-/// Returns whether a code is an error of the server, by OpenTelemetry's semantic conventions.
-pub fn is_fault(code: Code) -> bool {
+/// Returns `true` if OpenTelemetry's semantic conventions classify `code` as a server error.
+pub fn is_server_error(code: Code) -> bool {
     matches!(
         code,
         Code::Unknown

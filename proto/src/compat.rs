@@ -1,13 +1,16 @@
-//! Checks whether two versions of a program can call each other while both run. Pure: descriptors in, differences out.
+//! Wire compatibility checks between two versions of an application.
 //!
-//! The check follows protobuf's wire format (<https://protobuf.dev/programming-guides/proto3/#updating>): numbers count,
-//! and names do not. A name that moves to another number is reported all the same, since that is hardly ever meant.
-//! Packages, services and methods have no numbers: a call names them, so their names count.
+//! The checks follow protobuf's [rules for updating a message type][rules], under which field numbers matter and field
+//! names do not. Renumbering a field is still reported, because it is almost always a mistake. Packages, services and
+//! methods are identified by name on the wire, so renaming them is a breaking change.
 //!
-//! During an upgrade messages go both ways, so the check covers both directions. An addition is no difference, unless it is
-//! a required field. The new version must not use an addition before the old version has gone.
+//! During a rolling upgrade both versions call each other, so compatibility is checked in both directions. Additions
+//! are compatible, with the exception of required fields, but the new version must not rely on an addition until the
+//! old version is no longer running.
 //!
-//! A method may go once the old version has retired it: that version no longer calls it.
+//! A method can be removed once the old version has marked it as retired, since that version no longer calls it.
+//!
+//! [rules]: https://protobuf.dev/programming-guides/proto3/#updating
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,43 +22,43 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
-/// An incompatible change.
+/// A breaking change between two versions of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[non_exhaustive]
 pub struct Difference {
-    /// The service, method, field or enum value that has changed.
+    /// Fully qualified name of the service, method, field or enum value that changed.
     pub what: String,
-    /// The broken rule. Its text is stable, for programs.
+    /// The rule that was violated. Its string form is stable, so scripts can match on it.
     pub rule: Rule,
-    /// The problem, in words for people.
+    /// Human-readable description of the change.
     pub problem: String,
 }
 
-/// The rules of compatibility.
+/// A compatibility rule that a change can violate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Rule {
-    /// The service is gone.
+    /// A service was removed.
     ServiceRemoved,
-    /// The method is gone, and was not retired.
+    /// A method was removed without being retired first.
     MethodRemoved,
-    /// The method no longer subscribes to its event, and no other option closes it to clients.
+    /// A method is no longer an event subscriber, which would expose it to clients.
     SubscriberOpened,
-    /// The method's request or response has become a stream, or is a stream no more.
+    /// A method's request or response changed between unary and streaming.
     MethodStreaming,
-    /// The field is gone, and its number is not reserved.
+    /// A field was removed without reserving its number.
     FieldRemoved,
-    /// The field has another number.
+    /// A field's number changed.
     FieldNumber,
-    /// The field has another type on the wire.
+    /// A field's type changed to one with an incompatible wire encoding.
     FieldType,
-    /// The field has become repeated, or is repeated no more.
+    /// A field changed between singular and repeated.
     FieldCardinality,
-    /// The field shares a `oneof` with other fields than before.
+    /// A field is no longer grouped with the same fields in a `oneof`.
     FieldOneof,
-    /// A required field was added or removed, or a field has changed between required and optional.
+    /// A required field was added or removed, or a field changed between required and optional.
     FieldRequired,
-    /// The enum value is gone, and its number is not reserved.
+    /// An enum value was removed without reserving its number.
     EnumValueRemoved,
 }
 
@@ -83,18 +86,19 @@ impl Serialize for Rule {
     }
 }
 
-/// Returns all incompatible changes, sorted.
+/// Compares two versions of a set of services and returns all breaking changes in sorted order.
 pub fn compare(old: &[ServiceDescriptor], new: &[ServiceDescriptor]) -> Vec<Difference> {
     let new: BTreeMap<&str, &ServiceDescriptor> = new.iter().map(|service| (service.full_name(), service)).collect();
     let mut comparison = Comparison::default();
     for service in old {
         match new.get(service.full_name()) {
             Some(new) => comparison.service(service, new),
+            // A service can be removed if all of its methods were retired.
             None if service.methods().len() > 0 && service.methods().all(|method| has_option(&method, RETIRED)) => {}
-            None => comparison.find(
+            None => comparison.report(
                 service.full_name(),
                 Rule::ServiceRemoved,
-                "the service is gone; retire each of its methods first",
+                "service was removed; retire all of its methods in an earlier release first",
             ),
         }
     }
@@ -112,13 +116,12 @@ fn has_option(method: &MethodDescriptor, name: &str) -> bool {
 #[derive(Default)]
 struct Comparison {
     found: BTreeSet<Difference>,
-    /// The pairs of types that were compared, or are about to be. They end the recursion, since types may contain
-    /// themselves.
+    /// Pairs of type names that have already been visited. This prevents infinite recursion on recursive types.
     seen: BTreeSet<(String, String)>,
 }
 
 impl Comparison {
-    fn find(&mut self, what: &str, rule: Rule, problem: impl Into<String>) {
+    fn report(&mut self, what: &str, rule: Rule, problem: impl Into<String>) {
         self.found.insert(Difference { what: what.to_owned(), rule, problem: problem.into() });
     }
 
@@ -129,24 +132,29 @@ impl Comparison {
             let path = format!("{}/{}", old.parent_service().full_name(), old.name());
             let Some(new) = methods.get(old.name()) else {
                 if !has_option(&old, RETIRED) {
-                    let problem = "the method is gone; release it with `option (outpost.v1.retired) = true;` first";
-                    self.find(&path, Rule::MethodRemoved, problem);
+                    let problem = "method was removed; mark it with `option (outpost.v1.retired) = true;` in an earlier release \
+                         first";
+                    self.report(&path, Rule::MethodRemoved, problem);
                 }
                 continue;
             };
             if has_option(&old, SUBSCRIBE) && ![SUBSCRIBE, RETIRED, INTERNAL].iter().any(|name| has_option(new, name)) {
-                let problem =
-                    "it was a subscriber, and clients could call it now; give it `option (outpost.v1.retired) = true;`";
-                self.find(&path, Rule::SubscriberOpened, problem);
+                let problem = "method is no longer a subscriber, so clients would be able to call it; mark it with `option \
+                     (outpost.v1.retired) = true;`";
+                self.report(&path, Rule::SubscriberOpened, problem);
             }
             let kind = |method: &MethodDescriptor| match (method.is_client_streaming(), method.is_server_streaming()) {
-                (false, false) => "one message to one message",
-                (false, true) => "one message to a stream",
-                (true, false) => "a stream to one message",
-                (true, true) => "a stream to a stream",
+                (false, false) => "unary",
+                (false, true) => "server streaming",
+                (true, false) => "client streaming",
+                (true, true) => "bidirectional streaming",
             };
             if kind(&old) != kind(new) {
-                self.find(&path, Rule::MethodStreaming, format!("it was {}, and is {}", kind(&old), kind(new)));
+                self.report(
+                    &path,
+                    Rule::MethodStreaming,
+                    format!("method changed from {} to {}", kind(&old), kind(new)),
+                );
             }
             self.message(&old.input(), &new.input());
             self.message(&old.output(), &new.output());
@@ -159,11 +167,12 @@ impl Comparison {
         }
         for field in old.fields() {
             let what = format!("{}.{}", old.full_name(), field.name());
+            // Check by name first, because matching by number alone would miss two fields that swapped numbers.
             let moved = new.get_field_by_name(field.name()).filter(|moved| moved.number() != field.number());
             match (moved, new.get_field(field.number())) {
                 (Some(moved), _) => {
-                    let problem = format!("its number was {}, and is {}", field.number(), moved.number());
-                    self.find(&what, Rule::FieldNumber, problem);
+                    let problem = format!("field number changed from {} to {}", field.number(), moved.number());
+                    self.report(&what, Rule::FieldNumber, problem);
                 }
                 (None, Some(new)) => self.field(&what, &field, &new),
                 (None, None) => self.removed(&what, &field, new),
@@ -171,35 +180,48 @@ impl Comparison {
         }
         for field in new.fields().filter(|field| field.is_required() && old.get_field(field.number()).is_none()) {
             let what = format!("{}.{}", new.full_name(), field.name());
-            self.find(&what, Rule::FieldRequired, "it is new, and required: the old version does not send it");
+            self.report(&what, Rule::FieldRequired, "required field was added, but the old version does not send it");
         }
     }
 
     fn removed(&mut self, what: &str, field: &FieldDescriptor, new: &MessageDescriptor) {
         let number = field.number();
         if field.is_required() {
-            return self.find(what, Rule::FieldRequired, "it was required, and is gone: the old version waits for it");
+            return self.report(
+                what,
+                Rule::FieldRequired,
+                "required field was removed, but the old version still expects it",
+            );
         }
         if !new.reserved_ranges().any(|range| range.contains(&number)) {
             let problem = format!(
-                "the field is gone, and its number may come to mean something else; write `reserved {number};` to say \
-                 that it does not"
+                "field was removed without reserving its number; add `reserved {number};` to prevent it from being \
+                 reused"
             );
-            self.find(what, Rule::FieldRemoved, problem);
+            self.report(what, Rule::FieldRemoved, problem);
         }
     }
 
     fn field(&mut self, what: &str, old: &FieldDescriptor, new: &FieldDescriptor) {
-        let lists = |field: &FieldDescriptor| field.cardinality() == Cardinality::Repeated;
-        if lists(old) != lists(new) {
-            let many = |field| if lists(field) { "many values" } else { "one value" };
-            self.find(what, Rule::FieldCardinality, format!("it was {}, and is {}", many(old), many(new)));
+        let is_repeated = |field: &FieldDescriptor| field.cardinality() == Cardinality::Repeated;
+        if is_repeated(old) != is_repeated(new) {
+            let cardinality_name = |field| if is_repeated(field) { "repeated" } else { "singular" };
+            self.report(
+                what,
+                Rule::FieldCardinality,
+                format!("field changed from {} to {}", cardinality_name(old), cardinality_name(new)),
+            );
         }
         if old.is_required() != new.is_required() {
-            let said = |field: &FieldDescriptor| if field.is_required() { "required" } else { "optional" };
-            self.find(what, Rule::FieldRequired, format!("it was {}, and is {}", said(old), said(new)));
+            let presence_name = |field: &FieldDescriptor| if field.is_required() { "required" } else { "optional" };
+            self.report(
+                what,
+                Rule::FieldRequired,
+                format!("field changed from {} to {}", presence_name(old), presence_name(new)),
+            );
         }
-        // A field that is alone in a oneof is encoded like a field outside of any oneof.
+        // A oneof with a single field is encoded just like a regular field, so we compare the field's siblings rather
+        // than oneof membership itself. Siblings that exist in only one version are ignored.
         let oneof = |field: &FieldDescriptor| -> Option<BTreeSet<u32>> {
             let oneof = field.containing_oneof().filter(|oneof| !oneof.is_synthetic())?;
             Some(oneof.fields().map(|field| field.number()).collect())
@@ -209,15 +231,17 @@ impl Comparison {
             together.into_iter().filter(|number| *number != field.number() && of.get_field(*number).is_some()).collect()
         };
         if others(old, new.parent_message()) != others(new, old.parent_message()) {
-            self.find(what, Rule::FieldOneof, "it is together in a oneof with other fields than it was");
+            self.report(what, Rule::FieldOneof, "field no longer shares a oneof with the same set of fields");
         }
         match (old.kind(), new.kind()) {
             (Kind::Message(old_message), Kind::Message(new_message)) if old.is_group() == new.is_group() => {
                 self.message(&old_message, &new_message);
             }
             (Kind::Enum(old), Kind::Enum(new)) => self.values(&old, &new),
-            (old_kind, new_kind) if on_wire(&old_kind) != on_wire(&new_kind) || old.is_group() != new.is_group() => {
-                self.find(what, Rule::FieldType, format!("its type was {old_kind:?}, and is {new_kind:?}"));
+            (old_kind, new_kind)
+                if wire_encoding(&old_kind) != wire_encoding(&new_kind) || old.is_group() != new.is_group() =>
+            {
+                self.report(what, Rule::FieldType, format!("field type changed from {old_kind:?} to {new_kind:?}"));
             }
             _ => {}
         }
@@ -234,19 +258,19 @@ impl Comparison {
             if !is_known {
                 let what = format!("{}.{}", old.full_name(), value.name());
                 let problem = format!(
-                    "the value is gone, and its number may come to mean something else; write `reserved {number};` to \
-                     say that it does not"
+                    "enum value was removed without reserving its number; add `reserved {number};` to prevent it from \
+                     being reused"
                 );
-                self.find(&what, Rule::EnumValueRemoved, problem);
+                self.report(&what, Rule::EnumValueRemoved, problem);
             }
         }
     }
 }
 
-/// The encodings on the wire. Types with one encoding can be read as each other.
+/// A class of field types that share a wire encoding and are therefore interchangeable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WireEncoding {
-    /// The encoding of plain integers. Numbers are cut to their width, as in C.
+    /// Variable-length integers. Values that do not fit the reader's type are truncated, as in a C cast.
     Varint,
     ZigZag,
     Fixed32,
@@ -258,7 +282,7 @@ enum WireEncoding {
     Message,
 }
 
-fn on_wire(kind: &Kind) -> WireEncoding {
+fn wire_encoding(kind: &Kind) -> WireEncoding {
     match kind {
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => WireEncoding::Varint,
         Kind::Sint32 | Kind::Sint64 => WireEncoding::ZigZag,
@@ -276,7 +300,7 @@ fn on_wire(kind: &Kind) -> WireEncoding {
 mod tests {
     use super::*;
 
-    /// Compiles a `.proto` file, given without its first lines. Returns its services.
+    /// Compiles `body` as a `.proto` file, adding the syntax and package lines, and returns its services.
     fn services(body: &str) -> Vec<ServiceDescriptor> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.proto");
@@ -287,13 +311,13 @@ mod tests {
         compiler.descriptor_pool().services().collect()
     }
 
-    /// Returns the incompatible changes, each as `what rule`.
+    /// Returns the breaking changes, each formatted as the item name followed by the rule.
     fn found(old: &str, new: &str) -> Vec<String> {
         let found = compare(&services(old), &services(new));
         found.iter().map(|difference| format!("{} {}", difference.what, difference.rule)).collect()
     }
 
-    /// Returns a service whose request and response have these fields.
+    /// Returns the source of a service whose request and response message has the given fields.
     fn with(fields: &str) -> String {
         format!("message M {{ {fields} }} service S {{ rpc Do(M) returns (M); }}")
     }
@@ -315,7 +339,7 @@ mod tests {
         same("oneof o { string a = 1; }", "oneof o { string a = 1; string b = 2; }");
         same("map<string, int32> a = 1;", "map<string, int64> a = 1;");
         same("enum E { X = 0; } E a = 1;", "enum E { Y = 0; Z = 1; } E a = 1;");
-        // The name of a type is not on the wire.
+        // Type names do not appear on the wire.
         let renamed = "message N { string a = 1; } service S { rpc Do(N) returns (N); rpc Other(N) returns (N); }";
         assert_eq!(found(&with("string a = 1;"), renamed), Vec::<String>::new());
     }
@@ -360,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn method_goes_only_after_it_was_retired() {
+    fn method_must_be_retired_before_removal() {
         let service = |option: &str| {
             let method = format!("rpc On(M) returns (M) {{ option (outpost.v1.{option}) = true; }}");
             format!("import 'outpost/v1/options.proto'; message M {{}} service S {{ {method} }}")

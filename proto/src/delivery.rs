@@ -1,4 +1,4 @@
-//! Defines what nodes store and report about deliveries: events, one-way calls, reminders and job runs.
+//! Types for storing and reporting deliveries, which include events, one-way calls, reminders and job runs.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use crate::admin::v1::{Backlog, Delivery};
 pub enum DeliveryKind {
     /// An event or a one-way call.
     Call,
-    /// A timer of an entity.
+    /// A timer scheduled by an entity.
     Reminder,
     /// A run of a cron job.
     Job,
 }
 
 impl DeliveryKind {
-    /// All kinds.
+    /// All delivery kinds.
     pub const ALL: [Self; 3] = [Self::Call, Self::Reminder, Self::Job];
 
-    /// Returns the name of the kind in the admin API and in metrics.
+    /// Returns the name used for this kind in the admin API and in metric labels.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -32,35 +32,38 @@ impl DeliveryKind {
     }
 }
 
-/// The attempts of one delivery. The store, snapshots and the placement log hold this encoding, so its tags never change.
+/// The retry state of a single delivery.
+///
+/// This type is persisted in the store, in snapshots and in the placement log, so its field tags must never change.
 #[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
 pub struct Attempts {
-    /// The number of attempts that have started.
+    /// Number of attempts started so far.
     #[prost(uint32, tag = "1")]
     pub count: u32,
-    /// Whether an attempt has started and not ended. If the next owner finds this set, the attempt was interrupted.
+    /// Whether an attempt is in progress. If a new owner finds this flag set, the attempt was interrupted.
     #[prost(bool, tag = "2")]
     pub is_running: bool,
-    /// The number of attempts that a crash or a forced cut has interrupted.
+    /// Number of attempts that were interrupted by a crash or forcibly cancelled.
     #[prost(uint32, tag = "3")]
     pub crashes: u32,
-    /// Whether the delivery waits for an operator.
+    /// Whether the delivery has been dead-lettered and requires operator action.
     #[prost(bool, tag = "4")]
     pub is_dead_letter: bool,
-    /// The error of the last attempt.
+    /// Error from the most recent attempt.
     #[prost(string, tag = "5")]
     pub error: String,
-    /// The earliest time of the next attempt, in milliseconds since 1970.
+    /// Earliest time for the next attempt, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "6")]
     pub retry_ms: u64,
-    /// The time of the first failure since the last success, in milliseconds since 1970. It spans the periods of a periodic
-    /// delivery.
+    /// Time of the first failure since the last success, in milliseconds since the Unix epoch.
+    ///
+    /// For a recurring delivery, this is not reset between periods.
     #[prost(uint64, optional, tag = "7")]
     pub failing_since_ms: Option<u64>,
 }
 
 impl Attempts {
-    /// Adds the attempts to the description of their delivery.
+    /// Returns `delivery` with its attempt count, dead-letter flag and error filled in from this state.
     #[must_use]
     pub fn describe(&self, delivery: Delivery) -> Delivery {
         Delivery { attempts: self.count, is_dead_letter: self.is_dead_letter, error: self.error.clone(), ..delivery }
@@ -68,7 +71,9 @@ impl Attempts {
 }
 
 impl Backlog {
-    /// Adds up the backlogs of several shards or nodes. Returns one for each kind and target, in that order.
+    /// Aggregates the backlogs of several shards or nodes.
+    ///
+    /// The result contains one backlog per kind and target, sorted by kind and then by target.
     #[must_use]
     pub fn merged(parts: Vec<Self>) -> Vec<Self> {
         let mut sums: BTreeMap<(String, String), Self> = BTreeMap::new();

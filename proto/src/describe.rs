@@ -1,5 +1,4 @@
-//! Renders descriptions of modules for people. The application (`APP modules`) and the operator's tool (`outpost module list`)
-//! both print them.
+//! Renders the module table printed by both `APP modules` and `outpost module list`.
 
 use std::fmt::Write as _;
 
@@ -7,7 +6,7 @@ use comfy_table::{Table, presets};
 
 use crate::admin::v1::{Cycle, Module};
 
-/// Renders modules as a table for a terminal. Each module is a row, and each cycle of calls is a note below.
+/// Renders a table with one row per module, followed by a note for each dependency cycle.
 pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
     let running = modules.iter().any(|module| module.state != "declared");
     let mut table = Table::new();
@@ -33,12 +32,12 @@ pub fn table(modules: &[Module], cycles: &[Cycle]) -> String {
     let mut text = table.trim_fmt();
     text.push('\n');
     for cycle in cycles {
-        let _ = writeln!(text, "\nnote: these modules call each other in a circle: {}", cycle.modules.join(" -> "));
+        let _ = writeln!(text, "\nnote: found a dependency cycle: {}", cycle.modules.join(" -> "));
     }
     text
 }
 
-/// Lists the methods that clients may call, on the line of their service.
+/// Formats a module's public methods with one line per service, so that they line up with the `SERVICES` column.
 fn public(module: &Module) -> String {
     if !module.mount.is_empty() {
         return "all routes".to_owned();
@@ -75,6 +74,6 @@ mod tests {
         let rows: Vec<String> =
             text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(rows[1..3], ["cart shop.v1.cart Add, Get pricing", "pricing shop.v1.pricing - cart"], "{text}");
-        assert!(text.contains("in a circle: cart -> pricing -> cart"), "{text}");
+        assert!(text.contains("dependency cycle: cart -> pricing -> cart"), "{text}");
     }
 }

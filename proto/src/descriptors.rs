@@ -1,4 +1,4 @@
-//! Builds descriptors from files that other programs have written.
+//! Utilities for decoding and manipulating protobuf descriptors, which may come from untrusted sources.
 
 use std::{
     cell::Cell,
@@ -14,25 +14,27 @@ thread_local! {
     static BUILDING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns whether this thread builds descriptors now. A panic is then an error of the files, and no panic hook need
-/// report it.
+/// Returns `true` if the current thread is building a descriptor pool.
+///
+/// Panics that occur while a pool is being built are caused by malformed descriptors. They are converted into errors,
+/// so panic hooks should not report them.
 #[must_use]
 pub fn is_building() -> bool {
     BUILDING.get()
 }
 
-/// Decodes a `FileDescriptorSet`.
+/// Decodes an encoded `FileDescriptorSet` into a descriptor pool.
 ///
 /// # Errors
-/// A text that says why the descriptors can't be used.
+/// Returns an error message if the bytes cannot be decoded or the descriptors are invalid.
 pub fn decode(set: &[u8]) -> Result<DescriptorPool, String> {
     build(|| DescriptorPool::decode(set))
 }
 
-/// Adds files to a pool.
+/// Adds `files` to `pool` and returns the updated pool.
 ///
 /// # Errors
-/// A text that says why the descriptors can't be used.
+/// Returns an error message if the descriptors are invalid.
 pub fn add(pool: DescriptorPool, files: Vec<FileDescriptorProto>) -> Result<DescriptorPool, String> {
     build(|| {
         let mut pool = pool;
@@ -40,20 +42,23 @@ pub fn add(pool: DescriptorPool, files: Vec<FileDescriptorProto>) -> Result<Desc
     })
 }
 
-/// Merges encoded `FileDescriptorSet`s of several crates into one. Each crate may have a `proto/service.proto` of its own, so
-/// a file gets another name if an earlier file has the name and is different. Of protobuf's own files, the first copy is kept.
+/// Merges the encoded `FileDescriptorSet`s of several crates into a single set.
+///
+/// Different crates may use the same file name, such as `proto/service.proto`. If two different files have the same
+/// name, the later file is renamed and its importers are updated. For files under `google/protobuf/`, only the first
+/// copy is retained.
 ///
 /// # Errors
-/// Bytes that are no such set.
+/// Returns an error if any input is not a valid `FileDescriptorSet`.
 pub fn merge<'a>(sets: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, DecodeError> {
     let mut merged = FileDescriptorSet::default().transcode_to_dynamic();
     let mut files: Vec<Value> = Vec::new();
-    // The name of each file in the result, by its original name and content.
+    // Maps each file's original name and contents to its name in the merged set.
     let mut names: HashMap<(String, Vec<u8>), String> = HashMap::new();
     let mut taken: HashSet<String> = HashSet::new();
     let mut seen = HashSet::new();
     for set in sets.into_iter().filter(|set| seen.insert(*set)) {
-        // Unlike prost's own type, this one keeps the options that an application has defined.
+        // Decode as a `DynamicMessage`, because prost's generated type would drop custom options.
         let mut set = DynamicMessage::decode(merged.descriptor(), set)?;
         let mut renamed: HashMap<String, String> = HashMap::new();
         for file in set.get_field_by_name_mut("file").and_then(Value::as_list_mut).into_iter().flatten() {
@@ -64,6 +69,8 @@ pub fn merge<'a>(sets: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, De
                 }
             }
             let name = text(file, "name");
+            // The contents are compared after rewriting the imports, so otherwise identical files that depend on
+            // different files are kept separate.
             let known = names.entry((name.clone(), file.encode_to_vec()));
             let is_new =
                 matches!(known, Entry::Vacant(_)) && !(taken.contains(&name) && name.starts_with("google/protobuf/"));
@@ -85,16 +92,18 @@ pub fn merge<'a>(sets: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u8>, De
     Ok(merged.encode_to_vec())
 }
 
-/// Removes from an encoded `FileDescriptorSet` each method whose path (`/shop.v1.Cart/Add`) `keep` rejects, and each service
-/// that has no method left. Messages stay.
+/// Filters an encoded `FileDescriptorSet`, retaining only the methods for which `keep` returns `true`.
+///
+/// `keep` is called with the method path, such as `/shop.v1.Cart/Add`. Services that are left without any methods are
+/// removed, but messages are not.
 ///
 /// # Errors
-/// The bytes are not a valid `FileDescriptorSet`.
+/// Returns an error if `set` is not a valid `FileDescriptorSet`.
 pub fn retain_methods(set: &[u8], keep: impl Fn(&str) -> bool) -> Result<Vec<u8>, DecodeError> {
     let mut set = DynamicMessage::decode(FileDescriptorSet::default().descriptor(), set)?;
     for file in set.get_field_by_name_mut("file").and_then(Value::as_list_mut).into_iter().flatten() {
         let Value::Message(file) = file else { continue };
-        // Comments refer to methods by index, and may describe the removed ones.
+        // Drop the comments, because they refer to methods by index and might describe the ones being removed.
         file.clear_field_by_name("source_code_info");
         let package = text(file, "package");
         let Some(services) = file.get_field_by_name_mut("service").and_then(Value::as_list_mut) else { continue };
@@ -113,13 +122,14 @@ pub fn retain_methods(set: &[u8], keep: impl Fn(&str) -> bool) -> Result<Vec<u8>
     Ok(set.encode_to_vec())
 }
 
-/// Returns the value of a string field.
+/// Returns the value of a string field, or an empty string if it is not set.
 fn text(message: &DynamicMessage, field: &str) -> String {
     message.get_field_by_name(field).and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
-/// Returns the line and a description of the fault if a `.proto` file is written in an edition of protobuf, which the
-/// compiler does not know yet.
+/// Checks whether a `.proto` source file uses protobuf editions, which protox does not support yet.
+///
+/// If the file uses editions, returns the line number of the `edition` declaration and an error message.
 #[must_use]
 pub fn edition(source: &str) -> Option<(usize, String)> {
     let number = |line: &str| {
@@ -128,20 +138,20 @@ pub fn edition(source: &str) -> Option<(usize, String)> {
     };
     let (line, edition) = source.lines().enumerate().find_map(|(at, line)| Some((at + 1, number(line)?)))?;
     let problem = format!(
-        "edition {edition} of protobuf is not supported; compile a copy that begins with `syntax = \"proto3\";` and has no \
-         `features`"
+        "protobuf edition {edition} is not supported; use a copy of this file that declares `syntax = \"proto3\";` and \
+         does not set `features`"
     );
     Some((line, problem))
 }
 
-/// Builds descriptors. The library panics on some files that contradict themselves; this function returns an error.
+/// Runs `build`, converting a panic into an error. `prost-reflect` panics on some inconsistent descriptors.
 fn build(build: impl FnOnce() -> Result<DescriptorPool, DescriptorError>) -> Result<DescriptorPool, String> {
     BUILDING.set(true);
     let built = catch_unwind(AssertUnwindSafe(build));
     BUILDING.set(false);
     match built {
         Ok(built) => built.map_err(|error| error.to_string()),
-        Err(_) => Err("the descriptors contradict themselves".to_owned()),
+        Err(_) => Err("protobuf descriptors are inconsistent".to_owned()),
     }
 }
 
@@ -151,13 +161,13 @@ mod tests {
 
     #[test]
     fn panic_while_building_is_an_error() {
-        let error = build(|| panic!("as the library does")).unwrap_err();
-        assert_eq!(error, "the descriptors contradict themselves");
+        let error = build(|| panic!("simulated prost-reflect panic")).unwrap_err();
+        assert_eq!(error, "protobuf descriptors are inconsistent");
         assert!(!is_building());
     }
 
     #[test]
-    fn files_of_the_same_name_are_both_there() {
+    fn merge_renames_conflicting_files() {
         let set = |files: &[(&str, &[&str], &str)]| {
             let file = files.iter().map(|(name, imports, package)| FileDescriptorProto {
                 name: Some((*name).to_owned()),
@@ -188,14 +198,14 @@ mod tests {
     }
 
     #[test]
-    fn edition_of_a_file_is_found_with_its_line() {
+    fn edition_is_reported_with_its_line() {
         let (line, problem) = edition("// a comment\n\nedition = \"2023\";\npackage shop;").unwrap();
-        assert!(line == 3 && problem.starts_with("edition 2023 "), "{problem}");
+        assert!(line == 3 && problem.starts_with("protobuf edition 2023 "), "{problem}");
         assert_eq!(edition("syntax = \"proto3\";\nmessage A { string edition = 1; }"), None);
     }
 
     #[test]
-    fn bytes_that_are_no_descriptors_are_an_error() {
+    fn invalid_bytes_fail_to_decode() {
         assert!(decode(b"\xff").is_err());
         assert!(decode(&[]).is_ok_and(|pool| pool.services().next().is_none()));
     }

@@ -4,35 +4,35 @@ use std::{net::SocketAddr, str::FromStr};
 
 use http::uri::Authority;
 
-/// The target of `outpost move` that stands for a service outside the program.
+/// The special `outpost move` target that refers to an external service rather than a node.
 pub const TARGET: &str = "external";
 
-/// The address of a gRPC service outside the program.
+/// The address of a gRPC service that runs outside the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// A name in DNS, or an IP address without brackets.
+    /// DNS name or IP address. IPv6 addresses are not enclosed in brackets.
     pub host: String,
-    /// The port; `None` if the name has SRV records.
+    /// Port number, or `None` if the port is discovered through SRV records.
     pub port: Option<u16>,
-    /// Whether the service speaks TLS.
+    /// Whether to connect over TLS.
     pub tls: bool,
-    /// The name server to ask in place of the system's.
+    /// DNS server to query instead of the system resolver.
     pub name_server: Option<SocketAddr>,
 }
 
-/// A text that is no [`Address`].
+/// Error returned when parsing an [`Address`] fails.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0:.80}` is not an address; write https://HOST:PORT, dns:HOST:PORT or srv:NAME, or without TLS http://HOST:PORT, \
-     dns+http:HOST:PORT or srv+http:NAME"
+    "invalid address `{0:.80}`: expected https://HOST:PORT, dns:HOST:PORT or srv:NAME (or, without TLS, \
+     http://HOST:PORT, dns+http:HOST:PORT or srv+http:NAME)"
 )]
-pub struct BadAddress(String);
+pub struct ParseAddressError(String);
 
 impl FromStr for Address {
-    type Err = BadAddress;
+    type Err = ParseAddressError;
 
-    fn from_str(text: &str) -> Result<Self, BadAddress> {
-        parse(text).ok_or_else(|| BadAddress(text.escape_debug().to_string()))
+    fn from_str(text: &str) -> Result<Self, ParseAddressError> {
+        parse(text).ok_or_else(|| ParseAddressError(text.escape_debug().to_string()))
     }
 }
 
@@ -40,7 +40,7 @@ fn parse(text: &str) -> Option<Address> {
     let (scheme, rest) = text.split_once(':').filter(|_| text.len() <= 300)?;
     let lookup = scheme.strip_suffix("+http").unwrap_or(scheme);
     let tls = !scheme.ends_with("http");
-    // gRPC's own names have the name server in the place of a URL's host: `dns://10.0.0.2/pay.example:443`.
+    // In gRPC's naming syntax, the URL authority is the DNS server, as in `dns://10.0.0.2/pay.example:443`.
     let (server, name) = match (lookup, rest.strip_prefix("//")) {
         ("http" | "https", Some(rest)) if lookup == scheme => ("", rest.strip_suffix('/').unwrap_or(rest)),
         ("dns" | "srv", Some(rest)) => rest.split_once('/')?,
@@ -53,6 +53,7 @@ fn parse(text: &str) -> Option<Address> {
     };
     let authority: Authority = name.parse().ok()?;
     let port = match (lookup, name.strip_prefix(authority.host())?) {
+        // SRV records provide the port, so the address must not specify one.
         ("srv", "") => None,
         ("srv", _) => return None,
         (_, "") => Some(if tls { 443 } else { 80 }),
@@ -63,8 +64,10 @@ fn parse(text: &str) -> Option<Address> {
 }
 
 impl Address {
-    /// Returns the name that the service's certificate must have. For SRV records, that is the domain that was asked for:
-    /// whoever forges an answer of DNS could choose the targets (RFC 9525).
+    /// Returns the name to verify the service's TLS certificate against.
+    ///
+    /// For SRV records this is the queried domain rather than the SRV target, because an attacker who can spoof DNS
+    /// responses controls the target (see RFC 9525).
     #[must_use]
     pub fn server_name(&self) -> String {
         self.host.split_terminator('.').skip_while(|label| label.starts_with('_')).collect::<Vec<_>>().join(".")
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_tls_unless_it_says_http() {
+    fn address_uses_tls_unless_scheme_is_http() {
         for (text, name, port, tls) in [
             ("https://pay.example", "pay.example", Some(443), true),
             ("http://[::1]:50051/", "::1", Some(50051), false),

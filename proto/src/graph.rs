@@ -1,4 +1,4 @@
-//! The call graph of a program: who may call whom, and who does. `APP modules --graph` and `outpost module graph` print it.
+//! An application's call graph, as printed by `APP modules --graph` and `outpost module graph`.
 
 mod render;
 
@@ -8,19 +8,19 @@ use serde::Serialize;
 
 use crate::admin::v1::{DescribeResponse, Subscriber};
 
-/// The caller that stands for all clients.
+/// Name of the pseudo-caller that represents all external clients.
 pub const CLIENTS: &str = "(clients)";
-/// The caller that stands for code outside of modules, and for operators.
+/// Name of the pseudo-caller that represents operators and application code outside of any module.
 pub const PROGRAM: &str = "(program)";
 
-/// Modules, and the calls between them.
+/// A graph of modules, with their declared dependencies and observed calls as edges.
 #[derive(Debug, Clone, Serialize)]
 pub struct Graph {
-    /// The modules, in the order of their names.
+    /// Modules, sorted by name.
     pub modules: Vec<Vertex>,
-    /// The edges, in the order of their callers.
+    /// Edges, sorted by caller.
     pub edges: Vec<Edge>,
-    /// Circles of declared edges, each with its first module again at its end.
+    /// Cycles among the declared dependencies. In each cycle, the first module is repeated at the end.
     pub cycles: Vec<Vec<String>>,
 }
 
@@ -29,55 +29,57 @@ pub struct Graph {
 pub struct Vertex {
     /// The name of the module.
     pub name: String,
-    /// The number of modules that declare this one as a dependency.
+    /// Number of modules that declare a dependency on this module.
     pub fan_in: usize,
-    /// The number of this module's declared dependencies.
+    /// Number of dependencies that this module declares.
     pub fan_out: usize,
 }
 
-/// A caller and a module that it calls, or may call.
+/// A declared or observed relationship between a caller and a module.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Edge {
-    /// A module, [`CLIENTS`] or [`PROGRAM`].
+    /// The caller, which is a module name, [`CLIENTS`] or [`PROGRAM`].
     pub from: String,
-    /// The module that is called.
+    /// Name of the module being called.
     pub to: String,
     /// Whether the caller declares the dependency.
     pub declared: bool,
-    /// The events of the caller that the module subscribes to, by their full names. They make no dependency.
+    /// Fully qualified names of the events that the caller publishes and the callee subscribes to. Subscriptions do not
+    /// count as dependencies.
     pub events: Vec<String>,
-    /// The calls, if there were any.
+    /// Call statistics, if any calls were observed.
     pub measured: Option<CallStats>,
 }
 
 impl Edge {
-    /// Returns whether only events go this way.
+    /// Returns `true` if this edge is an event subscription without a declared dependency.
     fn is_subscription(&self) -> bool {
         !self.declared && !self.events.is_empty()
     }
 }
 
-/// The figures of some calls in a window of time.
+/// Throughput and latency statistics for calls over a time window.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct CallStats {
-    /// All calls.
+    /// Total call rate.
     pub calls_per_second: f64,
-    /// The calls that did not end with OK.
+    /// Rate of calls that completed with a status other than `OK`.
     pub errors_per_second: f64,
-    /// The calls that went to another node.
+    /// Rate of calls that were sent to another node.
     pub remote_per_second: f64,
-    /// The mean duration of unary calls, if there were any.
+    /// Mean latency of unary calls, or `None` if there were no unary calls.
     pub mean_seconds: Option<f64>,
-    /// The median duration, interpolated in a histogram's bucket.
+    /// Median latency, interpolated from histogram buckets.
     pub p50_seconds: Option<f64>,
-    /// The 99th percentile, interpolated likewise.
+    /// 99th percentile latency, interpolated from histogram buckets.
     pub p99_seconds: Option<f64>,
-    /// Whether some of the figures come from the sample of direct calls.
+    /// Whether any of these values were estimated by sampling direct calls.
     pub estimated: bool,
 }
 
 impl Graph {
-    /// Returns the graph of a program, with the figures of each caller and callee that has some.
+    /// Builds an application's call graph, annotated with the statistics in `measured`, which is keyed by caller and
+    /// callee.
     pub fn new<'a>(program: &'a DescribeResponse, measured: BTreeMap<(&'a str, &'a str), CallStats>) -> Self {
         let mut fan_in: BTreeMap<&str, usize> = BTreeMap::new();
         let mut edges: BTreeMap<(&str, &str), Edge> = BTreeMap::new();
@@ -104,17 +106,19 @@ impl Graph {
         Self { modules: modules.collect(), edges, cycles: program.cycles.iter().map(|it| it.modules.clone()).collect() }
     }
 
-    /// Keeps the edges that answer a question: those of circles, or those by which calls reach `callee`, also through other
-    /// modules.
+    /// Restricts the graph to a subset of its edges.
+    ///
+    /// If `callee` is set, this retains the edges through which calls can reach that module, directly or transitively.
+    /// Otherwise, if `cycles` is `true`, it retains the edges that are part of a cycle.
     ///
     /// # Errors
-    /// There is no such module. The text names the modules.
+    /// Returns an error message listing the available modules if `callee` does not exist.
     pub fn filter(self, cycles: bool, callee: Option<&String>) -> Result<Self, String> {
         let names: Vec<&str> = self.modules.iter().map(|it| &*it.name).collect();
         let callees = self.callees();
         match callee {
             Some(module) if !names.contains(&module.as_str()) => {
-                Err(format!("there is no module `{module}`; the modules are: {}", names.join(", ")))
+                Err(format!("module `{module}` not found (available modules: {})", names.join(", ")))
             }
             Some(module) => {
                 Ok(self.only(|edge| edge.to == *module || path(&callees, &edge.to, module).is_some(), callee))
@@ -144,21 +148,23 @@ impl Graph {
     }
 }
 
-/// Returns a shortest path of at least one edge, with both ends in it.
+/// Returns a shortest path from `from` to `to`, including both endpoints.
+///
+/// The path always has at least one edge, so passing the same node for both endpoints finds a cycle.
 pub fn path<N: Ord + Clone>(graph: &BTreeMap<N, BTreeSet<N>>, from: &N, to: &N) -> Option<Vec<N>> {
     let mut came_from: BTreeMap<&N, &N> = BTreeMap::new();
     let mut queue = VecDeque::from([from]);
     while let Some(here) = queue.pop_front() {
         for next in graph.get(here).into_iter().flatten() {
             if next == to {
-                let mut way = vec![next.clone(), here.clone()];
+                let mut route = vec![next.clone(), here.clone()];
                 let mut at = here;
                 while at != from {
                     at = came_from[at];
-                    way.push(at.clone());
+                    route.push(at.clone());
                 }
-                way.reverse();
-                return Some(way);
+                route.reverse();
+                return Some(route);
             }
             if next != from && !came_from.contains_key(next) {
                 came_from.insert(next, here);
@@ -192,24 +198,24 @@ mod tests {
     }
 
     #[test]
-    fn questions_keep_only_their_edges() {
+    fn filter_retains_only_matching_edges() {
         assert_eq!(edges(&graph().filter(true, None).unwrap()), ["b>c", "c>b"]);
         assert_eq!(edges(&graph().filter(false, Some(&"c".to_owned())).unwrap()), ["(clients)>a", "a>b", "b>c", "c>b"]);
         assert!(graph().filter(false, Some(&"d".to_owned())).unwrap_err().contains("a, b, c, end-x"));
     }
 
     #[test]
-    fn each_format_shows_rates_and_ways() {
+    fn every_format_shows_rates_and_routes() {
         let table = graph().table().split_whitespace().collect::<Vec<_>>().join(" ");
         for (text, part) in [
             (&table, "a b ~4,100 0 400 us local"),
-            (&table, "(clients) a 4,100 0 400 us between nodes"),
+            (&table, "(clients) a 4,100 0 400 us remote"),
             (&table, "b 2 1"),
             (&graph().mermaid(), "m__clients_ ==>|\"4,100/s, p99 400 us\"| m_a"),
             (&graph().mermaid(), "m_c -.-> m_end_x"),
             (&graph().dot(), "\"a\" -> \"b\" [label=\"~4,100/s, p99 400 us\"]"),
         ] {
-            assert!(text.contains(part), "{part} in {text}");
+            assert!(text.contains(part), "expected `{part}` in {text}");
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Names, generations, epochs and times. A name is checked once, when it is parsed.
+//! Identifier and timestamp types shared across the cluster.
+//!
+//! Names are validated when they are parsed, so the rest of the code can assume that they are well formed.
 
 use std::{
     borrow::Borrow,
@@ -10,72 +12,76 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// The name of a module: `cart`, `front-desk`. Cheap to clone.
+/// The name of a module, such as `cart` or `front-desk`.
 ///
-/// A name has 1 to 63 lower-case letters, digits and dashes. It begins with a letter, and does not end with a dash. So each
-/// name is a DNS label, and can be a part of keys, files and labels.
+/// A name consists of 1 to 63 lowercase letters, digits and hyphens. It must start with a letter and must not end with
+/// a hyphen. This makes it a valid DNS label that is safe to use in keys, file names and labels.
 ///
-/// A shard is placed and moved like a module, so this type names shards too: `cart/17`, and `cart/17.0` after a split.
+/// Because shards are placed and moved just like modules, this type also represents shard names such as `cart/17`, or
+/// `cart/17.0` after a further split.
+///
+/// Cloning a `ModuleName` is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ModuleName(Arc<str>);
 
 impl ModuleName {
-    /// Parses a name.
+    /// Parses a module name. Use [`ModuleName::parse_shard`] to also accept shard names.
     ///
     /// # Errors
-    /// [`ParseModuleNameError`] with the name.
+    /// Returns [`ParseModuleNameError`] if `name` is not a valid module name.
     pub fn parse(name: &str) -> Result<Self, ParseModuleNameError> {
-        let letters = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
+        let is_allowed = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
         let bytes = name.as_bytes();
         let good = bytes.len() <= 63
             && bytes.first().is_some_and(u8::is_ascii_lowercase)
             && bytes.last() != Some(&b'-')
-            && bytes.iter().all(letters);
+            && bytes.iter().all(is_allowed);
         if good { Ok(Self(name.into())) } else { Err(ParseModuleNameError(name.to_owned())) }
     }
 
-    /// Parses the name of a module, or of one of its shards.
+    /// Parses a module name or a shard name.
     ///
     /// # Errors
-    /// [`ParseModuleNameError`] with the name.
+    /// Returns [`ParseModuleNameError`] if `name` is not a valid module or shard name.
     pub fn parse_shard(name: &str) -> Result<Self, ParseModuleNameError> {
         let Some((module, path)) = name.split_once('/') else { return Self::parse(name) };
+        // Only accept the canonical form of a number (not `017` or `+17`), so that each shard has exactly one name.
         let is_number = |text: &str| text.parse::<u16>().is_ok_and(|number| number.to_string() == text);
         let good = Self::parse(module).is_ok() && path.len() <= 63 && path.split('.').all(is_number);
         if good { Ok(Self(name.into())) } else { Err(ParseModuleNameError(name.to_owned())) }
     }
 
-    /// Returns the name without its shard: `cart` for `cart/17`.
+    /// Returns the module name without any shard suffix, such as `cart` for `cart/17`.
     #[must_use]
     pub fn module(&self) -> &str {
         self.0.split_once('/').map_or(&self.0, |(module, _)| module)
     }
 
-    /// Returns whether this is the name of a shard.
+    /// Returns `true` if this name refers to a shard.
     #[must_use]
     pub fn is_shard(&self) -> bool {
         self.0.contains('/')
     }
 
-    /// Returns the module or shard that this shard was split from.
+    /// Returns the module or shard that this shard was split from, or `None` if this is not a shard.
     #[must_use]
     pub fn parent(&self) -> Option<Self> {
         self.0.rsplit_once(['/', '.']).map(|(parent, _)| Self(parent.into()))
     }
 
-    /// Returns the names that a split into `count` shards gives.
+    /// Returns the names of the shards that result from splitting this module or shard `count` ways.
     pub fn shards(&self, count: u16) -> impl Iterator<Item = Self> {
         let separator = if self.is_shard() { '.' } else { '/' };
         (0..count).map(move |index| Self(format!("{self}{separator}{index}").into()))
     }
 
-    /// Returns the module name under which a node's own services (health, reflection) are counted.
+    /// Returns the module name used for a node's built-in services, such as health and reflection.
     pub fn node() -> Self {
         Self("outpost".into())
     }
 
-    /// Returns the name as text.
+    /// Returns the name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -100,11 +106,11 @@ impl fmt::Debug for ModuleName {
     }
 }
 
-/// A text that can't name a module.
+/// Error returned when a string is not a valid [`ModuleName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` can't name a module: use 1 to 63 lower-case letters, digits and dashes, \
-     beginning with a letter and not ending with a dash"
+    "invalid module name `{0}`: expected 1 to 63 lowercase letters, digits and hyphens, \
+     starting with a letter and not ending with a hyphen"
 )]
 pub struct ParseModuleNameError(pub String);
 
@@ -122,30 +128,33 @@ impl From<ModuleName> for String {
     }
 }
 
-/// The name of a node: `node-1`, `shop-0`. Stable over restarts, and unique in a cluster. Cheap to clone.
+/// The name of a node, such as `node-1` or `shop-0`.
 ///
-/// A name has 1 to 63 lower-case letters, digits and dashes. It neither begins nor ends with a dash. So each name is a DNS
-/// label, as the name of a pod is.
+/// A node's name is unique within its cluster and stays the same across restarts. It consists of 1 to 63 lowercase
+/// letters, digits and hyphens, and must not start or end with a hyphen. This makes it a valid DNS label, like a
+/// Kubernetes pod name.
+///
+/// Cloning a `NodeId` is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId(Arc<str>);
 
 impl NodeId {
-    /// Parses a name.
+    /// Parses a node name.
     ///
     /// # Errors
-    /// [`ParseNodeIdError`] with the name.
+    /// Returns [`ParseNodeIdError`] if `name` is not a valid node name.
     pub fn parse(name: &str) -> Result<Self, ParseNodeIdError> {
-        let letters = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
+        let is_allowed = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
         let bytes = name.as_bytes();
         let good = (1..=63).contains(&bytes.len())
             && bytes.first() != Some(&b'-')
             && bytes.last() != Some(&b'-')
-            && bytes.iter().all(letters);
+            && bytes.iter().all(is_allowed);
         if good { Ok(Self(name.into())) } else { Err(ParseNodeIdError(name.to_owned())) }
     }
 
-    /// Returns the name as text.
+    /// Returns the name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -178,20 +187,20 @@ impl From<NodeId> for String {
     }
 }
 
-/// A text that can't name a node.
+/// Error returned when a string is not a valid [`NodeId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` can't name a node: use 1 to 63 lower-case letters, digits and dashes, \
-     neither beginning nor ending with a dash"
+    "invalid node name `{0}`: expected 1 to 63 lowercase letters, digits and hyphens, \
+     not starting or ending with a hyphen"
 )]
 pub struct ParseNodeIdError(pub String);
 
-/// A process under a node's name. Each restart of the node makes a new incarnation, with a higher generation.
+/// A single run of a node's process. Restarting a node creates a new incarnation with a higher generation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation {
     /// The name of the node.
     pub node: NodeId,
-    /// The generation, which grows with each start of the node.
+    /// Generation number, which increases every time the node starts.
     pub generation: u64,
 }
 
@@ -201,14 +210,16 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The fencing token of a module. An epoch grows by one with each change of the module's owner, and is never used again.
-/// The higher epoch wins. A module that never had an owner has epoch 0.
+/// A module's fencing token.
+///
+/// The epoch is incremented every time the module changes owner and is never reused, so a higher epoch always
+/// supersedes a lower one. A module that has never had an owner is at epoch 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
 impl Epoch {
-    /// Returns the epoch after this one.
+    /// Returns the next epoch.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
@@ -221,54 +232,59 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The id of a member of the consensus group: a random 63-bit number, made once with a data directory and never used again.
+/// The ID of a Raft member.
+///
+/// This is a random 63-bit number that is generated when a data directory is created, and is never reused.
 pub type RaftId = u64;
 
-/// Wall-clock time, in milliseconds since 1970. People read it, and expiry depends on it. The order of events never does.
+/// A wall-clock time, in milliseconds since the Unix epoch.
+///
+/// Timestamps are used for display and expiry, but never for ordering events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The start of 1970, which is before all other times.
+    /// The earliest representable time, which is the Unix epoch.
     pub const MIN: Self = Self(0);
-    /// A time that never comes.
+    /// The latest representable time, which can be used to mean "never".
     pub const MAX: Self = Self(u64::MAX);
 
-    /// Adds the whole milliseconds of a duration, up to [`Timestamp::MAX`].
+    /// Adds a duration, truncated to whole milliseconds, saturating at [`Timestamp::MAX`].
     #[must_use]
     pub fn saturating_add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration.as_millis().try_into().unwrap_or(u64::MAX)))
     }
 
-    /// Subtracts the whole milliseconds of a duration, down to [`Timestamp::MIN`].
+    /// Subtracts a duration, truncated to whole milliseconds, saturating at [`Timestamp::MIN`].
     #[must_use]
     pub fn saturating_sub(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(duration.as_millis().try_into().unwrap_or(u64::MAX)))
     }
 
-    /// Returns the time that has passed since `earlier`, or zero if `earlier` is later.
+    /// Returns the amount of time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     #[must_use]
     pub fn saturating_duration_since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.millis_since(earlier))
     }
 
-    /// Returns the milliseconds that have passed since `earlier`, or zero if `earlier` is later.
+    /// Returns the number of milliseconds elapsed since `earlier`, or zero if `earlier` is later than `self`.
     #[must_use]
     pub fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Times are written by RFC 3339: `2026-12-01T00:00:00Z`. A time after the year 9999 is written as the end of that year.
+/// Formats the timestamp as RFC 3339, such as `2026-12-01T00:00:00Z`. Times beyond the year 9999 are clamped.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The last millisecond of the year 9999. `humantime` fails to format anything later.
         const LAST: u64 = 253_402_300_799_999;
         humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(self.0.min(LAST))).fmt(f)
     }
 }
 
-/// Times are read by RFC 3339, in UTC only.
+/// Parses an RFC 3339 timestamp. Only UTC is supported.
 impl FromStr for Timestamp {
     type Err = ParseTimestampError;
 
@@ -278,9 +294,9 @@ impl FromStr for Timestamp {
     }
 }
 
-/// A text that is no time.
+/// Error returned when parsing a [`Timestamp`] fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not a time in UTC; write it as 2026-12-01T00:00:00Z")]
+#[error("invalid timestamp: expected an RFC 3339 time in UTC, such as 2026-12-01T00:00:00Z")]
 pub struct ParseTimestampError;
 
 #[cfg(test)]

@@ -1,17 +1,20 @@
-//! Keys of gossip and of call metadata, on which nodes of different versions have to agree.
+//! Gossip keys, metadata keys and label names that must stay consistent across node versions.
 
-/// Keys of the values that a node gossips about itself. Values are text. An object that is too large for one value
-/// continues under `KEY.1`, `KEY.2` and so on.
+/// Keys under which a node gossips information about itself.
+///
+/// All values are strings. An object that is too large for a single value is continued under `KEY.1`, `KEY.2` and so
+/// on.
 pub mod gossip {
-    /// The node's lifecycle: `joining`, `ready`, `draining` or `leaving`.
+    /// The node's lifecycle state: `joining`, `ready`, `draining` or `leaving`.
     pub const LIFECYCLE: &str = "lifecycle";
-    /// `true` once the process was told to end. Module state that can't be moved is lost with the process.
+    /// Set to `true` once the process has been asked to exit, at which point any state that cannot be moved will be
+    /// lost.
     pub const ENDS: &str = "ends";
-    /// The address of the ingress, `HOST:PORT`.
+    /// The node's ingress address, in `HOST:PORT` form.
     pub const INGRESS: &str = "ingress";
-    /// `true` if the ingress speaks TLS.
+    /// Set to `true` if the ingress uses TLS.
     pub const INGRESS_TLS: &str = "ingress.tls";
-    /// The address of the admin API, `HOST:PORT`.
+    /// The node's admin API address, in `HOST:PORT` form.
     pub const ADMIN: &str = "admin";
     /// The application's name.
     pub const APPLICATION: &str = "app";
@@ -19,81 +22,90 @@ pub mod gossip {
     pub const VERSION: &str = "app.version";
     /// The node's [protocol level](crate::protocol), in decimal.
     pub const PROTOCOL: &str = "protocol";
-    /// The node's number in the placement log's consensus.
+    /// The node's Raft member ID.
     pub const RAFT_ID: &str = "raft.id";
-    /// `true` if the node's log outlives its process.
+    /// Set to `true` if the node persists its Raft log across restarts.
     pub const PERSISTENT: &str = "persistent";
-    /// The id of the cluster that the node belongs to.
+    /// The ID of the cluster that the node belongs to.
     pub const CLUSTER: &str = "cluster";
-    /// The reason why the node does not trust its wall clock; empty if it does.
+    /// The reason the node considers its wall clock unreliable, or an empty string if the clock is healthy.
     pub const CLOCK: &str = "clock";
-    /// The health of the node's lease: a JSON string.
+    /// The status of the node's lease, as a JSON string.
     pub const LEASE: &str = "lease";
-    /// The reason why a starting node is not ready: a JSON object, or `null`.
+    /// The reason a starting node is not ready yet, as a JSON object or `null`.
     pub const UNREADY: &str = "unready";
-    /// The node's labels: a JSON object.
+    /// The node's labels, as a JSON object.
     pub const LABELS: &str = "labels";
-    /// The modules that the node hosts: a JSON object, from module to instance.
+    /// The modules hosted on the node, as a JSON object mapping module names to instances.
     pub const HOSTING: &str = "hosting";
-    /// The modules that fail or stall on the node: a JSON object, from module to trouble.
-    pub const TROUBLES: &str = "troubles";
-    /// The measured load of the node's shards: a JSON object, from shard to calls a second and KiB.
+    /// The modules that are failing or stalling on the node, as a JSON object mapping module names to problems.
+    pub const MODULE_HEALTH: &str = "module_health";
+    /// The measured load on the node's shards, as a JSON object mapping shard names to call rate and size in KiB.
     pub const SHARD_LOADS: &str = "shard-loads";
-    /// The health of each external module: a JSON object.
+    /// The health of each external module, as a JSON object.
     pub const EXTERNALS: &str = "externals";
-    /// The node's demand for each pool: a JSON object.
+    /// The node's demand for each pool, as a JSON object.
     pub const POOLS: &str = "pools";
-    /// The node's load: a JSON object.
+    /// The node's overall load, as a JSON object.
     pub const LOAD: &str = "load";
-    /// The expiry of the node's certificate, the ids of its gossip keys, and problems with either: a JSON object.
+    /// The node's certificate expiry, gossip key IDs and any related problems, as a JSON object.
     pub const TRUST: &str = "trust";
 }
 
-/// Keys of metadata that nodes add to calls. All begin with `outpost-`. Nodes drop such metadata when it comes from
-/// outside, except for [`CALL_ID`](metadata::CALL_ID).
+/// Metadata keys that nodes attach to calls and responses.
+///
+/// Keys starting with `outpost-` are reserved. Nodes strip them from external requests, with the exception of
+/// [`CALL_ID`](metadata::CALL_ID).
 pub mod metadata {
-    /// The prefix of all keys.
+    /// The prefix shared by all reserved keys.
     pub const PREFIX: &str = "outpost-";
-    /// The id of an event or a one-way call. It is the same in each attempt.
+    /// The ID of an event or one-way call, which stays the same across delivery attempts.
     pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-    /// The number of times that nodes have forwarded the call, in decimal.
+    /// The number of times the call has been forwarded between nodes, in decimal.
     pub const HOPS: &str = "outpost-hops";
-    /// The epoch of a module. On a call, it is the epoch that the call was routed by. On an answer, it is the epoch that
-    /// the call was served at. On an error, it is the epoch that the error is about.
+    /// The module's epoch.
+    ///
+    /// On a request, this is the epoch used to route the call. On a response, it is the epoch at which the call was
+    /// served. On an error, it is the epoch that the error refers to.
     pub const EPOCH: &str = "outpost-epoch";
-    /// The fence, on an answer. Answers of lower epochs do not count any more, as far as the answering node knows.
+    /// The lowest epoch that the responding node considers valid. Responses from earlier epochs must be rejected.
     pub const FENCE: &str = "outpost-fence";
-    /// The modules that a call has passed through: a set of 128 bits in hexadecimal. Each module's name sets one bit.
+    /// The modules that a call has passed through, as a hex-encoded 128-bit set in which each module name maps to one
+    /// bit.
     pub const CHAIN: &str = "outpost-chain";
-    /// The client that has begun a call, if the node that received the call knows it: an `outpost.cluster.v1.Client`.
+    /// The identity of the client that initiated the call, if known, as an encoded `outpost.cluster.v1.Client`.
     pub const CLIENT: &str = "outpost-client-bin";
-    /// The entities that a call is inside: an `outpost.cluster.v1.EntityChain`.
+    /// The chain of entities whose methods led to this call, as an encoded `outpost.cluster.v1.EntityChain`.
     pub const ENTITIES: &str = "outpost-entities-bin";
-    /// The range of hashes that a call without a key is for: `1100-11ff`.
+    /// The hash range targeted by a keyless call, such as `1100-11ff`.
     pub const RANGE: &str = "outpost-range";
-    /// The client and the connection that a call has come from, as one number in decimal.
+    /// A decimal number identifying the client and connection that a call came from.
     pub const REQUESTER: &str = "outpost-requester";
-    /// The number of calls that a call is nested in.
+    /// The nesting depth of a call.
     pub const DEPTH: &str = "outpost-depth";
-    /// The module's new place, on an answer of a node that it has left: `EPOCH NODE`.
+    /// The module's new location, formatted as `EPOCH NODE`. A node sets this on its response if the module has moved
+    /// elsewhere.
     pub const MOVED: &str = "outpost-moved";
-    /// The outcome, on an error of the framework's own: `not-executed` or `unknown`. The module may have run only if it is
-    /// `unknown`.
+    /// The outcome of a call that failed with a framework error, either `not-executed` or `unknown`.
+    ///
+    /// If the outcome is `unknown`, the method may have run. Otherwise, it definitely did not.
     pub const OUTCOME: &str = "outpost-outcome";
-    /// The reason, on an error of the framework's own. It is a stable word: `moved`, `connection-lost` and so on.
+    /// A stable reason code for a framework error, such as `moved` or `connection-lost`.
     pub const REASON: &str = "outpost-reason";
-    /// Present if a method has returned an error and still committed its changes.
+    /// Present if a method returned an error but still committed its changes.
     pub const COMMITTED: &str = "outpost-committed";
-    /// The node or the external server whose connection has broken, on an error with the reason `connection-lost`.
+    /// The node or external server to which the connection was lost. Set on errors with the reason `connection-lost`.
     pub const LOST_HOST: &str = "outpost-lost-host";
-    /// The id of a call, which stays the same when the call is made again. A client may set its own.
+    /// The ID of a call, which stays the same across retries. Clients can supply their own ID.
     pub const CALL_ID: &str = "outpost-call-id";
-    /// On a node's repeat of a `DEDUPE` call: the lowest epoch at which an earlier try may have run.
+    /// The lowest epoch at which a previous attempt may have run. Set when a node retries a `DEDUPE` call.
     pub const REPEAT: &str = "outpost-repeat";
 }
 
-/// Names of fields that calls between nodes often have. A field travels as its position in this list, counted from 1. The
-/// list changes only with the [protocol level](crate::protocol).
+/// Header names that are common in node-to-node calls.
+///
+/// These headers are sent as a one-based index into this table instead of by name. Changing the table requires a new
+/// [protocol level](crate::protocol).
 pub const KNOWN_FIELDS: [&str; 18] = [
     "content-type",
     "user-agent",
@@ -115,30 +127,30 @@ pub const KNOWN_FIELDS: [&str; 18] = [
     "date",
 ];
 
-/// The labels that have a meaning to nodes.
+/// Well-known node labels.
 pub mod labels {
-    /// The only module that the node hosts. An operator sets it, for the machines of a pool.
+    /// Dedicates the node to a single module. Operators set this on machines that are reserved for a pool.
     pub const DEDICATED: &str = "outpost-only";
-    /// The architecture: `x86_64`, `aarch64`.
+    /// The CPU architecture, such as `x86_64` or `aarch64`.
     pub const ARCH: &str = "arch";
-    /// The operating system: `linux`.
+    /// The operating system, such as `linux`.
     pub const OS: &str = "os";
-    /// The number of cores that the process may use.
+    /// The number of cores available to the process.
     pub const CPUS: &str = "cpus";
-    /// The prefix of a feature of the CPU: `cpu-avx2 = "true"`.
+    /// The prefix for CPU feature labels, such as `cpu-avx2 = "true"`.
     pub const CPU_FEATURE: &str = "cpu-";
-    /// The memory that the process may use, in whole GiB.
+    /// The amount of memory available to the process, in whole GiB.
     pub const MEMORY: &str = "memory-gib";
-    /// Whether the process has a GPU.
+    /// Whether a GPU is available to the process.
     pub const GPU: &str = "gpu";
     /// The number of GPUs.
     pub const GPUS: &str = "gpus";
-    /// The maker of the GPUs: `nvidia`, `amd`, `intel`.
+    /// The GPU vendor, such as `nvidia`, `amd` or `intel`.
     pub const GPU_VENDOR: &str = "gpu-vendor";
-    /// The number of accelerators that are no GPUs.
+    /// The number of accelerators other than GPUs.
     pub const ACCELERATORS: &str = "accelerators";
 
-    /// Returns whether nearly each node has a label by itself, so that a short list leaves the label out.
+    /// Returns `true` for labels that are set automatically on almost every node and can be omitted from summaries.
     #[must_use]
     pub fn is_usual(label: &str, value: &str) -> bool {
         [ARCH, OS, CPUS, MEMORY].contains(&label)

@@ -1,13 +1,13 @@
-//! Defines the wire contract of an Outpost cluster.
+//! The wire protocol of an Outpost cluster.
 //!
 //! ```text
-//! node ──serves──▶ outpost.admin.v1.Admin ◀──calls── outpost (the operator's tool)
+//! node ──serves──▶ outpost.admin.v1.Admin ◀──calls── outpost (the CLI)
 //! node ──serves──▶ outpost.cluster.v1.*   ◀──calls── another node
 //! an application's .proto files ──import──▶ outpost/v1/options.proto
 //! ```
 //!
-//! This crate defines everything that two nodes, or a node and a tool, send to each other, and nothing else. The next
-//! release must understand this one while a rollout is half done.
+//! This crate defines the messages that nodes exchange with each other and with the CLI. Changes must be backward
+//! compatible, because consecutive releases run side by side during a rolling upgrade.
 
 pub mod audit;
 pub mod codes;
@@ -25,24 +25,24 @@ pub mod routing;
 pub mod shard;
 pub mod text;
 
-/// `outpost.admin.v1`: the API that the operator's tool calls.
+/// The admin API used by the CLI (`outpost.admin.v1`).
 pub mod admin {
-    /// Version 1.
+    /// Generated types for version 1 of the admin API.
     #[allow(
         missing_docs,
         unreachable_pub,
         clippy::allow_attributes_without_reason,
         clippy::missing_errors_doc,
-        reason = "generated from the commented .proto file"
+        reason = "generated code"
     )]
     pub mod v1 {
         include!(concat!(env!("OUT_DIR"), "/outpost.admin.v1.rs"));
     }
 }
 
-/// `outpost.cluster.v1`: the API between nodes.
+/// The node-to-node API (`outpost.cluster.v1`).
 pub mod cluster {
-    /// Version 1.
+    /// Generated types for version 1 of the node-to-node API.
     #[allow(
         missing_docs,
         unreachable_pub,
@@ -50,23 +50,18 @@ pub mod cluster {
         clippy::missing_errors_doc,
         clippy::enum_variant_names,
         clippy::large_enum_variant,
-        reason = "generated from the commented .proto file"
+        reason = "generated code"
     )]
     pub mod v1 {
         include!(concat!(env!("OUT_DIR"), "/outpost.cluster.v1.rs"));
     }
 }
 
-/// The text of `outpost/v1/options.proto`, which an application's `.proto` files may import.
+/// The source of `outpost/v1/options.proto`, which applications can import from their own `.proto` files.
 pub const OPTIONS: &str = include_str!("../proto/outpost/v1/options.proto");
 
-/// `outpost.v1`: the options that an application's `.proto` files can set.
-#[allow(
-    missing_docs,
-    unreachable_pub,
-    clippy::allow_attributes_without_reason,
-    reason = "generated from the commented .proto file"
-)]
+/// Generated types for the options that applications can set in their `.proto` files (`outpost.v1`).
+#[allow(missing_docs, unreachable_pub, clippy::allow_attributes_without_reason, reason = "generated code")]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/outpost.v1.rs"));
 }

@@ -1,7 +1,7 @@
-//! Reads the options of `outpost/v1/options.proto` from descriptors.
+//! Reads the options defined in `outpost/v1/options.proto` from encoded descriptors.
 //!
-//! prost drops options that it does not know. So this file declares the few messages of `google/protobuf/descriptor.proto`
-//! that lead to Outpost's options, and those options in them.
+//! prost discards unknown options when decoding, so this module declares its own minimal subset of
+//! `google/protobuf/descriptor.proto` with Outpost's options added as regular fields.
 
 use std::collections::HashMap;
 
@@ -61,36 +61,37 @@ struct MethodOptions {
 }
 
 impl MethodOptions {
-    /// Returns the delivery that Outpost's option names, or else the one that protobuf's own option implies.
+    /// Returns the `delivery` option if it is set, and otherwise derives a value from the standard `idempotency_level`.
     fn declared_delivery(&self) -> Delivery {
         let is_idempotent = self.idempotency_level() != IdempotencyLevel::IdempotencyUnknown;
         if self.delivery.is_none() && is_idempotent { Delivery::Idempotent } else { self.delivery() }
     }
 }
 
-/// The delivery of a method's calls: what happens to a call whose answer was lost.
+/// The properties of a method that determine whether its calls can be retried and who can make them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MethodDelivery {
-    /// The option's value. A stream that asks for `DEDUPE` has `ONCE`.
+    /// Retry behavior when a response is lost. For streaming methods, `DEDUPE` is downgraded to `ONCE`.
     pub delivery: Delivery,
-    /// Whether the method takes one request and gives one response.
+    /// Whether the method is unary.
     pub unary: bool,
-    /// Whether the method takes one request, whatever it gives.
+    /// Whether the method takes a single request, meaning that it is unary or server-streaming.
     pub single_request: bool,
-    /// Whether the calls of clients are refused.
+    /// Whether calls from external clients are rejected.
     pub internal: bool,
 }
 
-/// Returns the delivery of each method of a service, by path: `/shop.v1.Cart/Add`. `descriptors` is an encoded
-/// `FileDescriptorSet`, which may hold other services too.
+/// Returns the delivery options for each method of `service`, keyed by method path, such as `/shop.v1.Cart/Add`.
+///
+/// `descriptors` is an encoded `FileDescriptorSet`, which may also contain other services.
 ///
 /// # Errors
-/// Bytes that are no such set.
+/// Returns an error if `descriptors` is not a valid `FileDescriptorSet`.
 pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, MethodDelivery>, DecodeError> {
     let read = |method: Method| {
         let options = method.options.unwrap_or_default();
         let unary = !method.client_streaming && !method.server_streaming;
-        // The answers of streams can't be kept. `outpost-build` refuses this option for them, but other compilers do not.
+        // Streaming calls cannot be deduplicated. `outpost-build` rejects that combination, but other compilers don't.
         let delivery =
             Some(options.declared_delivery()).filter(|it| unary || *it != Delivery::Dedupe).unwrap_or_default();
         let internal = options.internal || options.subscribe || options.retired;
@@ -100,10 +101,10 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
     Ok(methods(descriptors, service)?.into_iter().map(read).collect())
 }
 
-/// Returns each event that a method of a service subscribes to, by its full name, with the path of that method.
+/// Returns the event subscriptions of `service`, as pairs of fully qualified event name and method path.
 ///
 /// # Errors
-/// It fails as [`deliveries`] does.
+/// Returns an error if `descriptors` is not a valid `FileDescriptorSet`.
 pub fn subscriptions(descriptors: &[u8], service: &str) -> Result<Vec<(String, String)>, DecodeError> {
     let mut methods = methods(descriptors, service)?;
     methods.retain(|method| method.options.as_ref().is_some_and(|options| options.subscribe && !options.retired));
@@ -114,7 +115,7 @@ pub fn subscriptions(descriptors: &[u8], service: &str) -> Result<Vec<(String, S
 /// Returns the paths of a service's retired methods.
 ///
 /// # Errors
-/// It fails as [`deliveries`] does.
+/// Returns an error if `descriptors` is not a valid `FileDescriptorSet`.
 pub fn retired(descriptors: &[u8], service: &str) -> Result<Vec<String>, DecodeError> {
     let mut methods = methods(descriptors, service)?;
     methods.retain(|method| method.options.as_ref().is_some_and(|options| options.retired));
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn standard_option_counts_unless_ours_says_otherwise() {
+    fn idempotency_level_applies_unless_delivery_is_set() {
         let of = |level: IdempotencyLevel, delivery: Option<Delivery>| {
             MethodOptions {
                 idempotency_level: level.into(),
@@ -179,7 +180,7 @@ mod tests {
         assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Dedupe)), Delivery::Dedupe);
     }
 
-    /// The option's number is written twice: in this file, and in the file that applications import.
+    /// The option's field number is duplicated between this module and `options.proto`, and the two must agree.
     #[test]
     fn option_number_matches_the_published_file() {
         let file = include_str!("../proto/outpost/v1/options.proto");

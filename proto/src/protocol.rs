@@ -1,13 +1,15 @@
-//! Defines the protocol level: what a node's version of Outpost writes to the log, gossips and sends to other nodes.
+//! The protocol level, a version number covering all data that a node writes to the log, gossips or sends to other
+//! nodes.
 //!
-//! A release raises the level if the release before it would misread something that it writes. It then still reads all that
-//! the level before it writes, and writes what is new only once each registered node has the new level.
+//! A release must raise the level if it writes anything that the previous release would misinterpret. It must still be
+//! able to read everything written at the previous level, and must not use the new format until every registered node
+//! has been upgraded.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The protocol level of a node. The levels in one cluster differ by one at most.
+/// The protocol level of a node. Levels within a cluster may differ by at most one.
 ///
 /// ```
 /// use outpost_proto::protocol::ProtocolLevel;
@@ -20,10 +22,10 @@ use serde::{Deserialize, Serialize};
 pub struct ProtocolLevel(pub u32);
 
 impl ProtocolLevel {
-    /// The level of this version of Outpost.
+    /// The protocol level of this version of Outpost.
     pub const CURRENT: Self = Self(1);
 
-    /// Returns whether nodes of the two levels can be in one cluster.
+    /// Returns `true` if nodes at these two levels can be members of the same cluster.
     #[must_use]
     pub const fn works_with(self, other: Self) -> bool {
         self.0.abs_diff(other.0) <= 1

@@ -1,31 +1,32 @@
-//! Reads from descriptors how the calls of a method find their shard.
+//! Uses a method's descriptor to determine how its calls are routed to shards.
 //!
-//! `outpost-build` compiles this file too, through a link. So a handle and a node never read different keys.
+//! This file is also compiled into `outpost-build` through a symlink, which guarantees that generated handles and nodes
+//! agree on the key.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MethodDescriptor, Value};
 
-/// The way in which the calls of a method find their shard.
+/// The strategy for routing a method's calls to shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Routing {
-    /// The request has a key, at this path of fields: `owner.id`.
+    /// Calls are routed by the request field at the given path, such as `owner.id`.
     Key(String),
-    /// Any shard can answer.
+    /// Any shard can handle the call.
     Any,
-    /// All shards answer, and their streams are merged.
+    /// Every shard handles the call, and the response streams are merged.
     Each,
 }
 
-/// Returns the value of the option with this full name, if it is set.
+/// Returns the value of the custom option with the given fully qualified name, if it is set.
 #[must_use]
 pub fn option(options: &DynamicMessage, name: &str) -> Option<Value> {
     options.extensions().find(|(extension, _)| extension.full_name() == name).map(|(_, value)| value.clone())
 }
 
 impl Routing {
-    /// Returns the routing that the options of a method declare, or else those of its service.
+    /// Returns the routing declared by a method's options, falling back to the `key` option of its service.
     ///
     /// # Errors
-    /// The options contradict each other. The text is for people.
+    /// Returns an error message if the method sets both `method_key` and `keyless`.
     pub fn declared(method: &MethodDescriptor) -> Result<Option<Self>, String> {
         let key = |options, name| Some(Self::Key(option(&options, name)?.as_str()?.to_owned()));
         let keyless = match option(&method.options(), "outpost.v1.keyless") {
@@ -34,33 +35,38 @@ impl Routing {
             _ => None,
         };
         match (key(method.options(), "outpost.v1.method_key"), keyless) {
-            (Some(_), Some(_)) => Err(format!("method `{}` has `method_key` and `keyless`; remove one", method.name())),
+            (Some(_), Some(_)) => Err(format!("method `{}` cannot set both `method_key` and `keyless`", method.name())),
             (own, keyless) => Ok(own.or(keyless).or_else(|| key(method.parent_service().options(), "outpost.v1.key"))),
         }
     }
 
-    /// Checks that a method can be routed so. Returns the fields that lead to its key, if it has one.
+    /// Validates this routing for `method`, and returns the path of fields to its key (empty for keyless methods).
     ///
     /// # Errors
-    /// A text for people, with the remedy.
+    /// Returns an error message with a suggested fix if the key is invalid or the routing is not supported by the
+    /// method.
     pub fn fields(&self, method: &MethodDescriptor) -> Result<Vec<FieldDescriptor>, String> {
         let name = method.name();
         match self {
             Self::Key(path) => key_fields(method, path).map_err(|problem| {
                 format!(
-                    "method `{name}` has no key `{path}`: {problem}; give the method `option (outpost.v1.method_key) = \
-                     \"FIELD\";`, or `option (outpost.v1.keyless) = ANY;` or `EACH`"
+                    "method `{name}` has an invalid key `{path}`: {problem}; set `option (outpost.v1.method_key) = \
+                     \"FIELD\";` on the method, or set `option (outpost.v1.keyless)` to `ANY` or `EACH`"
                 )
             }),
             Self::Each if method.is_client_streaming() || !method.is_server_streaming() => {
-                Err(format!("method `{name}` can't ask each shard: it must take one request, and return a stream"))
+                Err(format!("method `{name}` must take a single request and return a stream to use `keyless = EACH`"))
             }
-            Self::Each | Self::Any if option(&method.options(), "outpost.v1.resume").is_some() => {
-                Err(format!("method `{name}` has no key, so no one shard could resume its stream; remove `resume`"))
-            }
-            // 2 is DEDUPE.
+            Self::Each | Self::Any if option(&method.options(), "outpost.v1.resume").is_some() => Err(format!(
+                "method `{name}` cannot use `resume` because it has no key to identify the shard to resume from; \
+                     remove the option"
+            )),
+            // 2 is the value of `Delivery.DEDUPE`.
             Self::Any if option(&method.options(), "outpost.v1.delivery") == Some(Value::EnumNumber(2)) => {
-                Err(format!("method `{name}` has no key, so a second call may reach another shard; remove DEDUPE"))
+                Err(format!(
+                    "method `{name}` cannot use DEDUPE because it has no key, so a retry could reach a different \
+                     shard; remove the option"
+                ))
             }
             Self::Any | Self::Each => Ok(Vec::new()),
         }
@@ -71,22 +77,24 @@ fn key_fields(method: &MethodDescriptor, path: &str) -> Result<Vec<FieldDescript
     let mut kind = Kind::Message(method.input());
     let mut fields = Vec::new();
     for name in path.split('.') {
-        let Kind::Message(message) = kind else { return Err(format!("the field before `{name}` is no message")) };
+        let Kind::Message(message) = kind else {
+            return Err(format!("cannot access `{name}` because its parent field is not a message"));
+        };
         let field = message.get_field_by_name(name).ok_or_else(|| {
             let names: Vec<String> = message.fields().map(|field| field.name().to_owned()).collect();
-            format!("message `{}` has the fields [{}]", message.full_name(), names.join(", "))
+            format!("field not found in message `{}` (available fields: [{}])", message.full_name(), names.join(", "))
         })?;
-        // proto3 represents an optional field as a oneof that nobody wrote.
+        // proto3 represents an `optional` field as a synthetic oneof, which doesn't count here.
         let in_oneof = field.containing_oneof().is_some() && !field.field_descriptor_proto().proto3_optional();
         if field.is_list() || field.is_map() || field.is_group() || in_oneof {
-            return Err(format!("`{}` is repeated, a group, or in a oneof", field.full_name()));
+            return Err(format!("field `{}` is repeated, a group or part of a oneof", field.full_name()));
         }
         kind = field.kind();
         fields.push(field);
     }
     match kind {
         Kind::Message(_) | Kind::Double | Kind::Float => {
-            Err("a key is an integer, string, bytes, bool or enum".to_owned())
+            Err("the key field must be an integer, string, bytes, bool or enum".to_owned())
         }
         _ => Ok(fields),
     }

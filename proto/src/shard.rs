@@ -1,7 +1,9 @@
-//! Keys, their hashes, and the ranges of hashes that shards own. All nodes and tools must agree on these for ever.
+//! Shard keys, key hashing and hash ranges.
+//!
+//! The mapping from keys to hashes must never change, because stored data and all nodes and tools depend on it.
 //!
 //! ```text
-//! user_id = "ada" ─▶ key ─ XXH3, upper 16 bits ─▶ hash ─▶ the shard whose range has the hash
+//! user_id = "ada" ─▶ key ─ XXH3, upper 16 bits ─▶ hash ─▶ shard whose range contains the hash
 //! ```
 
 use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
@@ -11,20 +13,22 @@ use twox_hash::XxHash3_64;
 
 use crate::admin::v1::{Cluster, ClusterModule};
 
-/// The most shards of one module.
+/// Maximum number of shards per module.
 pub const MAX_SHARDS: u16 = 1024;
-/// The most bytes of a key.
+/// Maximum length of a key, in bytes.
 pub const MAX_KEY: usize = 1024;
-/// The most bytes of a key that needs no allocation.
-const INLINE: usize = 22;
+/// Maximum length of a key that is stored inline, chosen so that a [`Key`] fits in 24 bytes.
+const MAX_INLINE_LEN: usize = 22;
 
-/// A value that can be a key. A number counts as its decimal digits, and a bool as `true` or `false`. So a key keeps
-/// its shard when its field gets a wider type, and people can type each key.
+/// A value that can be used as a shard or entity key.
+///
+/// Integers are converted to their decimal representation, and booleans to `true` or `false`. This means that widening
+/// an integer field does not change which shard a key maps to, and that keys can be typed on a command line.
 pub trait AsKey {
-    /// Calls `read` with the bytes of the key.
+    /// Calls `read` with the key's byte representation.
     fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T;
 
-    /// Returns the hash that decides the key's shard: the upper 16 bits of XXH3-64 with seed 0.
+    /// Returns the hash used to select the key's shard, which is the upper 16 bits of XXH3-64 with a seed of 0.
     #[inline]
     fn key_hash(&self) -> u16 {
         self.with_bytes(|bytes| (XxHash3_64::oneshot(bytes) >> 48) as u16)
@@ -48,29 +52,32 @@ as_key!([u8], Vec<u8>, prost::bytes::Bytes => |bytes| bytes);
 as_key!(i32, i64, u32, u64 => |number| itoa::Buffer::new().format(*number).as_bytes());
 as_key!(bool => |flag| if *flag { b"true" } else { b"false" });
 
-/// The key of an entity. Cheap to clone. `Display` escapes a key that is no UTF-8, so store [`Key::as_bytes`].
+/// The key of an entity.
+///
+/// Cloning a `Key` is cheap. The `Display` implementation escapes keys that are not valid UTF-8, so use
+/// [`Key::as_bytes`] when persisting a key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(KeyBytes);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum KeyBytes {
-    Inline([u8; INLINE], u8),
+    Inline([u8; MAX_INLINE_LEN], u8),
     Shared(Arc<[u8]>),
 }
 
 impl Key {
-    /// Returns the key of a value.
+    /// Creates a key from a value.
     #[inline]
     pub fn new(value: &(impl AsKey + ?Sized)) -> Self {
         value.with_bytes(|bytes| {
-            let mut inline = [0; INLINE];
+            let mut inline = [0; MAX_INLINE_LEN];
             let Some(used) = inline.get_mut(..bytes.len()) else { return Self(KeyBytes::Shared(bytes.into())) };
             used.copy_from_slice(bytes);
             Self(KeyBytes::Inline(inline, bytes.len() as u8))
         })
     }
 
-    /// Returns the bytes of the key.
+    /// Returns the key as a byte slice.
     #[inline]
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
@@ -96,7 +103,9 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The hashes of the keys that one shard owns. Never empty. Written in hexadecimal: `1100-11ff`.
+/// A non-empty, inclusive range of key hashes owned by a shard.
+///
+/// Ranges are formatted in hexadecimal, as in `1100-11ff`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HashRange {
@@ -105,40 +114,40 @@ pub struct HashRange {
 }
 
 impl HashRange {
-    /// The range of a module that is not sharded.
+    /// The range containing every hash, which is used for unsharded modules.
     pub const ALL: Self = Self { first: 0, last: u16::MAX };
 
-    /// Returns the range of a single hash.
+    /// Creates a range containing only `hash`.
     #[must_use]
     pub fn of(hash: u16) -> Self {
         Self { first: hash, last: hash }
     }
 
-    /// Returns the lowest hash.
+    /// Returns the lowest hash in the range.
     #[must_use]
     pub fn first(self) -> u16 {
         self.first
     }
 
-    /// Returns the highest hash.
+    /// Returns the highest hash in the range.
     #[must_use]
     pub fn last(self) -> u16 {
         self.last
     }
 
-    /// Returns the number of hashes.
+    /// Returns the number of hashes in the range.
     #[inline]
     #[must_use]
     pub fn size(self) -> u32 {
         u32::from(self.last - self.first) + 1
     }
 
-    /// Returns whether a key belongs to this range.
+    /// Returns `true` if the hash of `key` falls within this range.
     pub fn contains(self, key: &(impl AsKey + ?Sized)) -> bool {
         self.overlaps(Self::of(key.key_hash()))
     }
 
-    /// Returns whether two ranges share a hash.
+    /// Returns `true` if the two ranges have at least one hash in common.
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
@@ -150,14 +159,20 @@ impl HashRange {
         Self { first: self.first.min(other.first), last: self.last.max(other.last) }
     }
 
-    /// Divides the range into `count` ranges, or into single hashes if it has fewer. Their sizes differ by one at most.
+    /// Divides the range into `count` subranges whose sizes differ by at most one.
+    ///
+    /// If the range contains fewer than `count` hashes, each hash becomes a separate subrange.
     pub fn divide(self, count: u16) -> impl Iterator<Item = Self> {
         let count = u32::from(count).min(self.size());
+        // Round up so that the boundaries agree with `index_of`, which rounds down.
         let start = move |index: u32| u32::from(self.first) + (index * self.size()).div_ceil(count);
         (0..count).map(move |index| Self { first: start(index) as u16, last: (start(index + 1) - 1) as u16 })
     }
 
-    /// Returns which of the `count` ranges of [`HashRange::divide`] is nearest to a hash.
+    /// Returns the index of the subrange that contains `hash` when this range is [divided](HashRange::divide) `count`
+    /// ways.
+    ///
+    /// A hash outside of this range is clamped to the nearest end.
     #[inline]
     #[must_use]
     pub fn index_of(self, hash: u16, count: usize) -> usize {
@@ -171,9 +186,9 @@ impl fmt::Display for HashRange {
     }
 }
 
-/// A text that is no range of hashes.
+/// Error returned when parsing a [`HashRange`] fails.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no range of hashes; a range reads 1100-11ff")]
+#[error("invalid hash range `{0}`: expected two hexadecimal bounds, such as 1100-11ff")]
 pub struct ParseRangeError(String);
 
 impl FromStr for HashRange {
@@ -202,14 +217,14 @@ impl From<HashRange> for String {
 }
 
 impl Cluster {
-    /// Returns all that has a place of its own: each shard, and each module without shards.
+    /// Returns an iterator over the units of placement, that is, all shards and all unsharded modules.
     pub fn placed(&self) -> impl Iterator<Item = &ClusterModule> {
         self.modules
             .iter()
             .flat_map(|module| if module.shards.is_empty() { std::slice::from_ref(module) } else { &module.shards })
     }
 
-    /// Returns the module or the shard of this name.
+    /// Returns the module or shard with the given name.
     #[must_use]
     pub fn module(&self, name: &str) -> Option<&ClusterModule> {
         self.modules.iter().chain(self.placed()).find(|module| module.name == name)
@@ -217,7 +232,7 @@ impl Cluster {
 }
 
 impl ClusterModule {
-    /// Returns the names of the shards on a node.
+    /// Returns the names of this module's shards that are hosted on `node`.
     pub fn shards_on(&self, node: &str) -> impl Iterator<Item = &str> {
         self.shards
             .iter()
@@ -225,7 +240,7 @@ impl ClusterModule {
             .map(|shard| &*shard.name)
     }
 
-    /// Returns the shard that owns a key. A module without shards owns all keys.
+    /// Returns the shard that owns `key`, or the module itself if it is not sharded.
     pub fn shard_of(&self, key: &(impl AsKey + ?Sized)) -> &Self {
         self.shards
             .iter()
@@ -234,7 +249,7 @@ impl ClusterModule {
     }
 }
 
-/// Lists modules and shards for people, with runs of shards as one: `cart/0-84,90.1, orders`.
+/// Formats a list of module and shard names, collapsing consecutive shards into ranges, as in `cart/0-84,90.1, orders`.
 pub fn abbreviate<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let mut modules: BTreeMap<&str, Vec<Vec<u32>>> = BTreeMap::new();
     for name in names {
@@ -261,7 +276,8 @@ pub fn abbreviate<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 mod tests {
     use super::*;
 
-    /// The values come from the reference implementation of XXH3. Other values would give stored keys other shards.
+    /// The expected values come from the XXH3 reference implementation. Changing them would remap stored keys to
+    /// different shards.
     #[test]
     fn hashes_never_change() {
         assert_eq!(["ada".key_hash(), (-42_i32).key_hash(), true.key_hash()], [0x691d, 0x72a2, 0x40bb]);
@@ -281,8 +297,8 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_keys_keep_their_bytes() {
-        for length in [0, INLINE, INLINE + 1] {
+    fn inline_and_heap_keys_preserve_their_length() {
+        for length in [0, MAX_INLINE_LEN, MAX_INLINE_LEN + 1] {
             assert_eq!(Key::new(&vec![0_u8; length]).as_bytes().len(), length);
         }
         assert_eq!(size_of::<Key>(), 24);

@@ -1,25 +1,26 @@
-//! Renders lists, tables, numbers and errors for people.
+//! Helpers for formatting lists, tables, numbers and errors in human-readable output.
 
 use comfy_table::{Table, presets};
 
 use crate::id::ModuleName;
 
-/// Joins the names of modules with arrows: `cart -> pricing -> cart`.
+/// Joins module names with arrows, as in `cart -> pricing -> cart`.
 pub fn chain(modules: &[ModuleName]) -> String {
     modules.iter().map(ModuleName::as_str).collect::<Vec<_>>().join(" -> ")
 }
 
-/// Joins errors, each on a line of its own.
+/// Formats a list of errors with one error per line.
 pub fn lines<E: std::fmt::Display>(errors: &[E]) -> String {
     errors.iter().map(E::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// Renders an error and its causes on one line: `can't open the store: no such file`.
+/// Formats an error and its chain of sources on a single line, as in `failed to open the store: no such file`.
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
         let more = error.to_string();
+        // Many errors already include their source in their own message, so avoid repeating it.
         if !text.contains(&more) {
             text.push_str(": ");
             text.push_str(&more);
@@ -29,12 +30,12 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     text
 }
 
-/// Joins the names of modules with commas: `cart, orders`.
+/// Joins module names with commas, as in `cart, orders`.
 pub fn names<'a>(modules: impl IntoIterator<Item = &'a ModuleName>) -> String {
     modules.into_iter().map(ModuleName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Formats a table without lines, so that other tools can parse it.
+/// Formats a table without borders, so that it is easy to process with other tools.
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
@@ -46,9 +47,12 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
     text
 }
 
-/// Formats a rate: `0`, `0.3`, `4,100`.
+/// Formats a rate with one decimal place if it is small, and with thousands separators otherwise, as in `0.3` or
+/// `4,100`.
 pub fn rate(rate: f64) -> String {
+    // Values from 9.95 up would be rounded to `10.0`, so they are formatted as integers.
     if rate > 0.0 && rate < 9.95 {
+        // Never round a nonzero rate down to `0.0`.
         return format!("{:.1}", rate.max(0.1));
     }
     let mut digits = (rate.round() as u64).to_string();
@@ -58,7 +62,7 @@ pub fn rate(rate: f64) -> String {
     digits
 }
 
-/// Formats seconds with few digits: `400 us`, `2.5 ms`, `12 s`.
+/// Formats a duration given in seconds using a suitable unit, as in `400 us`, `2.5 ms` or `12 s`.
 pub fn seconds(seconds: f64) -> String {
     match seconds {
         ..0.001 => format!("{} us", rate(seconds * 1e6)),

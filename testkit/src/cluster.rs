@@ -1,4 +1,4 @@
-//! Controls a running test cluster: its modules, its nodes and its network.
+//! Methods for controlling the modules, nodes and network of a running test cluster.
 
 use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 
@@ -16,26 +16,29 @@ use crate::{
     },
     connection,
     network::Network,
-    view::{self, serves, shown},
-    wait::{LIMIT, until},
+    view::{self, format_view, serving_hosts},
+    wait::{WAIT_TIMEOUT, until},
 };
 
-/// A running cluster. Dropping this value ends all nodes, and deletes their data.
+/// A running test cluster, created by [`Setup::start`].
 ///
-/// Each method that takes the name of a node panics if that node does not run. Each wait panics after 30 seconds, with its
-/// reason and the last view of the cluster.
+/// Dropping the cluster terminates all of its nodes and deletes their data.
+///
+/// # Panics
+/// Methods that take a node name panic if that node is not running. Methods that wait for a condition panic after 30
+/// seconds, with a message that includes the condition and the last observed cluster state.
 pub struct TestCluster {
     pub(crate) app: Box<dyn Fn(&str) -> App + Send + Sync>,
     pub(crate) setup: Setup,
     pub(crate) nodes: BTreeMap<String, RunningNode>,
-    /// The nodes that a view may still show as hosts.
+    /// Nodes that were killed but may still appear as hosts in the cluster view.
     pub(crate) killed: Vec<String>,
     pub(crate) network: Option<Network>,
     pub(crate) ports: Vec<Port>,
     pub(crate) store: TestStore,
     pub(crate) dir: TempDir,
-    /// The milliseconds by which the clock was turned ahead.
-    pub(crate) turned: tokio::sync::watch::Sender<u64>,
+    /// Number of milliseconds by which the cluster clock has been advanced.
+    pub(crate) clock_offset_ms: tokio::sync::watch::Sender<u64>,
 }
 
 pub(crate) struct RunningNode {
@@ -49,37 +52,37 @@ impl fmt::Debug for TestCluster {
     }
 }
 
-/// Calls.
+/// Methods for making calls.
 impl TestCluster {
-    /// Returns a handle on a node. Its calls begin at that node, and reach the module wherever it is.
+    /// Returns a service handle whose calls originate on `node` and are routed to wherever the module is running.
     ///
     /// # Panics
-    /// When no module serves the handle's service.
+    /// Panics if no module provides the handle's service.
     #[must_use]
     pub fn handle<H: Handle>(&self, node: &str) -> H {
         self.node(node).handle().unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Returns a connection to a node's ingress, for a stock tonic client.
+    /// Returns a channel to a node's ingress, for use with a regular tonic client.
     #[must_use]
     pub fn client(&self, node: &str) -> Channel {
         connection(self.node(node).ingress_address())
     }
 
-    /// Returns a client of a node's admin API.
+    /// Returns a client for a node's admin API.
     #[must_use]
     pub fn admin(&self, node: &str) -> AdminClient<Channel> {
         self.running(node).admin.clone()
     }
 
-    /// Returns a client of the admin API, at the node that reaches most others.
+    /// Returns an admin API client connected to a node in the largest network partition.
     #[must_use]
     pub fn any_admin(&self) -> AdminClient<Channel> {
         self.admin(self.observer())
     }
 }
 
-/// Nodes and their network.
+/// Methods for managing nodes and the network.
 impl TestCluster {
     /// Returns the names of the running nodes.
     #[must_use]
@@ -87,55 +90,60 @@ impl TestCluster {
         self.nodes.keys().cloned().collect()
     }
 
-    /// Returns a node.
+    /// Returns the node with the given name.
     #[must_use]
     pub fn node(&self, name: &str) -> &Node {
         &self.running(name).node
     }
 
-    /// Returns the temporary folder of the cluster.
+    /// Returns the path of the cluster's temporary directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Returns the way from all nodes to their store.
+    /// Returns the cluster's store, which can be used to inject faults.
     #[must_use]
     pub fn store(&self) -> &TestStore {
         &self.store
     }
 
-    /// Stops a node as SIGTERM does: the node hands its modules over, and lets calls finish.
+    /// Shuts down a node gracefully, as if it had received SIGTERM. The node hands off its modules and lets in-flight
+    /// calls finish.
     pub async fn stop(&mut self, node: &str) -> StopReport {
         self.take_node(node).stop().await
     }
 
-    /// Ends a node as a crash does. [`Self::restart`] brings it back.
+    /// Terminates a node abruptly to simulate a crash. Use [`Self::restart`] to start it again.
     pub fn kill(&mut self, node: &str) {
         drop(self.take_node(node));
         self.killed.push(node.to_owned());
     }
 
-    /// Removes a node from this value, for a test that ends the node by itself.
+    /// Takes ownership of a running node, so that the test can shut it down manually.
     pub fn take_node(&mut self, node: &str) -> Node {
+        // Called for its panic message, which lists the running nodes.
         self.running(node);
-        self.nodes.remove(node).expect("it runs").node
+        self.nodes.remove(node).expect("checked above that the node is running").node
     }
 
-    /// Cuts the network between two nodes, in both directions. The test still reaches both nodes.
+    /// Partitions two nodes from each other in both directions. The test itself can still reach both nodes.
     pub fn partition(&self, a: &str, b: &str) {
-        assert!(!std::ptr::eq(self.running(a), self.running(b)), "a cut needs two nodes, and got {a} twice");
-        self.network.as_ref().expect("a cut needs a setup with relays").cut(a, b);
+        assert!(!std::ptr::eq(self.running(a), self.running(b)), "cannot partition node `{a}` from itself");
+        self.network
+            .as_ref()
+            .expect("cannot partition a cluster that was set up with `without_relays`")
+            .partition(a, b);
     }
 
-    /// Cuts the network between a node and each other running node.
+    /// Partitions a node from all other running nodes.
     pub fn isolate(&self, node: &str) {
         for other in self.nodes.keys().filter(|other| *other != node) {
             self.partition(node, other);
         }
     }
 
-    /// Ends all cuts.
+    /// Heals all network partitions.
     pub fn heal(&self) {
         if let Some(network) = &self.network {
             network.heal();
@@ -143,130 +151,153 @@ impl TestCluster {
     }
 
     fn running(&self, name: &str) -> &RunningNode {
-        self.nodes.get(name).unwrap_or_else(|| panic!("{name} does not run; the nodes are {:?}", self.node_names()))
+        self.nodes
+            .get(name)
+            .unwrap_or_else(|| panic!("node `{name}` is not running (running nodes: {:?})", self.node_names()))
     }
 
-    /// Returns the running nodes that a node reaches, and the node itself.
+    /// Returns the running nodes that are reachable from `node`, including `node` itself.
     fn peers<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a String> {
-        self.nodes.keys().filter(move |other| !self.is_cut(node, other))
+        self.nodes.keys().filter(move |other| !self.is_partitioned(node, other))
     }
 
-    fn is_cut(&self, a: &str, b: &str) -> bool {
-        self.network.as_ref().is_some_and(|network| network.is_cut(a, b))
+    fn is_partitioned(&self, a: &str, b: &str) -> bool {
+        self.network.as_ref().is_some_and(|network| network.is_partitioned(a, b))
     }
 
-    /// Returns the first of the nodes that reach most others. Its view is that of the majority.
+    /// Returns the node that can reach the most peers, preferring the first on a tie. During a partition, this node's
+    /// view represents the majority side.
     pub(crate) fn observer(&self) -> &str {
-        self.nodes.keys().min_by_key(|node| Reverse(self.peers(node).count())).expect("no node runs")
+        self.nodes
+            .keys()
+            .min_by_key(|node| Reverse(self.peers(node).count()))
+            .expect("at least one node must be running")
     }
 }
 
-/// Modules.
+/// Methods for placing and inspecting modules.
 impl TestCluster {
-    /// Moves a module, one shard, or all shards of a module. Waits until the node serves it, and returns the new epoch.
+    /// Moves a module to the node `to`, waits until that node is serving it, and returns the new epoch.
     ///
-    /// The target `"external"` takes the module out of the program, to the address in `external.MODULE.address`.
+    /// `module` can also be the name of a single shard. If it is a sharded module, all of its shards are moved.
+    ///
+    /// If `to` is `"external"`, calls are redirected to the external service configured in `external.MODULE.address`.
     ///
     /// # Panics
-    /// When the move is refused or given up. The message has the reason.
+    /// Panics if the move is rejected or aborted. The panic message includes the reason.
     pub async fn move_module(&self, module: &str, to: &str) -> u64 {
         if to != TARGET {
             self.running(to);
         }
-        self.wait_until(&format!("{module} to be at rest"), |view| at_rest(view, module).map(drop)).await;
-        // A node that has just started is refused for a moment, and so is a shard that moves for another reason.
+        self.wait_until(&format!("`{module}` to be serving with no move in progress"), |view| {
+            stable_module(view, module).map(drop)
+        })
+        .await;
+        // Retry, because the move is briefly rejected if the target has only just started or if a shard is already
+        // moving for another reason.
         let begin = async || self.start_move(module, to).await.map_err(|status| status.message().to_owned());
-        let index = until(&format!("the move of {module} to {to} to begin"), begin).await.index;
-        let has_ended = |view: &Cluster| match at_rest(view, module)? {
-            _ if view.index < index => Err(format!("the view lacks entry {index}")),
-            ended if ended.kind == "replicated" => Err("it is not exclusive yet".to_owned()),
+        let index = until(&format!("the move of `{module}` to `{to}` to start"), begin).await.index;
+        let has_ended = |view: &Cluster| match stable_module(view, module)? {
+            // An older view could show the module as stable only because the move has not started there yet.
+            _ if view.index < index => Err(format!("log entry {index} has not been applied yet")),
+            ended if ended.kind == "replicated" => Err("the module is still replicated".to_owned()),
             ended => Ok(ended.clone()),
         };
-        let ended = self.wait_until(&format!("the move of {module} to {to} to end"), has_ended).await;
+        let ended = self.wait_until(&format!("the move of `{module}` to `{to}` to finish"), has_ended).await;
         let is_there = if to == TARGET { ended.kind == TARGET } else { ended.hosts.iter().any(|host| host.node == to) };
-        assert!(is_there, "{module} has not moved to {to}: {:#?}", self.events(module).await);
+        assert!(is_there, "failed to move `{module}` to `{to}`; events: {:#?}", self.events(module).await);
         ended.epoch
     }
 
-    /// Requests a move, and does not wait for its end.
+    /// Starts a move without waiting for it to finish.
     ///
     /// # Errors
-    /// Errors of the admin API.
+    /// Returns an error if the admin API rejects the request.
     pub async fn start_move(&self, module: &str, to: &str) -> Result<Changed, Status> {
         let request = MoveRequest { module: module.to_owned(), node: to.to_owned(), ..MoveRequest::default() };
         self.any_admin().r#move(request).await.map(tonic::Response::into_inner)
     }
 
-    /// Waits until one node serves a module, and the other nodes know it. Returns that node. After a kill or a cut, this
-    /// method waits for the take-over.
+    /// Waits until a module is served by exactly one node and all reachable nodes agree on it, then returns that node's
+    /// name.
+    ///
+    /// If the previous host was killed or partitioned away, this waits for the failover to complete.
     pub async fn host_of(&self, module: &str) -> String {
         let host = self.hosts_of(module, 1).await.remove(0);
         for node in self.peers(self.observer()) {
-            let is_known = |view: &Cluster| match serves(view, module, 1)? {
+            let is_known = |view: &Cluster| match serving_hosts(view, module, 1)? {
                 hosts if hosts == [host.as_str()] => Ok(()),
-                hosts => Err(format!("{module} is on {hosts:?}")),
+                hosts => Err(format!("`{module}` is hosted on {hosts:?}")),
             };
-            self.wait_until_at(node, &format!("each node to see {module} on {host}"), is_known).await;
+            self.wait_until_at(node, &format!("all nodes to see `{module}` on `{host}`"), is_known).await;
         }
         host
     }
 
-    /// Waits until `count` nodes serve a module. Returns these nodes.
+    /// Waits until a module is served by exactly `count` nodes, and returns their names.
     pub async fn hosts_of(&self, module: &str, count: usize) -> Vec<String> {
-        let is_lost = |host: &String| self.killed.contains(host) || self.is_cut(self.observer(), host);
-        let are_served = |view: &Cluster| match serves(view, module, count)? {
-            hosts if hosts.iter().any(is_lost) => Err(format!("{module} is still on {hosts:?}")),
+        let is_lost = |host: &String| self.killed.contains(host) || self.is_partitioned(self.observer(), host);
+        let are_served = |view: &Cluster| match serving_hosts(view, module, count)? {
+            hosts if hosts.iter().any(is_lost) => Err(format!("`{module}` is still hosted on {hosts:?}")),
             hosts => Ok(hosts),
         };
-        self.wait_until(&format!("{module} to have {count} serving hosts"), are_served).await
+        self.wait_until(&format!("`{module}` to have {count} serving hosts"), are_served).await
     }
 
-    /// Returns a node that does not host a module.
+    /// Returns the name of a node that does not host `module`.
     ///
     /// # Panics
-    /// When the host is the only node.
+    /// Panics if the module's host is the only running node.
     pub async fn node_without(&self, module: &str) -> String {
         let host = self.host_of(module).await;
-        self.node_names().into_iter().find(|name| *name != host).unwrap_or_else(|| panic!("only {host} runs"))
+        self.node_names()
+            .into_iter()
+            .find(|name| *name != host)
+            .unwrap_or_else(|| panic!("`{host}` is the only running node"))
     }
 
-    /// Applies a placement document in TOML, and waits until the cluster has made each change that follows from it.
+    /// Applies a TOML placement document and waits until all resulting changes have completed.
     ///
     /// # Panics
-    /// When the document is refused. The message has its faults.
+    /// Panics if the document is rejected. The panic message lists the errors.
     pub async fn apply(&self, text: &str) {
-        self.try_apply(text).await.unwrap_or_else(|status| panic!("the placement is refused: {}", status.message()));
-        let is_carried_out = async || {
+        self.try_apply(text).await.unwrap_or_else(|status| panic!("failed to apply placement: {}", status.message()));
+        let is_applied = async || {
             let plan = self.any_admin().plan(PlanRequest { document: Some(document(text)) }).await;
             let changes = plan.map_err(|status| status.to_string())?.into_inner().changes;
-            changes.is_empty().then_some(()).ok_or_else(|| format!("{changes:?} are left"))
+            changes.is_empty().then_some(()).ok_or_else(|| format!("pending changes: {changes:?}"))
         };
-        until("the placement to be carried out", is_carried_out).await;
-        let none_moves = |view: &Cluster| match view.modules.iter().find(|module| !module.moving_to.is_empty()) {
-            Some(module) => Err(format!("{} is on its way to {}", module.name, module.moving_to)),
+        until("the placement to take effect", is_applied).await;
+        let no_moves_pending = |view: &Cluster| match view.modules.iter().find(|module| !module.moving_to.is_empty()) {
+            Some(module) => Err(format!("`{}` is moving to `{}`", module.name, module.moving_to)),
             None => Ok(()),
         };
-        self.wait_until("the moves of the placement to end", none_moves).await;
+        self.wait_until("all moves to finish", no_moves_pending).await;
     }
 
-    /// Applies a placement document, and does not wait for its changes.
+    /// Applies a TOML placement document without waiting for the resulting changes.
     ///
     /// # Errors
-    /// Errors of the admin API.
+    /// Returns an error if the admin API rejects the document.
     pub async fn try_apply(&self, text: &str) -> Result<Changed, Status> {
         let request =
             ApplyRequest { document: Some(document(text)), author: "tester".to_owned(), ..ApplyRequest::default() };
         self.any_admin().apply(request).await.map(tonic::Response::into_inner)
     }
 
-    /// Returns the events of a module, as pairs of kind and text.
+    /// Returns the cluster log events for a module, as `(kind, text)` pairs.
     ///
     /// # Panics
-    /// When the node does not answer.
+    /// Panics if the admin API request fails.
     pub async fn events(&self, module: &str) -> Vec<(String, String)> {
-        let mut stream = self.any_admin().events(EventsRequest::default()).await.expect("events").into_inner();
+        let mut stream = self
+            .any_admin()
+            .events(EventsRequest::default())
+            .await
+            .expect("failed to request cluster events")
+            .into_inner();
         let mut events = Vec::new();
-        while let Some(event) = stream.message().await.expect("events") {
+        while let Some(event) = stream.message().await.expect("failed to read cluster events") {
             if event.module == module {
                 events.push((event.kind, event.text));
             }
@@ -275,36 +306,42 @@ impl TestCluster {
     }
 }
 
-/// Waits.
+/// Methods for waiting on the cluster state.
 impl TestCluster {
-    /// Waits until the majority's view of the cluster satisfies `check`. The error of `check` says what is missing.
+    /// Waits until `check` succeeds for the cluster view seen by the majority of nodes, and returns its result.
+    ///
+    /// `reason` describes the expected condition, and an error from `check` should describe what is still missing. Both
+    /// are included in the panic message if the wait times out.
     pub async fn wait_until<T>(&self, reason: &str, check: impl Fn(&Cluster) -> Result<T, String>) -> T {
         self.wait_until_at(self.observer(), reason, check).await
     }
 
-    /// Waits until the view of this node satisfies `check`.
+    /// Waits until `check` succeeds for the given node's view of the cluster, and returns its result.
     ///
     /// # Panics
-    /// After 30 seconds. The message has the reason and the last view.
+    /// Panics after 30 seconds. The panic message includes `reason` and the last observed view.
     pub async fn wait_until_at<T>(&self, node: &str, reason: &str, check: impl Fn(&Cluster) -> Result<T, String>) -> T {
-        let given_up_at = Instant::now() + LIMIT;
-        let mut views = self.admin(node).watch(WatchRequest {}).await.expect("the node is watched").into_inner();
-        let mut last = "no view came".to_owned();
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let mut views =
+            self.admin(node).watch(WatchRequest {}).await.expect("failed to watch the cluster").into_inner();
+        let mut last = "no view received".to_owned();
         loop {
-            match timeout_at(given_up_at, views.message()).await {
+            match timeout_at(deadline, views.message()).await {
                 Ok(Ok(Some(view))) => match check(&view) {
                     Ok(found) => return found,
-                    Err(missing) => last = format!("{missing}\n{}", shown(&view)),
+                    Err(missing) => last = format!("{missing}\n{}", format_view(&view)),
                 },
-                Ok(end) => panic!("waited for {reason} at {node}; its view ended: {end:?}; last seen: {last}"),
-                Err(_) => panic!("waited for {reason} at {node}; last seen: {last}"),
+                Ok(end) => {
+                    panic!("watch stream on `{node}` closed while waiting for {reason}: {end:?}; last state: {last}")
+                }
+                Err(_) => panic!("timed out waiting for {reason} (on node `{node}`); last state: {last}"),
             }
         }
     }
 
-    /// Returns the current view of a node.
+    /// Returns a node's current view of the cluster.
     pub async fn view_at(&self, node: &str) -> Cluster {
-        self.wait_until_at(node, "a view", |view| Ok(view.clone())).await
+        self.wait_until_at(node, "a cluster view", |view| Ok(view.clone())).await
     }
 }
 
@@ -312,10 +349,10 @@ fn document(text: &str) -> Document {
     Document { text: text.to_owned(), format: "toml".to_owned(), name: "test.toml".to_owned() }
 }
 
-/// Returns a module that serves, while no part of it moves.
-fn at_rest<'a>(view: &'a Cluster, name: &str) -> Result<&'a ClusterModule, String> {
+/// Returns the module if it is serving and neither it nor any of its shards is moving.
+fn stable_module<'a>(view: &'a Cluster, name: &str) -> Result<&'a ClusterModule, String> {
     match view::module(view, name)? {
         module if matches!(&*module.state, "serving" | "impaired") && module.active_move.is_none() => Ok(module),
-        module => Err(format!("{name} is {}", module.state)),
+        module => Err(format!("`{name}` is {}", module.state)),
     }
 }

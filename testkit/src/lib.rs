@@ -1,9 +1,9 @@
-//! Tests an Outpost program on a cluster in the test's own process.
+//! Utilities for testing an Outpost application on an in-process cluster.
 //!
 //! ```
 //! # use outpost_docs::{app, v1::{CounterHandle, Name}};
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), tonic::Status> {
-//! // `app` is the function that returns your program's `App`.
+//! // `app` is the function that builds your application's `App`.
 //! let cluster = outpost_testkit::nodes(3).start(app).await;
 //! let counter: CounterHandle = cluster.handle("n1");
 //! counter.add(Name { name: "ada".into() }).await?;
@@ -12,11 +12,13 @@
 //! # Ok(()) }
 //! ```
 //!
-//! - [`nodes`] begins a [`Setup`]: settings, [fakes](Setup::fake), and [calls through the codec](Setup::encode_all_calls).
-//! - [`TestCluster`] moves modules, kills nodes, and cuts the network. [`TestStore`] fails or slows the store.
-//! - [`until`] and [`within`] wait. A wait that fails panics with its reason, and with what it saw last.
+//! - [`nodes`] creates a [`Setup`], which you can use to change settings, install [fakes](Setup::fake) or [force
+//!   serialization](Setup::encode_all_calls) of all calls.
+//! - [`TestCluster`] can move modules, kill nodes and partition the network. [`TestStore`] injects store failures and
+//!   latency.
+//! - [`until`] and [`within`] wait for a condition, and panic with a descriptive message if they time out.
 //!
-//! The nodes are real, and talk over loopback. `RUST_LOG=info` shows their logs.
+//! The cluster consists of real nodes that communicate over loopback. Set `RUST_LOG=info` to see their logs.
 
 mod cluster;
 mod network;

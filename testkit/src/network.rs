@@ -1,9 +1,10 @@
-//! Stands between the nodes, so that a test can cut the network.
+//! Proxies the traffic between nodes so that tests can simulate network partitions.
 //!
 //! ```text
-//! node ═▶ relay, one for each connection ═▶ node        gossip: the receiver drops what comes across a cut
+//! node ═▶ relay (one per connection) ═▶ node        gossip across a partition is dropped by the receiver
 //! ```
-//! A cut is silent, as a real one is. An open connection stalls, and continues after the cut has healed.
+//!
+//! As with a real partition, open connections are not reset. They stall, and resume once the partition heals.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-use outpost::testing::Switch;
+use outpost::testing::NetworkSwitch;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -22,100 +23,101 @@ use tokio::{
     time::timeout,
 };
 
-use crate::wait::LIMIT;
+use crate::wait::WAIT_TIMEOUT;
 
-/// The network of a cluster. Dropping this value ends all relays.
+/// The simulated network of a test cluster. Dropping it shuts down all relays.
 pub(crate) struct Network {
-    links: watch::Sender<Links>,
-    /// The relays have a thread of their own. A module that blocks the test's thread must not cost a lease.
+    links: watch::Sender<Topology>,
+    /// Dedicated runtime for the relays, so that a module blocking the test's thread cannot cause a lease to expire.
     relays: Option<Runtime>,
 }
 
 #[derive(Debug, Default)]
-struct Links {
+struct Topology {
     nodes: BTreeMap<SocketAddr, String>,
-    /// Each cut, in both directions.
-    cuts: BTreeSet<(String, String)>,
+    /// Partitioned pairs of nodes. Each pair is stored in both orders.
+    partitions: BTreeSet<(String, String)>,
 }
 
-impl Links {
-    fn is_cut(&self, from: &str, to: &str) -> bool {
-        self.cuts.contains(&(from.to_owned(), to.to_owned()))
+impl Topology {
+    fn is_partitioned(&self, from: &str, to: &str) -> bool {
+        self.partitions.contains(&(from.to_owned(), to.to_owned()))
     }
 }
 
 impl Network {
     pub(crate) fn new() -> Self {
         let relays = Builder::new_multi_thread().worker_threads(1).thread_name("relays").enable_all().build();
-        Self { links: watch::Sender::default(), relays: Some(relays.expect("a thread for the network")) }
+        Self { links: watch::Sender::default(), relays: Some(relays.expect("failed to start the relay runtime")) }
     }
 
-    /// Returns the switch of a node that listens at this address.
-    pub(crate) fn plug(&self, node: &str, address: SocketAddr) -> Arc<dyn Switch> {
+    /// Registers a node that listens on `address`, and returns the switch that it should connect through.
+    pub(crate) fn attach(&self, node: &str, address: SocketAddr) -> Arc<dyn NetworkSwitch> {
         self.links.send_modify(|links| drop(links.nodes.insert(address, node.to_owned())));
-        let relays = self.relays.as_ref().expect("only a drop takes it").handle().clone();
-        Arc::new(Plug { node: node.to_owned(), links: self.links.subscribe(), relays })
+        let relays = self.relays.as_ref().expect("the runtime is only taken on drop").handle().clone();
+        Arc::new(NodeEndpoint { node: node.to_owned(), links: self.links.subscribe(), relays })
     }
 
-    pub(crate) fn cut(&self, a: &str, b: &str) {
+    pub(crate) fn partition(&self, a: &str, b: &str) {
         let both = [(a, b), (b, a)].map(|(from, to)| (from.to_owned(), to.to_owned()));
-        self.links.send_modify(|links| links.cuts.extend(both));
+        self.links.send_modify(|links| links.partitions.extend(both));
     }
 
     pub(crate) fn heal(&self) {
-        self.links.send_modify(|links| links.cuts.clear());
+        self.links.send_modify(|links| links.partitions.clear());
     }
 
-    pub(crate) fn is_cut(&self, a: &str, b: &str) -> bool {
-        self.links.borrow().is_cut(a, b)
+    pub(crate) fn is_partitioned(&self, a: &str, b: &str) -> bool {
+        self.links.borrow().is_partitioned(a, b)
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // A plain drop would block, which tokio forbids within a test's runtime.
+        // Dropping a runtime blocks, which tokio doesn't allow from within the test's own runtime.
         if let Some(relays) = self.relays.take() {
             relays.shutdown_background();
         }
     }
 }
 
-/// The end of the network at one node.
+/// A single node's connection to the simulated network.
 #[derive(Debug, Clone)]
-struct Plug {
+struct NodeEndpoint {
     node: String,
-    links: watch::Receiver<Links>,
+    links: watch::Receiver<Topology>,
     relays: Handle,
 }
 
-impl Switch for Plug {
+impl NetworkSwitch for NodeEndpoint {
     fn connect(&self, to: SocketAddr) -> io::Result<SocketAddr> {
-        if !self.hears(to) {
+        if !self.accepts_gossip_from(to) {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
-        // The far end comes first, so that a dead node refuses the connection.
-        let far = net::TcpStream::connect_timeout(&to, LIMIT)?;
+        // Connect to the destination first, so that the caller gets a connection error if that node is down.
+        let upstream = net::TcpStream::connect_timeout(&to, WAIT_TIMEOUT)?;
         let listener = net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
-        self.relays.spawn(self.clone().relay(listener, far, to));
+        self.relays.spawn(self.clone().relay(listener, upstream, to));
         Ok(address)
     }
 
-    fn hears(&self, from: SocketAddr) -> bool {
+    fn accepts_gossip_from(&self, from: SocketAddr) -> bool {
         let links = self.links.borrow();
-        !links.nodes.get(&from).is_some_and(|other| links.is_cut(&self.node, other))
+        !links.nodes.get(&from).is_some_and(|other| links.is_partitioned(&self.node, other))
     }
 }
 
-impl Plug {
-    async fn relay(mut self, listener: net::TcpListener, far: net::TcpStream, to: SocketAddr) -> io::Result<()> {
-        listener.set_nonblocking(true).and(far.set_nonblocking(true))?;
-        let (mut near, _) = timeout(LIMIT, TcpListener::from_std(listener)?.accept()).await??;
-        let mut far = TcpStream::from_std(far)?;
-        near.set_nodelay(true).and(far.set_nodelay(true))?;
-        let mut copying = pin!(copy_bidirectional(&mut near, &mut far));
+impl NodeEndpoint {
+    async fn relay(mut self, listener: net::TcpListener, upstream: net::TcpStream, to: SocketAddr) -> io::Result<()> {
+        listener.set_nonblocking(true).and(upstream.set_nonblocking(true))?;
+        let (mut downstream, _) = timeout(WAIT_TIMEOUT, TcpListener::from_std(listener)?.accept()).await??;
+        let mut upstream = TcpStream::from_std(upstream)?;
+        downstream.set_nodelay(true).and(upstream.set_nodelay(true))?;
+        let mut copying = pin!(copy_bidirectional(&mut downstream, &mut upstream));
         loop {
-            let is_open = self.hears(to);
+            // While partitioned, stop polling the copy instead of dropping it, so that buffered data isn't lost.
+            let is_open = self.accepts_gossip_from(to);
             tokio::select! {
                 biased;
                 changed = self.links.changed() => changed.map_err(io::Error::other)?,

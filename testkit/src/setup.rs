@@ -1,39 +1,41 @@
-//! Describes a cluster before it starts.
+//! Configuration for a test cluster.
 
 use std::{fmt, net::SocketAddr, path::Path, sync::Arc};
 
 use outpost::{App, ConfigSources, ServiceSet, testing};
 use tonic::transport::Channel;
 
-type Edit = Arc<dyn Fn(&mut App) + Send + Sync>;
-type Configure = Arc<dyn Fn(&str, &Path, ConfigSources) -> ConfigSources + Send + Sync>;
+type AppHook = Arc<dyn Fn(&mut App) + Send + Sync>;
+type ConfigHook = Arc<dyn Fn(&str, &Path, ConfigSources) -> ConfigSources + Send + Sync>;
 
-/// The description of a test cluster. [`nodes`] begins one, and [`Setup::start`] ends it.
+/// A builder for a test cluster. Create one with [`nodes`], and launch the cluster with [`Setup::start`].
 #[derive(Clone)]
 #[must_use]
 pub struct Setup {
     pub(crate) nodes: usize,
     pub(crate) voters: usize,
     pub(crate) is_relayed: bool,
-    /// The key and the value of each setting, and the node that it is for. A later one wins.
+    /// Settings as `(key, value, node)`, where a `node` of `None` applies to all nodes. Later entries take precedence.
     settings: Vec<(String, String, Option<String>)>,
-    pub(crate) edits: Vec<Edit>,
+    pub(crate) app_hooks: Vec<AppHook>,
     pub(crate) encodes: bool,
-    configure: Option<Configure>,
+    configure: Option<ConfigHook>,
     pub(crate) connect_admin: Arc<dyn Fn(SocketAddr) -> Channel + Send + Sync>,
 }
 
-/// Begins the setup of a cluster with the nodes `n1`, `n2` and so on.
+/// Creates a [`Setup`] for a cluster of `count` nodes, named `n1`, `n2` and so on.
 ///
-/// From three nodes on, the cluster survives the loss of any one node. The settings suit a test: modules move only when the
-/// test asks for it, a lost node is replaced within seconds, calls wait for that, and all nodes share one store.
+/// A cluster of three or more nodes tolerates the loss of any single node.
+///
+/// The default settings are tuned for tests. Automatic rebalancing is disabled, failover takes only a few seconds,
+/// calls wait long enough to ride out a failover, and all nodes share a single store.
 pub fn nodes(count: usize) -> Setup {
     let setup = Setup {
         nodes: count,
         voters: if count < 3 { 1 } else { 3 },
         is_relayed: true,
         settings: Vec::new(),
-        edits: Vec::new(),
+        app_hooks: Vec::new(),
         encodes: false,
         configure: None,
         connect_admin: Arc::new(connection),
@@ -48,67 +50,79 @@ pub fn nodes(count: usize) -> Setup {
 }
 
 impl Setup {
-    /// Changes a setting of every node, such as `modules.cart.max_lines`, or a variable of OpenTelemetry.
+    /// Sets a configuration value on all nodes.
     ///
-    /// `{dir}` in the value stands for a temporary folder that all nodes share.
+    /// `key` is either a setting such as `modules.cart.max_lines` or an `OTEL_*` environment variable. Any `{dir}` in
+    /// `value` is replaced with the path of a temporary directory shared by all nodes.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         self = self.unset(key);
+        // Insert before the per-node settings, so that those take precedence regardless of call order.
         self.settings
             .insert(self.settings.partition_point(|(.., node)| node.is_none()), (key.into(), value.into(), None));
         self
     }
 
-    /// Changes a setting of one node, such as `node.labels.gpu`.
+    /// Sets a configuration value, such as `node.labels.gpu`, on a single node.
     pub fn set_on(mut self, node: &str, key: &str, value: &str) -> Self {
         self.settings.push((key.to_owned(), value.to_owned(), Some(node.to_owned())));
         self
     }
 
-    /// Gives a setting the default that it has in production.
+    /// Resets a cluster-wide setting to its production default.
     pub fn unset(mut self, key: &str) -> Self {
         self.settings.retain(|(known, _, node)| known != key || node.is_some());
         self
     }
 
-    /// Replaces a module by any value that implements its service's trait: `.fake(PaymentServer::new(Declines))`.
+    /// Replaces a module with a fake implementation of its services, as in `.fake(PaymentServer::new(Declines))`.
     ///
-    /// All nodes share that one value, so the test can keep an `Arc` into it. A fake has no shards, and survives each fault.
-    /// The start panics if no module has exactly these services.
+    /// All nodes share the same fake, so a test can inspect it through an `Arc`. A fake is never sharded and is not
+    /// affected by injected faults.
+    ///
+    /// Starting the cluster will panic if no module provides exactly this set of services.
     pub fn fake(mut self, servers: impl ServiceSet + Clone + Sync) -> Self {
         let fake = move |app: &mut App| testing::fake(app, servers.clone()).unwrap_or_else(|error| panic!("{error}"));
-        self.edits.push(Arc::new(fake));
+        self.app_hooks.push(Arc::new(fake));
         self
     }
 
-    /// Replaces the resource of a type, which `App::provide` would build, by a value that all nodes share.
+    /// Overrides the resource of type `T` registered with `App::provide`. All nodes share the given value.
     ///
-    /// The start panics if the program provides no resource of this type.
+    /// Starting the cluster will panic if the application does not provide a resource of this type.
     pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         let value = Arc::new(value);
         let provide =
             move |app: &mut App| testing::provide(app, Arc::clone(&value)).unwrap_or_else(|error| panic!("{error}"));
-        self.edits.push(Arc::new(provide));
+        self.app_hooks.push(Arc::new(provide));
         self
     }
 
-    /// Sends each call through the codec, even within a node. So a test on one node finds what would fail between two, such
-    /// as a message that is too large.
+    /// Serializes every call, even if the caller and callee are on the same node.
+    ///
+    /// This lets a single-node test catch errors that would otherwise only occur between nodes, such as oversized
+    /// messages.
     pub fn encode_all_calls(self) -> Self {
         Self { encodes: true, ..self }
     }
 
-    /// Lets the first `voters` nodes begin the cluster together: 1, 3 or 5.
+    /// Sets the number of nodes that bootstrap the cluster as its initial voters. Must be 1, 3 or 5.
     pub fn voters(self, voters: usize) -> Self {
         Self { voters, ..self }
     }
 
-    /// Connects the nodes without the relays that a [cut](crate::TestCluster::partition) needs, for measurements.
+    /// Connects nodes directly instead of through relays.
+    ///
+    /// This removes the relay overhead from benchmarks, but [partitions](crate::TestCluster::partition) cannot be
+    /// simulated.
     pub fn without_relays(self) -> Self {
         Self { is_relayed: false, ..self }
     }
 
-    /// Prepares the nodes for certificates. `configure` gets the name of a node that starts, the cluster's temporary folder,
-    /// and the node's settings. `connect_admin` connects as an operator.
+    /// Installs hooks for running the cluster with TLS certificates.
+    ///
+    /// `configure` is called whenever a node starts. It receives the node's name, the cluster's temporary directory and
+    /// the node's configuration, and returns the updated configuration. `connect_admin` is called to connect to a
+    /// node's admin API with operator credentials.
     pub fn with_trust(
         self,
         configure: impl Fn(&str, &Path, ConfigSources) -> ConfigSources + Send + Sync + 'static,
@@ -117,7 +131,7 @@ impl Setup {
         Self { configure: Some(Arc::new(configure)), connect_admin: Arc::new(connect_admin), ..self }
     }
 
-    /// Adds this setup to the settings that the cluster gives a node.
+    /// Applies this setup's hooks and settings on top of a node's base configuration.
     pub(crate) fn complete(&self, mut sources: ConfigSources, node: &str, dir: &Path) -> ConfigSources {
         if let Some(configure) = &self.configure {
             sources = configure(node, dir, sources);
@@ -140,8 +154,8 @@ impl fmt::Debug for Setup {
     }
 }
 
-/// Returns a connection without TLS that opens at its first use.
+/// Creates a plaintext channel to `address` that connects lazily on first use.
 #[must_use]
 pub fn connection(address: SocketAddr) -> Channel {
-    Channel::from_shared(format!("http://{address}")).expect("an address is a URI").connect_lazy()
+    Channel::from_shared(format!("http://{address}")).expect("a socket address always forms a valid URI").connect_lazy()
 }

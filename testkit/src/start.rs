@@ -12,22 +12,24 @@ use crate::{
     admin::{Cluster, admin_client::AdminClient},
     cluster::RunningNode,
     network::Network,
-    wait::{LIMIT, within},
+    wait::{WAIT_TIMEOUT, within},
 };
 
 impl Setup {
-    /// Starts the cluster, and waits until each node knows all others. `app` builds the program, once for each node.
+    /// Starts the cluster and waits until every node sees all nodes as ready.
+    ///
+    /// `app` is called to build the application each time a node starts.
     ///
     /// # Panics
-    /// When a node does not start. The message has the node's error.
+    /// Panics with the node's error if any node fails to start.
     pub async fn start(self, app: impl Fn() -> App + Send + Sync + 'static) -> TestCluster {
         self.start_each(move |_| app()).await
     }
 
-    /// Starts the cluster like [`Self::start`]. `app` gets the node's name, so that nodes can differ.
+    /// Like [`Self::start`], but passes the node's name to `app` so that nodes can run different applications.
     ///
     /// # Panics
-    /// When a node does not start.
+    /// Panics with the node's error if any node fails to start.
     pub async fn start_each(self, app: impl Fn(&str) -> App + Send + Sync + 'static) -> TestCluster {
         self.begin(Box::new(app)).await
     }
@@ -35,9 +37,9 @@ impl Setup {
     async fn begin(self, app: Box<dyn Fn(&str) -> App + Send + Sync>) -> TestCluster {
         let count = self.nodes;
         let voters = self.voters;
-        assert!((1..=count).contains(&voters), "a cluster of {count} nodes can't begin with {voters} voters");
+        assert!((1..=count).contains(&voters), "cannot start a cluster of {count} nodes with {voters} voters");
         if let Ok(filter) = EnvFilter::try_from_default_env() {
-            // The call fails if the process has a logger already.
+            // Ignore the error, which only means that a global subscriber has already been installed.
             let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
         }
         let mut cluster = TestCluster {
@@ -47,11 +49,13 @@ impl Setup {
             network: self.is_relayed.then(Network::new),
             ports: Vec::new(),
             store: TestStore::default(),
-            turned: tokio::sync::watch::Sender::default(),
-            dir: tempfile::tempdir().expect("a temporary folder for the nodes' data"),
+            clock_offset_ms: tokio::sync::watch::Sender::default(),
+            dir: tempfile::tempdir().expect("failed to create a temporary data directory"),
             setup: self,
         };
         let names: Vec<String> = (1..=count).map(|index| format!("n{index}")).collect();
+        // Multiple initial voters must start together to form a quorum. A single voter can create the cluster by
+        // itself.
         let (first, later) = names.split_at(if voters > 1 { voters } else { 0 });
         cluster.start_together(first).await;
         for name in later {
@@ -62,76 +66,79 @@ impl Setup {
                 let ready = view.nodes.iter().filter(|node| node.state == "ready").count();
                 (ready == count).then_some(()).ok_or_else(|| format!("{ready} nodes are ready"))
             };
-            cluster.wait_until_at(name, "every node to know all", all_ready).await;
+            cluster.wait_until_at(name, "all nodes to be ready", all_ready).await;
         }
         cluster
     }
 }
 
 impl TestCluster {
-    /// Starts another node, with any name.
+    /// Starts an additional node with the given name.
     ///
     /// # Panics
-    /// When the node does not start.
+    /// Panics if the node fails to start.
     pub async fn add(&mut self, name: &str) {
-        self.try_add(name).await.unwrap_or_else(|error| panic!("{name} did not start: {error}"));
+        self.try_add(name).await.unwrap_or_else(|error| panic!("node `{name}` failed to start: {error}"));
     }
 
-    /// Starts another node, for a test that expects a refusal.
+    /// Starts an additional node, returning an error instead of panicking if it fails to start.
     ///
     /// # Errors
-    /// Errors of [`App::start`].
+    /// Returns any error from [`App::start`].
     ///
     /// # Panics
-    /// When the node runs already, or finds no cluster within 30 seconds.
+    /// Panics if the node is already running, or if it does not join the cluster within 30 seconds.
     pub async fn try_add(&mut self, name: &str) -> Result<(), StartError> {
-        assert!(!self.nodes.contains_key(name), "{name} runs already");
+        assert!(!self.nodes.contains_key(name), "node `{name}` is already running");
         let address = self.network.is_some().then(|| self.reserve());
         let sources = self.sources_with(name, address, &self.addresses());
-        let reason = format!("{name} to join; most voters must run and reach it");
+        let reason = format!("node `{name}` to join (a majority of voters must be running and able to reach it)");
         let node = within(&reason, self.program(name, address).start(&sources)).await?;
-        self.put(name, node);
+        self.insert_node(name, node);
         Ok(())
     }
 
-    /// Starts a node again with the data that it left, after a kill or a stop.
+    /// Restarts a node that was killed or stopped, using its existing data directory.
     ///
     /// # Panics
-    /// When the node does not start.
+    /// Panics if the node fails to start.
     pub async fn restart(&mut self, name: &str) {
-        let given_up_at = Instant::now() + LIMIT;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Err(error) = self.try_add(name).await {
-            // The threads of a killed node may hold its data directory, or its placement log, for a moment.
-            let is_held = error.to_string().contains("by another process") && Instant::now() < given_up_at;
-            assert!(is_held, "{name} did not start: {error}");
+            // A killed node's threads may briefly hold on to the lock on its data directory or placement log, so retry.
+            let is_locked = error.to_string().contains("by another process") && Instant::now() < deadline;
+            assert!(is_locked, "node `{name}` failed to start: {error}");
             sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// Changes a setting of the nodes that start from now on, as [`Setup::set`] does for the first ones.
+    /// Sets a configuration value for nodes started after this call. See [`Setup::set`] for details.
     pub fn set(&mut self, key: &str, value: &str) {
         self.setup = self.setup.clone().set(key, value);
     }
 
-    /// Returns the settings of a node, for a test that starts the node by itself.
+    /// Returns the configuration for a node, so that a test can start the node manually.
     #[must_use]
     pub fn sources(&self, name: &str) -> ConfigSources {
         self.sources_with(name, None, &self.addresses())
     }
 
-    /// Starts the first voters. Each needs the addresses of the others before any of them runs.
+    /// Starts the initial voters concurrently. Their addresses are reserved up front so that they can be used as seeds.
     async fn start_together(&mut self, names: &[String]) {
         let addresses: Vec<SocketAddr> = names.iter().map(|_| self.reserve()).collect();
         let starts = names.iter().zip(&addresses).map(|(name, address)| {
             let sources =
                 self.sources_with(name, Some(*address), &addresses).set("cluster.initial_voters", &list(names));
             let program = self.program(name, Some(*address));
-            // The panic can't wait for the other nodes, since they wait for this one.
-            async move { program.start(&sources).await.unwrap_or_else(|error| panic!("{name} did not start: {error}")) }
+            // Panic inside the future rather than after the join, because the other voters would wait for this node
+            // forever.
+            async move {
+                program.start(&sources).await.unwrap_or_else(|error| panic!("node `{name}` failed to start: {error}"))
+            }
         });
-        let started = within("the first voters to start", join_all(starts.collect::<Vec<_>>())).await;
+        let started = within("the initial voters to start", join_all(starts.collect::<Vec<_>>())).await;
         for (name, node) in names.iter().zip(started) {
-            self.put(name, node);
+            self.insert_node(name, node);
         }
     }
 
@@ -145,16 +152,16 @@ impl TestCluster {
 
     fn program(&self, name: &str, address: Option<SocketAddr>) -> App {
         let mut app = (self.app)(name);
-        for edit in self.setup.edits.iter() {
+        for edit in self.setup.app_hooks.iter() {
             edit(&mut app);
         }
         testing::set_store_faults(&mut app, Arc::clone(&self.store.0));
-        testing::set_clock_turned(&mut app, self.turned.clone());
+        testing::set_clock_offset(&mut app, self.clock_offset_ms.clone());
         if self.setup.encodes {
             testing::encode_all_calls(&mut app);
         }
         if let Some((network, address)) = self.network.as_ref().zip(address) {
-            testing::set_switch(&mut app, network.plug(name, address));
+            testing::set_switch(&mut app, network.attach(name, address));
         }
         app
     }
@@ -169,8 +176,8 @@ impl TestCluster {
         self.setup.complete(sources, name, self.dir())
     }
 
-    fn put(&mut self, name: &str, node: Node) {
-        let address = node.admin_address().expect("the test kit needs the admin API");
+    fn insert_node(&mut self, name: &str, node: Node) {
+        let address = node.admin_address().expect("the test kit requires the admin API to be enabled");
         self.killed.retain(|killed| killed != name);
         self.nodes.insert(
             name.to_owned(),
@@ -179,7 +186,7 @@ impl TestCluster {
     }
 }
 
-/// Writes a list in TOML.
+/// Formats `items` as a TOML array of strings.
 fn list(items: &[impl ToString]) -> String {
     format!("{:?}", items.iter().map(ToString::to_string).collect::<Vec<_>>())
 }

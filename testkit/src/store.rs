@@ -1,13 +1,15 @@
-//! Lets a test fail and slow the store of its cluster.
+//! Fault injection for a test cluster's store.
 
 use std::{sync::Arc, time::Duration};
 
 use outpost::testing::StoreFaults;
 use parking_lot::Mutex;
 
-/// The way from all nodes to their store. [`TestCluster::store`](crate::TestCluster::store) returns it.
+/// A handle for injecting faults into the store shared by all nodes. Returned by
+/// [`TestCluster::store`](crate::TestCluster::store).
 ///
-/// The store is a file of SQLite in the cluster's folder, so it outlives each kill and restart.
+/// The store is an SQLite database in the cluster's temporary directory, so its data survives node crashes and
+/// restarts.
 ///
 /// ```ignore
 /// cluster.store().fail();
@@ -18,17 +20,17 @@ use parking_lot::Mutex;
 pub struct TestStore(pub(crate) Arc<Mutex<StoreFaults>>);
 
 impl TestStore {
-    /// Fails each request from now on. Calls wait for `store.timeout`, and then fail too.
+    /// Makes all subsequent store requests fail. Calls that need the store will fail after `store.timeout`.
     pub fn fail(&self) {
         self.0.lock().is_down = true;
     }
 
-    /// Delays each request from now on.
+    /// Adds `delay` to all subsequent store requests.
     pub fn slow(&self, delay: Duration) {
         self.0.lock().delay = delay;
     }
 
-    /// Ends both faults. A node that has given its store up tries it again within a second.
+    /// Clears any injected failure and delay. Nodes that consider the store unreachable will retry within a second.
     pub fn heal(&self) {
         *self.0.lock() = StoreFaults::default();
     }

@@ -1,4 +1,4 @@
-//! Turns the clock of a test cluster, and waits for the work that is due.
+//! Methods for advancing a test cluster's clock and waiting for pending deliveries.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,27 +8,28 @@ use crate::{
     wait::until,
 };
 
-/// A retry that is due within this time happens in real time. A later one waits for [`TestCluster::advance`].
-const SOON_MS: u64 = 1000;
+/// Maximum time to wait for a pending retry, in milliseconds. Retries that are due later require
+/// [`TestCluster::advance`].
+const IDLE_HORIZON_MS: u64 = 1000;
 
-/// Time.
+/// Methods for controlling time.
 impl TestCluster {
-    /// Returns the cluster's time, as modules get it from `Context::now`.
+    /// Returns the cluster's current time, as seen by modules through `Context::now`.
     #[must_use]
     pub fn now(&self) -> SystemTime {
-        #[expect(clippy::disallowed_methods, reason = "the nodes of a test have the real clock")]
+        #[expect(clippy::disallowed_methods, reason = "the cluster clock is an offset from the system clock")]
         let real = SystemTime::now();
-        real + Duration::from_millis(*self.turned.borrow())
+        real + Duration::from_millis(*self.clock_offset_ms.borrow())
     }
 
-    /// Turns the clock of all nodes ahead, and waits until the cluster is [idle](TestCluster::wait_idle). The times of a periodic
-    /// reminder or of a job that it passes lead to one run, as after an outage.
+    /// Advances the clock on all nodes, then waits until the cluster is [idle](TestCluster::wait_idle).
     ///
-    /// Reminders, jobs, the backoff of deliveries and `Context::now` follow this clock. Timeouts, leases and
-    /// `SystemTime::now` do not.
+    /// This affects reminders, jobs, delivery backoff and `Context::now`, but not timeouts, leases or
+    /// `SystemTime::now`. If the clock skips several occurrences of a recurring reminder or job, they are coalesced
+    /// into a single run, as they would be after an outage.
     ///
-    /// A delivery that keeps failing gets one more attempt from each call that passes its backoff, however far the clock
-    /// moves. This tests a provider that is down for a day:
+    /// Similarly, advancing the clock past the backoff of a failing delivery triggers only one retry, no matter how far
+    /// the clock moves. For example, the following simulates a provider that is down for a day:
     ///
     /// ```ignore
     /// provider.fail();
@@ -40,30 +41,31 @@ impl TestCluster {
     /// assert_eq!(provider.mails(), 1);
     /// ```
     ///
-    /// To test a dead letter, lower `delivery.max_attempts` to 5 or less.
+    /// To test dead-letter handling, set `delivery.max_attempts` to 5 or less.
     ///
     /// # Panics
-    /// It panics as [`TestCluster::wait_idle`] does.
+    /// Panics under the same conditions as [`TestCluster::wait_idle`].
     pub async fn advance(&self, time: Duration) {
-        // A new job must know the time before the turn.
+        // Wait first, so that a newly registered job observes the time before the jump and doesn't miss its run.
         self.wait_idle().await;
-        self.turned.send_modify(|turned| *turned += time.as_millis() as u64);
+        self.clock_offset_ms.send_modify(|clock_offset_ms| *clock_offset_ms += time.as_millis() as u64);
         self.wait_idle().await;
     }
 
-    /// Waits until no event, one-way call, reminder or job is running or due within a second.
+    /// Waits until no event, one-way call, reminder or job is running or due within the next second.
     ///
-    /// A delivery that keeps failing makes its first five attempts in real time. After that its backoff exceeds a second, so
-    /// the cluster is idle until [`TestCluster::advance`] moves the clock. Dead letters do not count.
+    /// The first five attempts of a failing delivery happen in real time. After that, its backoff exceeds one second,
+    /// so the cluster is considered idle until [`TestCluster::advance`] is called. Dead letters are ignored.
     ///
     /// # Panics
-    /// After 30 seconds, with the work that is left and its last error. A receiver that hangs or is missing ends like that,
-    /// since its call is always running or due.
+    /// Panics if the cluster is not idle within 30 seconds. The panic message describes the pending work and its last
+    /// error. This typically happens when a receiver hangs or is missing, because its call then stays running or due
+    /// indefinitely.
     pub async fn wait_idle(&self) {
-        // One look is not of one moment, so work may pass from a node that is asked later to one that was asked before. Two
-        // looks with the same count of deliveries rule that out (F. Mattern: Algorithms for distributed termination
-        // detection, 1987).
-        until("the end of all work that is due", async || {
+        // Polling the nodes doesn't give an atomic snapshot, so work could move from a node we haven't polled yet to
+        // one we already have. Seeing the same delivery count in two consecutive rounds rules this out (F. Mattern,
+        // "Algorithms for distributed termination detection", 1987).
+        until("the cluster to become idle", async || {
             let delivered = self.delivered_if_idle().await?;
             (self.delivered_if_idle().await? == delivered)
                 .then_some(())
@@ -72,22 +74,22 @@ impl TestCluster {
         .await;
     }
 
-    /// Returns the number of successful deliveries, or the work that is left.
+    /// Returns the number of successful deliveries if the cluster is idle, or an error describing the pending work.
     async fn delivered_if_idle(&self) -> Result<u64, String> {
         let mut admin = self.any_admin();
         let view = self.view_at(self.observer()).await;
         let program = admin.describe(DescribeRequest {}).await.map_err(|status| status.to_string())?.into_inner();
-        // The view also has the modules of earlier versions.
+        // The view may also contain modules from earlier versions of the application, which we ignore.
         for module in view.modules.iter().filter(|module| program.modules.iter().any(|it| it.name == module.name)) {
             if !matches!(&*module.state, "serving" | "impaired" | "external" | "idle") {
-                return Err(format!("{} is {}", module.name, module.state));
+                return Err(format!("`{}` is {}", module.name, module.state));
             }
         }
         let tree = admin.tree(TreeRequest::default()).await.map_err(|status| status.to_string())?.into_inner();
-        // A crash shows in the view only after a while.
+        // It takes a while for a crash to show up in the view, so also check that every host responded.
         let is_host = |node: &str| view.modules.iter().flat_map(|module| &module.hosts).any(|host| host.node == node);
-        if let Some(silent) = tree.nodes.iter().find(|node| !node.error.is_empty() && is_host(&node.name)) {
-            return Err(format!("{} does not answer: {}", silent.name, silent.error));
+        if let Some(unresponsive) = tree.nodes.iter().find(|node| !node.error.is_empty() && is_host(&node.name)) {
+            return Err(format!("node `{}` is not responding: {}", unresponsive.name, unresponsive.error));
         }
         tree.nodes.iter().flat_map(|node| &node.modules).map(delivered_if_idle).sum()
     }
@@ -95,8 +97,11 @@ impl TestCluster {
 
 fn delivered_if_idle(module: &SupervisedModule) -> Result<u64, String> {
     for Backlog { kind, target, error, next_attempt_ms, .. } in &module.backlogs {
-        if next_attempt_ms.is_some_and(|wait_ms| wait_ms < SOON_MS) {
-            return Err(format!("a {kind} of {} is due (target {target:?}, last error {error:?})", module.name));
+        if next_attempt_ms.is_some_and(|wait_ms| wait_ms < IDLE_HORIZON_MS) {
+            return Err(format!(
+                "module `{}` has a pending {kind} (target: {target:?}, last error: {error:?})",
+                module.name
+            ));
         }
     }
     Ok(module.backlogs.iter().map(|backlog| backlog.delivered).sum())

@@ -1,45 +1,46 @@
-//! Reads a node's view of the cluster, for [`TestCluster::wait_until`](crate::TestCluster::wait_until).
+//! Helpers for inspecting a cluster view, intended for use with
+//! [`TestCluster::wait_until`](crate::TestCluster::wait_until).
 
 use std::fmt::Write as _;
 
 use crate::admin::{Cluster, ClusterModule};
 
-/// Returns a module of a view.
+/// Looks up a module or shard by name.
 ///
 /// # Errors
-/// When the view has no such module.
+/// Returns an error if the view does not contain the module.
 pub fn module<'a>(view: &'a Cluster, name: &str) -> Result<&'a ClusterModule, String> {
-    view.module(name).ok_or_else(|| format!("there is no module {name}"))
+    view.module(name).ok_or_else(|| format!("module `{name}` not found"))
 }
 
-/// Returns the nodes that serve a module, if there are `count` of them and no move is under way.
+/// Returns the nodes serving a module, provided that there are exactly `count` of them and no move is in progress.
 ///
 /// # Errors
-/// The module's actual state.
-pub fn serves(view: &Cluster, name: &str, count: usize) -> Result<Vec<String>, String> {
+/// Returns a description of the module's current state if the condition is not met.
+pub fn serving_hosts(view: &Cluster, name: &str, count: usize) -> Result<Vec<String>, String> {
     let module = module(view, name)?;
     let serving = module.hosts.iter().filter(|host| host.state == "serving");
     let serving: Vec<String> = serving.map(|host| host.node.clone()).collect();
     match matches!(&*module.state, "serving" | "impaired") && serving.len() == count && module.hosts.len() == count {
         true => Ok(serving),
-        false => Err(format!("{name} is {} on {:?}", module.state, module.hosts)),
+        false => Err(format!("`{name}` is {} on {:?}", module.state, module.hosts)),
     }
 }
 
-/// Returns the node that serves an exclusive module, and the epoch.
+/// Returns the node that is serving an exclusive module, along with the module's epoch.
 ///
 /// # Errors
-/// The module's actual state.
-pub fn settled(view: &Cluster, name: &str) -> Result<(String, u64), String> {
+/// Returns a description of the module's current state if it is not being served by exactly one node.
+pub fn exclusive_host(view: &Cluster, name: &str) -> Result<(String, u64), String> {
     let module = module(view, name)?;
     match module.hosts.as_slice() {
         [host] if matches!(&*module.state, "serving" | "impaired") => Ok((host.node.clone(), module.epoch)),
-        hosts => Err(format!("{name} is {} on {hosts:?}", module.state)),
+        hosts => Err(format!("`{name}` is {} on {hosts:?}", module.state)),
     }
 }
 
-/// Formats a view for the message of a wait that failed.
-pub(crate) fn shown(view: &Cluster) -> String {
+/// Formats a view for inclusion in a timeout's panic message.
+pub(crate) fn format_view(view: &Cluster) -> String {
     let mut text = format!(
         "seen by {}: leader {:?}, index {}, placement {}, voters {:?}\n",
         view.seen_by,

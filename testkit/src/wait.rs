@@ -1,32 +1,34 @@
-//! Waits for facts. A wait that fails reports its reason and the last state.
+//! Helpers that wait for a condition and panic with a descriptive message on timeout.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time after which a wait has failed. Normal waits are far shorter.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for all waits. A passing test should never come close to it.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Calls `check` until it succeeds. Its error describes the current state.
+/// Polls `check` until it succeeds, and returns its result.
+///
+/// `reason` describes the expected condition, and an error from `check` should describe the current state.
 ///
 /// # Panics
-/// After 30 seconds. The message has the reason and the last state.
+/// Panics after 30 seconds. The panic message includes `reason` and the last error returned by `check`.
 pub async fn until<T>(reason: &str, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let given_up_at = Instant::now() + LIMIT;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        match timeout(LIMIT, check()).await {
+        match timeout(WAIT_TIMEOUT, check()).await {
             Ok(Ok(found)) => return found,
-            Ok(Err(seen)) if Instant::now() > given_up_at => panic!("waited for {reason}; last seen: {seen}"),
+            Ok(Err(seen)) if Instant::now() > deadline => panic!("timed out waiting for {reason}; last state: {seen}"),
             Ok(Err(_)) => sleep(Duration::from_millis(10)).await,
-            Err(_) => panic!("waited for {reason}; a look at it does not end"),
+            Err(_) => panic!("timed out waiting for {reason}: the check itself did not complete"),
         }
     }
 }
 
-/// Waits for a future that must end.
+/// Awaits `future` with a timeout, and returns its output.
 ///
 /// # Panics
-/// After 30 seconds. The message has the reason.
+/// Panics if the future does not complete within 30 seconds. The panic message includes `reason`.
 pub async fn within<T>(reason: &str, future: impl Future<Output = T>) -> T {
-    timeout(LIMIT, future).await.unwrap_or_else(|_| panic!("waited for {reason}; it did not come"))
+    timeout(WAIT_TIMEOUT, future).await.unwrap_or_else(|_| panic!("timed out waiting for {reason}"))
 }

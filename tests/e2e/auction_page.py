@@ -1,4 +1,4 @@
-"""Checks in Chromium that the page of the auctions example survives 502 and 503, and shows when it is not live.
+"""Uses Chromium to check that the auction page reconnects after 502 and 503 responses and shows its connection status.
 
     .ci/slow storefront
 """
@@ -31,7 +31,7 @@ def main():
         page.goto(URL)
         expect(page.get_by_role("status")).to_have_text("reconnecting")
         expect(page.locator("#price")).to_have_text("700 cents")
-        print("the auction's page reconnects after 502 and 503")
+        print("the auction page reconnects after 502 and 503")
 
 
 if __name__ == "__main__":

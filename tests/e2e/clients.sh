@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs the shop, and its clients in Python against it: one on generated stubs, one that knows only server reflection.
+# Runs the shop's two Python clients against it. One uses generated stubs, and the other uses server reflection.
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
 cargo build --quiet --bin shop
-starts shop
+start_node shop
 
 for client in shop_client reflection_client; do
   "$python" "$clients/$client.py" --target "$address"

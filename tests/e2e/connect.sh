@@ -1,18 +1,19 @@
 #!/usr/bin/env bash
-# Calls a node with Connect's official clients for Node, browsers and Python, and with clients that are generated from
-# its OpenAPI document.
-# Needs npm, Chromium, and a Python with tests/e2e/connect/requirements.txt.
+# Tests a node with the official Connect clients for Node.js, browsers and Python, and with clients generated from the
+# node's OpenAPI document.
+#
+# Requires npm, Chromium, and a Python environment with tests/e2e/connect/requirements.txt installed.
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
 cargo build --quiet --bin node --bin shop
 export TEST_APP=library
-starts node --set 'ingress.allowed_origins=["*"]'
-"$built/node" openapi >"$folder/library.json"
-"$built/shop" openapi >"$folder/shop.json"
-cp -r tests/e2e/connect/* tests/proto "$folder"
-cd "$folder"
-PATH=$(dirname "$python"):$folder/node_modules/.bin:$PATH
+start_node node --set 'ingress.allowed_origins=["*"]'
+"$built/node" openapi >"$dir/library.json"
+"$built/shop" openapi >"$dir/shop.json"
+cp -r tests/e2e/connect/* tests/proto "$dir"
+cd "$dir"
+PATH=$(dirname "$python"):$dir/node_modules/.bin:$PATH
 
 openapi-spec-validator --schema 3.1 library.json shop.json
 

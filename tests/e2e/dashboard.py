@@ -1,8 +1,8 @@
-"""Looks at a shop of three nodes with other people's software: Chromium, and OpenTelemetry's Python client and protocol.
+"""Tests the dashboard with Chromium, and tracing with the OpenTelemetry SDK, against a three-node shop.
 
     .ci/slow dashboard
-    python tests/e2e/dashboard.py --pictures docs/pictures    # also takes the pictures of the documentation
-    python tests/e2e/dashboard.py --measure 127.0.0.1:7001    # only times the pages of a cluster that runs
+    python tests/e2e/dashboard.py --pictures docs/pictures    # Also update the screenshots in the docs
+    python tests/e2e/dashboard.py --measure 127.0.0.1:7001    # Only time page loads against a running cluster
 """
 
 import argparse
@@ -34,10 +34,10 @@ LIMIT_S = 60
 expect.set_options(timeout=LIMIT_S * 1000)
 
 
-def until(reason, look):
+def until(reason, poll):
     end = time.monotonic() + LIMIT_S
-    while not (found := look()):
-        assert time.monotonic() < end, f"waited for {reason}"
+    while not (found := poll()):
+        assert time.monotonic() < end, f"timed out waiting for {reason}"
         time.sleep(0.1)
     return found
 
@@ -62,19 +62,19 @@ class Collector(trace_service_pb2_grpc.TraceServiceServicer):
 
 
 class Shop:
-    """Three nodes with certificates. Payments are slow, and only one runs at a time."""
+    """A three-node cluster with TLS, in which payments are slow and limited to one at a time."""
 
-    def __init__(self, stack, built, folder, collector):
-        self.tool, self.log = built / "outpost", folder / "log"
+    def __init__(self, stack, built, directory, collector):
+        self.cli, self.log = built / "outpost", directory / "log"
         os.environ.update(
-            OUTPOST_CONTEXTS=str(folder / "contexts.toml"),
+            OUTPOST_CONTEXTS=str(directory / "contexts.toml"),
             OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{collector.port}",
             OTEL_EXPORTER_OTLP_HEADERS="api-key=a%20b",
             OTEL_EXPORTER_OTLP_COMPRESSION="gzip",
             OTEL_BSP_SCHEDULE_DELAY="200",
         )
         settings = ["modules.payment.bank_delay_ms=40", "log.filter=info,shop::payment=debug", "log.format=json"]
-        command = [self.tool, "dev", "--dir", folder / "data", "--base-port", "27000", *(f"--set={it}" for it in settings)]
+        command = [self.cli, "dev", "--dir", directory / "data", "--base-port", "27000", *(f"--set={it}" for it in settings)]
         log = stack.enter_context(self.log.open("w"))
         self.dev = start(stack, *command, "--", built / "shop", stdin=subprocess.PIPE, stdout=log, stderr=log)
         until("three nodes", lambda: "3 ready" in self.run("status", check=False))
@@ -84,14 +84,14 @@ class Shop:
         self.ingresses = re.findall(r"127\.0\.0\.1:\d+", self.run("node", "list"))
 
     def run(self, *words, check=True, **options):
-        return subprocess.run([self.tool, *words], text=True, capture_output=True, check=check, **options).stdout
+        return subprocess.run([self.cli, *words], text=True, capture_output=True, check=check, **options).stdout
 
 
-def trace_an_order(shop, collector, folder):
-    step("the trace of a stock client goes on through the nodes")
+def trace_an_order(shop, collector, directory):
+    step("a trace from a standard client propagates across nodes")
     provider = TracerProvider()
     channel = intercept_channel(grpc.insecure_channel(shop.ingresses[0]), client_interceptor(provider))
-    calls = dict(calls_of(Stubs(folder / "stubs"), channel, "ada"))
+    calls = dict(calls_of(Stubs(directory / "stubs"), channel, "ada"))
     calls["Cart.Add"]()
     with provider.get_tracer("buyer").start_as_current_span("buy") as root:
         calls["Checkout.PlaceOrder"]()
@@ -103,15 +103,15 @@ def trace_an_order(shop, collector, folder):
     def nodes():
         return {it.value.string_value for span in spans() for it in span.attributes if it.key == "outpost.node"}
 
-    until("spans of three nodes", lambda: len(nodes()) == 3)
+    until("spans from three nodes", lambda: len(nodes()) == 3)
     bank = until("the module's own span", lambda: [span for span in spans() if span.name == "ask_bank"])[0]
-    check(bank.end_time_unix_nano - bank.start_time_unix_nano >= 40e6, "the module's own span has the bank's time")
-    line = until("the log line", lambda: re.search(r"\{.*asking the bank.*", shop.log.read_text()))[0]
-    check(json.loads(line)["trace_id"] == trace, "the log line names the trace")
+    check(bank.end_time_unix_nano - bank.start_time_unix_nano >= 40e6, "the module's span covers the bank call")
+    line = until("the log line", lambda: re.search(r"\{.*calling the bank.*", shop.log.read_text()))[0]
+    check(json.loads(line)["trace_id"] == trace, "the log line includes the trace ID")
 
 
-def open_dashboard(stack, tool, *flags):
-    dashboard = start(stack, tool, "dashboard", "--no-open", *flags, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+def open_dashboard(stack, cli, *flags):
+    dashboard = start(stack, cli, "dashboard", "--no-open", *flags, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
     browser = stack.enter_context(sync_playwright()).chromium.launch(executable_path=shutil.which("chromium"))
     return dashboard, dashboard.stdout.readline().strip(), browser.new_page(viewport={"width": 1240, "height": 760})
 
@@ -119,12 +119,12 @@ def open_dashboard(stack, tool, *flags):
 def browse(stack, shop, pictures):
     targets = [f"--target={ingress}" for ingress in shop.ingresses]
     buyers = start(stack, sys.executable, CLIENTS / "loop_client.py", *targets, stdout=subprocess.DEVNULL)
-    dashboard, url, page = open_dashboard(stack, shop.tool)
+    dashboard, url, page = open_dashboard(stack, shop.cli)
     errors, requests, main, dialog = [], [], page.get_by_role("main"), page.get_by_role("dialog")
     page.on("pageerror", lambda error: errors.append(error))
     page.on("request", lambda request: requests.append(request.url))
 
-    def picture(name, scheme="light"):
+    def screenshot(name, scheme="light"):
         page.emulate_media(color_scheme=scheme)
         if pictures:
             page.screenshot(path=pictures / f"dashboard-{name}.png")
@@ -134,89 +134,90 @@ def browse(stack, shop, pictures):
         for _ in range(count):
             page.wait_for_event("requestfinished")
 
-    step("the first page says which module is slow, where, and why")
+    step("the cluster page shows the slowest module, its host and the cause")
     page.clock.install()
     page.goto(url)
     updates(16 if pictures else 1)
     expect(page.locator("#slowest")).to_contain_text(re.compile("payment on node-3.*Payment/Charge.*concurrency = 1"))
-    check("key" not in page.url, "the address no longer has the key")
-    light = picture("cluster")
+    check("key" not in page.url, "the key is removed from the URL")
+    light = screenshot("cluster")
     page.reload()
-    expect(page.locator("#slowest"), "the key outlives a reload").to_contain_text("payment")
+    expect(page.locator("#slowest"), "the key survives a reload").to_contain_text("payment")
 
-    step("the graph, by the keyboard")
+    step("the call graph supports keyboard navigation")
     page.keyboard.press("g")
     expect(page.locator(".graph .remote", has_text="checkout → payment")).to_contain_text("/s")
     expect(page.locator(".graph .local", has_text="checkout → pricing")).to_contain_text("~")
-    check(picture("graph", "dark") != light, "the page follows the dark scheme")
+    check(screenshot("graph", "dark") != light, "the page supports dark mode")
     page.keyboard.type("/payment\n")
     expect(page.locator(".graph a")).to_have_count(2)
     page.keyboard.press("Tab")
     updates(2)
     page.keyboard.press("Enter")
 
-    step("a module, and its move")
+    step("a module can be moved from its page")
     expect(page.get_by_role("heading", level=1)).to_have_text("payment on node-3")
     expect(page.get_by_role("row", name="shop.v1.Payment/Charge")).to_contain_text(re.compile("[0-9a-f]{32}"))
-    picture("module")
+    screenshot("module")
     page.get_by_role("button", name="Move to node-2").press("Enter")
-    expect(dialog).to_contain_text("The state stays in its store")
-    check(shop.run("module", "hosts", "payment") == "node-3\n", "the plan changes nothing")
+    expect(dialog).to_contain_text("state remains in the store")
+    check(shop.run("module", "hosts", "payment") == "node-3\n", "showing the plan does not move the module")
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
-    expect(dialog).to_contain_text(re.compile("move-started.*moved.*payment is served by node-2", re.S))
+    expect(dialog).to_contain_text(re.compile("move-started.*moved.*payment is now running on node-2", re.S))
     expect(page.locator("h1")).to_have_text("payment on node-2")
-    picture("move")
+    screenshot("move")
     page.keyboard.press("Escape")
     buyers.terminate()
-    check(buyers.wait() == 0, "no call has failed")
+    check(buyers.wait() == 0, "no calls failed")
 
-    step("the backlog of a subscriber")
+    step("the module page shows subscriber backlogs")
     page.evaluate("location.hash = '#module/orders'")
     deliveries = page.locator("section", has=page.get_by_role("heading", name="Deliveries"))
     expect(deliveries).to_contain_text(re.compile("Dead letters.*call.*support", re.S))
 
-    step("events with their causes, as text")
+    step("events show their reasons with HTML escaped")
     page.keyboard.press("e")
-    expect(main).to_contain_text(re.compile("asked for in the dashboard.*<b>the bank</b> asks", re.S))
+    expect(main).to_contain_text(re.compile("requested from the dashboard.*<b>the bank</b> asks", re.S))
 
-    step("a node dies")
+    step("a killed node is reported as a problem")
     page.keyboard.press("c")
     print("k 3", file=shop.dev.stdin, flush=True)
-    expect(page.locator("section", has_text="What is wrong")).to_contain_text("node-3")
+    problems = page.locator("section", has=page.get_by_role("heading", name="Problems"))
+    expect(problems).to_contain_text("node-3")
 
-    step("a hidden page asks nothing")
+    step("a hidden page sends no requests")
     hide = "it => { Object.defineProperty(document, 'hidden', { value: it, configurable: true }); document.dispatchEvent(new Event('visibilitychange')) }"
-    page.evaluate("() => { const real = fetch; window.asked = 0; window.fetch = (...all) => (asked++, real(...all)) }")
-    until("a request of the visible page", lambda: page.evaluate("asked"))
+    page.evaluate("() => { const real = fetch; window.fetches = 0; window.fetch = (...all) => (fetches++, real(...all)) }")
+    until("a request from the visible page", lambda: page.evaluate("fetches"))
     updates(1)
     page.evaluate(hide, True)
-    asked = page.evaluate("asked")
+    fetches = page.evaluate("fetches")
     page.clock.run_for(60_000)
-    check(page.evaluate("asked") == asked, "no request in a minute of the page's clock")
+    check(page.evaluate("fetches") == fetches, "no requests in one minute of simulated time")
     dashboard.terminate()
     page.evaluate(hide, False)
-    expect(page.get_by_role("alert")).to_contain_text("No current data")
-    check(all(request.startswith(url.split("#")[0]) for request in requests), "all assets come from the tool")
-    check(not errors, f"no script has failed: {errors}")
+    expect(page.get_by_role("alert")).to_contain_text("Failed to refresh")
+    check(all(request.startswith(url.split("#")[0]) for request in requests), "all assets are served by the CLI")
+    check(not errors, f"no JavaScript errors: {errors}")
 
 
-def measure(stack, tool, node, pictures):
-    """Loads each page five times in full, without a snapshot that the tool could serve again.
+def measure(stack, cli, node, pictures):
+    """Times five full loads of each page, pausing in between so that the CLI cannot serve a cached snapshot.
 
-    The very first time includes what happens only once: the browser starts its first page, and the node connects to all others.
+    The first load includes one-time costs, such as browser startup and the node connecting to its peers.
     """
-    _, url, page = open_dashboard(stack, tool, "--node", node, "--context=none")
+    _, url, page = open_dashboard(stack, cli, "--node", node, "--context=none")
     site = url.split("#")[0]
     painted = "it => document.querySelector(it) && new Promise(done => requestAnimationFrame(() => setTimeout(done, 0, true)))"
 
     def time_to_open(address, shown):
         page.goto("about:blank")
         time.sleep(2)
-        began = time.monotonic()
+        started = time.monotonic()
         page.goto(address)
         page.wait_for_function(painted, arg=shown)
-        return time.monotonic() - began
+        return time.monotonic() - started
 
     for address, shown in [(url, "#slowest"), (f"{site}#graph", ".graph"), (f"{site}#module/echo", "main section")]:
         opened, updates = [f"{time_to_open(address, shown):.2f}" for _ in range(5)], []
@@ -226,7 +227,7 @@ def measure(stack, tool, node, pictures):
         gaps = [after - before for before, after in zip(updates, updates[1:])]
         print(
             f"{page.inner_text('h1')}: opens in {', '.join(opened)} s, "
-            f"and updates each {sum(gaps) / len(gaps):.2f} s, {max(gaps):.2f} s at most"
+            f"and updates every {sum(gaps) / len(gaps):.2f} s, {max(gaps):.2f} s at most"
         )
         if pictures:
             page.screenshot(path=pictures / f"many-{page.evaluate('location.hash').strip('#').split('/')[0]}.png")
@@ -235,16 +236,16 @@ def measure(stack, tool, node, pictures):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     built = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
-    parser.add_argument("--built", type=Path, default=built, help="the folder with `shop` and `outpost`")
+    parser.add_argument("--built", type=Path, default=built, help="directory containing the `shop` and `outpost` binaries")
     parser.add_argument("--pictures", type=Path)
     parser.add_argument("--measure", metavar="ADDRESS")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         if arguments.measure:
             return measure(stack, arguments.built / "outpost", arguments.measure, arguments.pictures)
         collector = Collector()
-        shop = Shop(stack, arguments.built, Path(folder), collector)
-        trace_an_order(shop, collector, Path(folder))
+        shop = Shop(stack, arguments.built, Path(directory), collector)
+        trace_an_order(shop, collector, Path(directory))
         browse(stack, shop, arguments.pictures)
 
 

@@ -1,9 +1,13 @@
 #!/usr/bin/env bash
-# Moves a state a thousand times under a million calls, kills fifty owners, kills whoever takes part in a move at each of
-# its steps, freezes and starves owners, and has networks fail for minutes, with the default settings; prints the figures.
-# It takes most of an hour, and wants a quiet machine and root. What failed is told at the end; above that, why, and the ends
-# of the nodes' logs, of which the whole is kept. `tests/e2e/faults.sh long::fifty` runs one of them, and
-# `MOVES=50 MINUTES=1 tests/e2e/faults.sh` makes some of them shorter.
+# Runs the long fault injection tests with default settings and prints their results. The tests move a module 1,000
+# times during a million calls, kill 50 owners, kill each participant at every step of a move, freeze and starve owners,
+# and simulate network failures lasting several minutes.
+#
+# This takes almost an hour, and requires root and an otherwise idle machine. Failures are summarized at the end, after
+# their details and the tail of each node's log. The full logs are kept on disk.
+#
+#   tests/e2e/faults.sh long::fifty           # Run a single test
+#   MOVES=50 MINUTES=1 tests/e2e/faults.sh    # Shorten some of the tests
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export TEST_NETWORK=required TEST_KEEP=1 RUST_BACKTRACE=1

@@ -1,6 +1,7 @@
-"""Makes two everyday mistakes beside `outpost dev --watch`, in the project that the tutorial has left.
+"""Checks that `outpost dev --watch` tolerates two common mistakes. Runs in the project created by the tutorial.
 
-A copy of the project starts with the same data. Then a factory begins to fail. The cluster must answer each call meanwhile.
+The first mistake is running a copy of the project, including its data directory. The second is an edit that makes a
+factory fail. No calls may fail in either case.
 """
 
 import shutil
@@ -31,13 +32,13 @@ def cluster():
 
 def start_copy(original):
     with chdir("../copy"), cluster():
-        print("the copy runs beside the original")
-    assert not any("ended by itself" in line for line in original.seen)
+        print("the copy runs alongside the original")
+    assert not any("exited unexpectedly" in line for line in original.seen)
 
 
 def break_factory(original):
     GREETER.write_text(SOURCE.replace(GOOD, BAD))
-    original.expect("so the nodes go back to build 1")
+    original.expect("rolling back to build 1")
     original.expect("build 1 is ready on 3 nodes")
     print("the build with the failing factory was rolled back")
 

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Runs three shops as one cluster, and moves six modules, four of them with state, while clients in Python use each of the
-# three. Then moves `payment` to a service in Python, and back. No call may fail. `tests/e2e/moves.sh PYTHON 100` makes 100 moves.
+# Runs a three-node shop and moves six modules (four of them stateful) while Python clients call every node. Then moves
+# `payment` to an external Python service and back. No calls may fail.
+#
+# Usage: tests/e2e/moves.sh PYTHON [MOVES]
 set -euo pipefail
 source "$(dirname "$0")/lib.sh"
 
@@ -9,79 +11,79 @@ processes=()
 finish() {
   status=$?
   kill "${processes[@]}" 2>/dev/null || true
-  if [ "$status" -ne 0 ]; then tail -n 40 "$folder"/*.log; fi
-  rm -rf "$folder"
+  if [ "$status" -ne 0 ]; then tail -n 40 "$dir"/*.log; fi
+  rm -rf "$dir"
 }
 trap finish EXIT
 
-# Below the ports that the system gives to whoever asks for any.
+# Stay below the ephemeral port range.
 base=$((20000 + $$ % 1000 * 10))
 for node in 1 2 3; do
   "$built/shop" --listen "127.0.0.1:$((base + node))" --admin-listen "127.0.0.1:$((base + 3 + node))" \
-    --set "node.name=shop-$node" --set "node.data_dir=$folder/shop-$node" --set "store.url=sqlite:$folder/store.db" \
+    --set "node.name=shop-$node" --set "node.data_dir=$dir/shop-$node" --set "store.url=sqlite:$dir/store.db" \
     --set "cluster.listen=127.0.0.1:$((base + 6 + node))" \
     --set "cluster.seeds=[\"127.0.0.1:$((base + 7))\", \"127.0.0.1:$((base + 8))\", \"127.0.0.1:$((base + 9))\"]" \
-    --set 'cluster.initial_voters=["shop-1", "shop-2", "shop-3"]' 2>"$folder/shop-$node.log" &
+    --set 'cluster.initial_voters=["shop-1", "shop-2", "shop-3"]' 2>"$dir/shop-$node.log" &
   processes+=($!)
 done
 
-"$python" "$clients/payment_service.py" --listen 127.0.0.1:0 >"$folder/payment.log" &
+"$python" "$clients/payment_service.py" --listen 127.0.0.1:0 >"$dir/payment.log" &
 payment=$!
 processes+=("$payment")
 
-for node in 1 2 3; do waits_for "$folder/shop-$node.log" ' serving application=' "shop-$node"; done
+for node in 1 2 3; do wait_for "$dir/shop-$node.log" ' serving application=' "shop-$node"; done
 
 "$python" "$clients/loop_client.py" \
   --target "127.0.0.1:$((base + 1))" --target "127.0.0.1:$((base + 2))" --target "127.0.0.1:$((base + 3))" \
-  >"$folder/client.log" &
+  >"$dir/client.log" &
 client=$!
 processes+=("$client")
-waits_for "$folder/client.log" '^calling' "the client"
+wait_for "$dir/client.log" '^calling' "the client"
 
-# The client in JavaScript runs where NODE_PATH has its packages.
+# The JavaScript client only runs if its packages are available in NODE_PATH.
 if [ -n "${NODE_PATH:-}" ] && [ -d "$NODE_PATH/@grpc" ]; then
   node "$clients/../node/carts.js" "127.0.0.1:$((base + 1))" "127.0.0.1:$((base + 2))" "127.0.0.1:$((base + 3))"
 fi
 
-outpost() { "$built/outpost" "$@" --node "127.0.0.1:$((base + 4))" --context none >"$folder/tool.log" 2>&1; }
-# The cluster balances a module until an operator has chosen its node, and refuses a second move meanwhile.
+outpost() { "$built/outpost" "$@" --node "127.0.0.1:$((base + 4))" --context none >"$dir/tool.log" 2>&1; }
+# Until an operator chooses its node, a module may be moved by the rebalancer, which causes our move to be rejected.
 move_to() {
   for _ in 1 2 3; do
     if outpost move "$1" --to "$2"; then return; fi
-    grep -q 'it is on its way\|has not begun to serve\|changed in between' "$folder/tool.log"
-    # That move may be over already.
+    grep -q 'is already moving\|is still starting on\|was modified concurrently' "$dir/tool.log"
+    # The conflicting move may have finished already.
     outpost move "$1" --wait || true
   done
   return 1
 }
 modules=(checkout support cart payment shipping orders)
 for move in $(seq "${2:-24}"); do
-  # Each round goes to the next node.
+  # Each round moves all modules to the next node.
   move_to "${modules[move % 6]}" "shop-$((move / 6 % 3 + 1))"
 done
 
-waits_for "$folder/payment.log" '^serving' "the service in Python"
-address=$(sed -n 's/^serving at //p' "$folder/payment.log")
-if outpost move payment --to external --address "$address" </dev/null; then echo "state was lost without a word"; exit 1; fi
-if outpost move support --to external --address "$address"; then echo "support went to a server without it"; exit 1; fi
-grep -q 'it lacks shop.v1.Support' "$folder/tool.log"
+wait_for "$dir/payment.log" '^serving' "the Python service"
+address=$(sed -n 's/^serving at //p' "$dir/payment.log")
+if outpost move payment --to external --address "$address" </dev/null; then echo "state was discarded without confirmation"; exit 1; fi
+if outpost move support --to external --address "$address"; then echo "support was moved to a server that does not implement it"; exit 1; fi
+grep -q 'server is missing shop.v1.Support' "$dir/tool.log"
 for node in 2 3; do
   outpost move payment --to external --address "$address" --discard-state
   outpost call --internal shop.v1.Payment/Charge '{"idempotencyKey": "direct"}'
-  grep -q '"python-' "$folder/tool.log"
+  grep -q '"python-' "$dir/tool.log"
   outpost move payment --to "shop-$node"
 done
 
 kill -TERM "$client"
-wait "$client" || { echo "calls failed while modules moved:"; cat "$folder/client.log"; exit 1; }
-cat "$folder/client.log"
+wait "$client" || { echo "calls failed while modules moved:"; cat "$dir/client.log"; exit 1; }
+cat "$dir/client.log"
 
-# Only now is no call under way to the service in Python. Its stop would cancel one that still waits for a thread.
+# Stop the Python service only after the client has exited, because stopping it would cancel any queued calls.
 kill -TERM "$payment" && wait "$payment"
-echo "the service in Python made $(tail -n 1 "$folder/payment.log")"
+echo "the Python service processed $(tail -n 1 "$dir/payment.log")"
 for node in 1 2 3; do
   "$built/outpost" call --internal shop.v1.Payment/Charge '{"idempotencyKey": "direct"}' \
-    --node "127.0.0.1:$((base + 3 + node))" --context none >"$folder/tool.log" 2>&1 || grep -q INVALID_ARGUMENT "$folder/tool.log"
+    --node "127.0.0.1:$((base + 3 + node))" --context none >"$dir/tool.log" 2>&1 || grep -q INVALID_ARGUMENT "$dir/tool.log"
 done
 
 for process in "${processes[@]:0:3}"; do

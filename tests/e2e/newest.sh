@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the web, JSON and ingress tests with the newest dependencies that our manifests allow. A new project gets those,
-# and not the ones in our Cargo.lock. The tests run in a copy of the working tree, so the lock file does not change.
+# Runs the web, JSON and ingress tests against the latest compatible dependency versions, since those are what a new
+# project resolves to. The tests run in a copy of the working tree so that Cargo.lock is not modified.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

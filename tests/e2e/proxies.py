@@ -1,6 +1,8 @@
-"""Uses the shop through proxies: `calls` makes calls of each kind, and `streams COMMAND...` breaks streams by a command.
+"""Tests the shop through reverse proxies. Run by tests/e2e/proxies.sh, which starts the shop and the proxies.
 
-`load` calls until its input ends. The streams are read by the loop of docs/errors.md. tests/e2e/proxies.sh starts the shop and the proxies.
+  calls               Make every kind of call
+  streams COMMAND...  Run a command that interrupts streams, and resume them with the retry loop from docs/errors.md
+  load                Make calls until stdin is closed
 """
 
 import argparse
@@ -25,25 +27,25 @@ from websockets.sync.client import connect
 
 TIMEOUT_S = 30
 UPLOADS = 20
-# Some through each node. The proxies take turns, but Traefik changes the order from round to round.
+# Enough to send streams through every node. The proxies use round-robin, but Traefik varies the order between rounds.
 STREAMS = 6
 CALLERS = 4
 
 Event = collections.namedtuple("Event", "sequence")
-Place = collections.namedtuple("Place", "after")
+Position = collections.namedtuple("Position", "after")
 
 
-def loop_of_the_page(clock):
-    """The function `watch` of docs/errors.md."""
+def documented_retry_loop(clock):
+    """Returns the `watch` function from docs/errors.md."""
     page = (Path(__file__).parents[2] / "docs/errors.md").read_text()
     (code,) = (block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "stub.Watch(" in block)
-    names = {"grpc": grpc, "time": clock, "WatchRequest": Place}
+    names = {"grpc": grpc, "time": clock, "WatchRequest": Position}
     exec(code, names)
     return names["watch"]
 
 
 class Statuses:
-    """Orders.Watch as a method with `resume`: the place of a message is its status, and they have a fixed order."""
+    """Adapts Orders.Watch to a resumable stream by using the order status, which only increases, as the position."""
 
     def __init__(self, orders, request):
         self._orders, self._request = orders, request
@@ -53,7 +55,7 @@ class Statuses:
         last = place.after
         try:
             for update in self._orders.Watch(self._request):
-                # A stream begins with the order's present status. Others may have gone by since the last stream.
+                # A stream starts at the order's current status, so fill in any that were missed while disconnected.
                 yield from map(Event, range(last + 1, update.status + 1))
                 last = max(last, update.status)
         except grpc.RpcError as error:
@@ -62,7 +64,7 @@ class Statuses:
 
 
 class Failing:
-    """A module whose own error is one that proxies use too."""
+    """A stub whose module fails with a status code that proxies also use."""
 
     class Error(grpc.RpcError):
         code = staticmethod(lambda: grpc.StatusCode.INTERNAL)
@@ -82,11 +84,11 @@ def calls(pb, channels):
     for name, channel in channels.items():
         step(f"calls through {name}")
         products = pb.catalog_rpc.CatalogStub(channel).List(pb.catalog.CatalogListRequest(), timeout=TIMEOUT_S).products
-        check(len(products) == 24, "a unary call is answered")
+        check(len(products) == 24, "a unary call succeeds")
 
         messages = [pb.support.ChatRequest(user_id="ada", text="x" * 100_000) for _ in range(20)]
-        answers = pb.support_rpc.SupportStub(channel).Chat(iter(messages), timeout=TIMEOUT_S)
-        check(len(list(answers)) == 20, "a stream of 2 MB is answered, message by message")
+        responses = pb.support_rpc.SupportStub(channel).Chat(iter(messages), timeout=TIMEOUT_S)
+        check(len(list(responses)) == 20, "every message of a 2 MB stream receives a response")
 
         try:
             unknown = pb.orders.OrdersGetRequest(order_id="x" * 5000)
@@ -94,21 +96,21 @@ def calls(pb, channels):
         except grpc.RpcError as error:
             check(error.code() == grpc.StatusCode.NOT_FOUND, f"{len(error.details())} bytes of {error.code().name}")
         else:
-            raise AssertionError("the shop has an order that nobody made")
+            raise AssertionError("expected NOT_FOUND for an unknown order")
 
         codes = collections.Counter()
         for _ in range(UPLOADS):
             try:
-                # The first is refused, while the others are on their way.
+                # The first message is rejected while the rest are still being sent.
                 upload = itertools.repeat(review(rating=6), 2000)
                 pb.reviews_rpc.ReviewsStub(channel).Upload(upload, timeout=TIMEOUT_S)
             except grpc.RpcError as error:
                 codes[error.code().name] += 1
-        check(codes == {"INVALID_ARGUMENT": UPLOADS}, f"{UPLOADS} uploads are refused with {dict(codes)}")
+        check(codes == {"INVALID_ARGUMENT": UPLOADS}, f"{UPLOADS} uploads are rejected with {dict(codes)}")
 
 
 class Buyer:
-    """A session of the storefront."""
+    """A storefront session."""
 
     def __init__(self, site):
         self.site, self.cookies = site, http.cookiejar.CookieJar()
@@ -116,7 +118,7 @@ class Buyer:
         self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), cookies)
 
     def post(self, path, **form):
-        """Returns the address and the text of the page that the form leads to."""
+        """Submits a form and returns the URL and body of the resulting page."""
         with self._opener.open(f"http://{self.site}{path}", urllib.parse.urlencode(form).encode(), TIMEOUT_S) as page:
             return page.url, page.read().decode()
 
@@ -126,17 +128,17 @@ def pages(sites):
     for name, site in sites.items():
         step(f"pages through {name}")
         buyer = Buyer(site)
-        check("1 × Enamel Mug" in buyer.post("/cart", product_id="mug")[1], "a form fills the cart of its session")
+        check("1 × Enamel Mug" in buyer.post("/cart", product_id="mug")[1], "a form adds to the session's cart")
         url, _ = buyer.post("/orders", key="1", card="4111111111111111", **address)
         (cookie,) = buyer.cookies
         headers = {"cookie": f"theme=dark; session={cookie.value}"}
         with connect(f"ws{url[4:]}/live", additional_headers=headers, proxy=None) as socket:
-            check("Placed" in socket.recv(TIMEOUT_S), "a WebSocket has the order")
-            check(socket.ping().wait(TIMEOUT_S), "it answers a ping")
+            check("Placed" in socket.recv(TIMEOUT_S), "a WebSocket receives the order status")
+            check(socket.ping().wait(TIMEOUT_S), "the WebSocket responds to a ping")
 
 
 def streams(pb, channels, command):
-    watch = loop_of_the_page(time)
+    watch = documented_retry_loop(time)
     some = next(iter(channels.values()))
     user = uuid.uuid4().hex
     pb.cart_rpc.CartStub(some).Add(pb.cart.CartAddRequest(user_id=user, product_id="mug", quantity=1), timeout=TIMEOUT_S)
@@ -147,12 +149,12 @@ def streams(pb, channels, command):
         card=pb.payment.Card(number="4111111111111111", expiry_month=12, expiry_year=2099),
     )
     order = pb.checkout_rpc.CheckoutStub(some).PlaceOrder(place, timeout=TIMEOUT_S).order
-    begun = threading.Barrier(len(channels) * STREAMS + 1, timeout=TIMEOUT_S)
+    started = threading.Barrier(len(channels) * STREAMS + 1, timeout=TIMEOUT_S)
 
     def read(stub):
         events = watch(stub)
         first = next(events)
-        begun.wait()
+        started.wait()
         return [first.sequence] + [event.sequence for event in events]
 
     with ThreadPoolExecutor(len(channels) * STREAMS) as threads:
@@ -161,12 +163,12 @@ def streams(pb, channels, command):
             for _ in range(STREAMS):
                 stub = Statuses(pb.orders_rpc.OrdersStub(channel), pb.orders.WatchRequest(order_id=order.id))
                 read_by[name].append((stub, threads.submit(read, stub)))
-        begun.wait()
+        started.wait()
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    for name, of_proxy in read_by.items():
-        errors = sorted(error for stub, _ in of_proxy for error in stub.errors)
-        check(errors, f"streams through {name} broke: {', '.join(errors)}")
-        check(all(messages.result() == [1, 2, 3, 4, 5] for _, messages in of_proxy), "all messages came, each once")
+    for name, results in read_by.items():
+        errors = sorted(error for stub, _ in results for error in stub.errors)
+        check(errors, f"streams through {name} were interrupted: {', '.join(errors)}")
+        check(all(messages.result() == [1, 2, 3, 4, 5] for _, messages in results), "every message arrived exactly once")
 
 
 def load(pb, channels, sites):
@@ -187,7 +189,7 @@ def load(pb, channels, sites):
         while not done.wait(0.02):
             try:
                 page = Buyer(site).post("/cart", product_id="mug")[1]
-                codes["OK" if "1 × Enamel Mug" in page else "another cart"] += 1
+                codes["OK" if "1 × Enamel Mug" in page else "wrong cart"] += 1
             except OSError as error:
                 codes[str(error)] += 1
         return codes
@@ -198,29 +200,29 @@ def load(pb, channels, sites):
         step("calling")
         sys.stdin.read()
         done.set()
-    for name, of_proxy in callers.items():
-        codes = sum((caller.result() for caller in of_proxy), collections.Counter())
+    for name, results in callers.items():
+        codes = sum((caller.result() for caller in results), collections.Counter())
         check(list(codes) == ["OK"], f"{name} ended with {dict(codes)}")
 
 
-def errors_of_modules(pb, channels):
-    pauses = []
-    watch = loop_of_the_page(types.SimpleNamespace(sleep=pauses.append))
-    for stub, tries in [
+def module_errors(pb, channels):
+    delays = []
+    watch = documented_retry_loop(types.SimpleNamespace(sleep=delays.append))
+    for stub, attempts in [
         (Statuses(pb.orders_rpc.OrdersStub(next(iter(channels.values()))), pb.orders.WatchRequest(order_id="none")), 1),
         (Failing(), 10),
     ]:
-        pauses.clear()
+        delays.clear()
         try:
             list(watch(stub))
         except grpc.RpcError as error:
-            check(len(pauses) + 1 == tries, f"the loop raises a module's {error.code().name} after {tries} tries")
+            check(len(delays) + 1 == attempts, f"the loop raises a module's {error.code().name} after {attempts} attempts")
         else:
-            raise AssertionError("the loop hides an error of the module")
+            raise AssertionError("the retry loop swallowed a module error")
 
 
 def wait_for_route(pb, channel):
-    """A gateway listens before it has read its routes."""
+    """Waits for a call to succeed, because a gateway starts listening before it has loaded its routes."""
     end = time.monotonic() + TIMEOUT_S
     while True:
         try:
@@ -233,10 +235,10 @@ def wait_for_route(pb, channel):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--proxy", action="append", required=True, help="NAME=HOST:PORT[,HOST:PORT of pages]; may be given many times")
-    parser.add_argument("--stubs", type=Path, required=True, help="folder for the generated stubs")
+    parser.add_argument("--proxy", action="append", required=True, help="NAME=HOST:PORT[,WEB_HOST:PORT]; can be repeated")
+    parser.add_argument("--stubs", type=Path, required=True, help="directory for the generated stubs")
     parser.add_argument("what", choices=["calls", "streams", "load"])
-    parser.add_argument("command", nargs=argparse.REMAINDER, help="what breaks the streams")
+    parser.add_argument("command", nargs=argparse.REMAINDER, help="command that interrupts the streams")
     arguments = parser.parse_args()
     pb = Stubs(arguments.stubs)
     channels, sites = {}, {}
@@ -247,7 +249,7 @@ def main():
         wait_for_route(pb, channels[name])
     if arguments.what == "calls":
         calls(pb, channels)
-        errors_of_modules(pb, channels)
+        module_errors(pb, channels)
         pages(sites)
     elif arguments.what == "load":
         load(pb, channels, sites)

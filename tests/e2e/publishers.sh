@@ -1,20 +1,21 @@
 #!/usr/bin/env bash
-# Compiles the services in other publishers' packages, with handles, and checks the table in docs/proto-files.md. The packages
-# come from crates.io and npm, and stay out of this checkout.
-# publishers.sh [NAMES]    only the publishers whose names match: publishers.sh 'Google|etcd'
+# Generates and compiles handles for third-party .proto files, and checks the results against the table in
+# docs/proto-files.md. The packages are downloaded from crates.io and npm to a location outside this checkout.
+#
+# Usage: publishers.sh [REGEX]    For example, `publishers.sh 'Google|etcd'` only checks those two publishers.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 project=$(mktemp -d)
 cd "$project"
-# Each run has another folder, so no later one needs what cargo keeps of this.
+# Each run uses a new directory, so its build artifacts can never be reused.
 trap 'cargo clean --quiet --package publishers 2>/dev/null || true; rm -rf "$project"' EXIT
 mkdir packages generated src
 
-# fetch REGISTRY PACKAGE VERSION FOLDER
+# fetch REGISTRY PACKAGE VERSION DIR
 fetch() {
   case $1 in
-    # It unpacks the crate, and leaves those that it depends on.
+    # `cargo info` downloads and unpacks the crate without fetching its dependencies.
     cargo) cargo info --quiet "$2@$3" >/dev/null
       ln -s "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$2-$3" "$4" ;;
     npm) mkdir "$4"
@@ -31,7 +32,7 @@ while read -r publisher registry package version imports services; do
   echo "$publisher $imports $files" >>publishers
   echo "mod $publisher { include!(\"../generated/$publisher/mod.rs\"); }" >>src/main.rs
 done <list
-# Of a library, cargo would write down all generic code.
+# Build a binary, because for a library cargo would write metadata for all of the generic code.
 echo "fn main() {}" >>src/main.rs
 
 cp "$root/Cargo.lock" "$root/tests/e2e/publishers/build.rs" .
@@ -58,7 +59,7 @@ CARGO_INCREMENTAL=0 cargo check --quiet
 wrong=0
 while read -r publisher _ package version _; do
   row="| $publisher | $package $version | $(cat "generated/$publisher"/*.rs | grep -c 'const SERVICE: ') |"
-  grep -qF "$row" "$root/docs/proto-files.md" || { echo "docs/proto-files.md lacks: $row"; wrong=1; }
+  grep -qF "$row" "$root/docs/proto-files.md" || { echo "docs/proto-files.md is missing this row: $row"; wrong=1; }
 done <list
-echo "the services of $(wc -l <list) publishers compile"
+echo "compiled services from $(wc -l <list) publishers"
 exit $wrong

@@ -1,7 +1,7 @@
-"""Buys in the storefront of `cargo demo` with Chromium, while keys move modules and stop nodes.
+"""Uses Chromium to place an order in the `cargo demo` storefront while modules are moved and nodes are stopped.
 
     .ci/slow storefront
-    python tests/e2e/storefront.py --pictures docs/pictures    # also takes the picture of the shop's README
+    python tests/e2e/storefront.py --pictures docs/pictures    # Also update the screenshot in the shop's README
 """
 
 import argparse
@@ -27,7 +27,7 @@ def step(text):
 
 
 def carrier():
-    """The function `report` of the shop's README."""
+    """Returns the `report` function from the shop's README."""
     names = {}
     exec(re.search(r"```python\n(.*?)```", (ROOT / "examples/shop/README.md").read_text(), re.DOTALL)[1], names)
     return names["report"]
@@ -46,15 +46,15 @@ def buy(page, site, pictures):
     return page.url.rsplit("/", 1)[1]
 
 
-def refuse_strangers(browser, url, forge):
-    step("a stranger sees no order, and reports nothing")
+def check_unauthenticated_access(browser, url, forge):
+    step("unauthenticated clients cannot view an order or send webhooks")
     assert browser.new_page().goto(url).status == 404
     try:
         forge()
     except urllib.error.HTTPError as error:
         assert error.code == 401, error
     else:
-        raise AssertionError("the shop takes a forged webhook")
+        raise AssertionError("the shop accepted a forged webhook")
 
 
 def close_code(socket):
@@ -74,23 +74,23 @@ def visit(stack, demo, browser, pictures):
     page.on("websocket", lambda socket: sockets.append(socket))
     order = buy(page, site, pictures)
     report = carrier()
-    refuse_strangers(browser, page.url, lambda: report(site, order, "forged", secret="whsec_b3RoZXI="))
+    check_unauthenticated_access(browser, page.url, lambda: report(site, order, "forged", secret="whsec_b3RoZXI="))
     (cookie,) = page.context.cookies()
     headers = {"cookie": f"session={cookie['value']}"}
     stock = stack.enter_context(connect(f"ws{page.url[4:]}/live", additional_headers=headers, max_queue=None, proxy=None))
 
-    def press(key, news):
-        # The screen shows the news of the last key until it has taken this one.
+    def press(key, result):
+        # The previous result stays on screen until this key is handled, so wait for the progress message first.
         demo.send(key)
-        demo.expect({"m": "a module moves", "s": "a node gives away"}[key])
-        demo.expect(news)
+        demo.expect({"m": "moving a module", "s": "draining and stopping a node"}[key])
+        demo.expect(result)
         return demo.match[1]
 
     def is_live(note):
         report(site, order, note)
         expect(page.locator("#progress")).to_contain_text(note)
 
-    step("moves close no socket")
+    step("WebSockets stay open during moves")
     moved = []
     while "orders" not in moved:
         moved.append(press("m", r"(\w+) moved from"))
@@ -99,14 +99,14 @@ def visit(stack, demo, browser, pictures):
         pass
     assert len(sockets) == 1 and not sockets[0].is_closed()
 
-    step("only the stop of its own node closes a socket, and the page connects again")
-    while (stopped := press("s", r"(node-\d) gave away")) != "node-1":
+    step("a WebSocket only closes when its own node stops, and the page reconnects")
+    while (stopped := press("s", r"(node-\d) drained and stopped")) != "node-1":
         is_live(f"{stopped} has stopped")
         assert len(sockets) == 1
     assert close_code(stock) == 1012
     is_live("node-1 is back")
 
-    step("the order arrives")
+    step("the order is delivered")
     expect(page.locator(".reached")).to_have_text(["Placed", "Paid", "Packed", "Shipped", "Delivered"])
     assert not errors, errors
     demo.send("q")

@@ -1,9 +1,11 @@
-"""Follows the tutorial in the working directory, block by block. tests/e2e/outside.sh prepares the tool.
+"""Executes the tutorial's code blocks in the current directory. Run by tests/e2e/outside.sh, which installs the CLI.
 
-In a `console` block, `$ ` begins a command, `> ` a line that is typed into the first terminal, and `^C` ends that terminal's
-program. Each other line must appear in the output. A `diff` edits a file, and a block that begins with a path creates one.
+In a `console` block, a line starting with `$ ` is a command, a line starting with `> ` is typed into the first
+terminal, and `^C` interrupts that terminal. Any other line must appear in the output. A `diff` block edits a file, and
+a `rust` block creates the file named on its first line.
 
-While the cluster runs, a client counts. No call may fail before the crash, and no answered one may be lost in it.
+While the cluster is running, a background client increments a counter. No calls may fail before a node is killed, and
+no acknowledged increments may be lost afterwards.
 """
 
 import json
@@ -20,8 +22,12 @@ from pathlib import Path
 
 BLOCK = re.compile(r"^```(\w+).*?\n(.*?)^```", re.DOTALL | re.MULTILINE)
 SERVERS = ("cargo run", "outpost dev")
-# The seconds that the first build may take.
+# Timeout in seconds, which has to allow for the first build.
 LIMIT = 1800
+# Matches the lines that `outpost dev` prints when a build fails to compile or to start.
+BUILD_FAILURE = re.compile(r"build (\d+ )?failed|but module .* failed to start")
+# Maximum number of lines that `outpost dev --watch` may print for a successful rebuild, including node logs.
+MAX_REBUILD_LINES = 5
 
 
 class Terminal:
@@ -44,8 +50,8 @@ class Terminal:
         while (line := self.lines.get(timeout=LIMIT)) is not None:
             if text in line:
                 return
-            assert "has failed" not in line and "build failed" not in line, line
-        raise AssertionError(f"the program has ended without `{text}`")
+            assert not BUILD_FAILURE.search(line), line
+        raise AssertionError(f"the program exited without printing `{text}`")
 
     def type(self, line):
         print(line, file=self.process.stdin, flush=True)
@@ -57,14 +63,14 @@ class Terminal:
 
 
 class Client(threading.Thread):
-    """Adds to one counter, with a new connection for each call."""
+    """Repeatedly increments a counter, using a new connection for each call."""
 
     def __init__(self):
         super().__init__(daemon=True)
         self.before = self.call("Get")
-        self.answered = 0
+        self.succeeded = 0
         self.failures = []
-        self.is_wanted = True
+        self.is_running = True
         self.start()
 
     @staticmethod
@@ -74,29 +80,30 @@ class Client(threading.Thread):
         return json.load(urllib.request.urlopen(request, timeout=60)).get("value", 0)
 
     def run(self):
-        while self.is_wanted:
+        while self.is_running:
             try:
                 self.call("Add")
-                self.answered += 1
+                self.succeeded += 1
             except OSError as error:
                 self.failures.append(error)
             time.sleep(0.02)
 
     def finish(self):
-        self.is_wanted = False
+        self.is_running = False
         self.join()
         count = self.call("Get") - self.before
-        print(f"{self.answered} calls were answered, {len(self.failures)} failed, and the count is {count}")
-        assert self.answered <= count <= self.answered + len(self.failures)
+        print(f"{self.succeeded} calls succeeded, {len(self.failures)} failed, and the count is {count}")
+        assert self.succeeded <= count <= self.succeeded + len(self.failures)
 
 
 class Reader:
-    """Does what the page says."""
+    """Follows the tutorial's instructions."""
 
     def __init__(self):
         self.terminal = None
         self.client = None
         self.edited = None
+        self.lines_before_edit = 0
 
     def console(self, block):
         output = None
@@ -114,40 +121,48 @@ class Reader:
                 assert line in output, output
 
     def command(self, command):
-        """Returns the output, unless the command goes on in the first terminal."""
+        """Runs a command and returns its output, or None if it keeps running in the first terminal."""
         if command.startswith(SERVERS):
             self.terminal = Terminal(command)
             return None
         if command.startswith("cd "):
             os.chdir(command[3:])
             return ""
-        ran = subprocess.run(["bash", "-c", command], text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=LIMIT)
-        assert ran.returncode == 0, ran.stdout
-        assert "Compiling outpost-rs" not in ran.stdout, f"Outpost was built again:\n{ran.stdout}"
-        return ran.stdout
+        result = subprocess.run(["bash", "-c", command], text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=LIMIT)
+        assert result.returncode == 0, result.stdout
+        assert "Compiling outpost-rs" not in result.stdout, f"Outpost was rebuilt:\n{result.stdout}"
+        return result.stdout
 
     def type(self, line):
         if line == "q":
             self.client.finish()
         else:
-            assert self.client.answered > 0 and not self.client.failures, self.client.failures
+            assert self.client.succeeded > 0 and not self.client.failures, self.client.failures
         self.terminal.type(line)
 
     def wait_for(self, line):
         self.terminal.expect(line)
-        if line.startswith("build 1 "):
+        if "build 1 is ready" in line:
             self.client = Client()
-        if line.startswith("build 2 "):
-            print(f"the edit was served by all nodes after {time.monotonic() - self.edited:.1f} s")
-        if line == "stopping all":
+        if "build 2 is ready" in line:
+            print(f"the edit was live on all nodes after {time.monotonic() - self.edited:.1f} s")
+            self.check_rebuild_output(line)
+        if "stopping all" in line:
             assert self.terminal.process.wait(timeout=60) == 0
+
+    def check_rebuild_output(self, last_line):
+        """Checks how many lines were printed from the last edit up to and including `last_line`."""
+        lines = self.terminal.seen[self.lines_before_edit :]
+        count = next(index for index, line in enumerate(lines, 1) if last_line in line)
+        assert count <= MAX_REBUILD_LINES, f"the rebuild printed {count} lines:\n{''.join(lines[:count])}"
 
     def diff(self, block):
         head, *lines = block.splitlines(keepends=True)
         file = Path(head.removeprefix("--- ").strip())
         before = "".join(line[1:] for line in lines if line[0] != "+")
         after = "".join(line[1:] for line in lines if line[0] != "-")
-        assert file.read_text().count(before) == 1, f"{file} does not have this once:\n{before}"
+        assert file.read_text().count(before) == 1, f"expected exactly one match in {file} for:\n{before}"
+        self.lines_before_edit = len(self.terminal.seen) if self.terminal else 0
         file.write_text(file.read_text().replace(before, after))
         self.edited = time.monotonic()
 
@@ -162,6 +177,6 @@ if __name__ == "__main__":
             getattr(reader, kind)(block)
     except BaseException:
         if reader.terminal:
-            print("the first terminal:\n" + "".join(reader.terminal.seen[-150:]), file=sys.stderr)
+            print("output of the first terminal:\n" + "".join(reader.terminal.seen[-150:]), file=sys.stderr)
             reader.terminal.end()
         raise

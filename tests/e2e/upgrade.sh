@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of the last release node by node under load, and rolls it back. No call may fail.
+# Performs a rolling upgrade from the latest release under load, and then rolls it back. No calls may fail.
 #
-# The script builds the program `node` of the last commit in tests/releases, unless TEST_RELEASE names such a program.
+# The old `node` binary is built from the latest commit listed in tests/releases, unless TEST_RELEASE points to one.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 if [ -z "${TEST_RELEASE:-}" ]; then
   commit=$(tests/releases/last.sh)
   if [ -n "$commit" ]; then
-    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release-$commit
-    mkdir -p "$folder"
-    git archive "$commit" | tar -x -C "$folder"
-    cargo build --manifest-path "$folder/Cargo.toml" --target-dir "$folder/target" --bin node
-    export TEST_RELEASE=$folder/target/debug/node
+    dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release-$commit
+    mkdir -p "$dir"
+    git archive "$commit" | tar -x -C "$dir"
+    cargo build --manifest-path "$dir/Cargo.toml" --target-dir "$dir/target" --bin node
+    export TEST_RELEASE=$dir/target/debug/node
   else
-    echo "There is no release yet. The present program stands in, so this run proves restarts, and no compatibility." >&2
+    echo "note: no release found; using the current build, so this run tests restarts but not compatibility" >&2
   fi
 fi
 exec cargo nextest run --run-ignored only --no-capture ::upgrade::

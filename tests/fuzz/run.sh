@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs libFuzzer on each target, and prints how many inputs it has tried. An input that fails is kept in tests/fuzz/artifacts.
-# run.sh [SECONDS [TARGET...]]
+# Runs libFuzzer on each target and prints the number of inputs tested. Failing inputs are saved in tests/fuzz/artifacts.
+# Usage: run.sh [SECONDS [TARGET...]]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# A stable compiler then measures coverage too.
+# Enables coverage instrumentation on a stable compiler.
 export RUSTC_BOOTSTRAP=1
 
 seconds=${1:-60}
@@ -15,7 +15,7 @@ trap 'rm "$log"' EXIT
 
 cargo fuzz build "${options[@]}"
 for target in "${targets[@]}"; do
-  # libFuzzer adds thousands of inputs to its first folder. Each run of the tests reads the second.
+  # libFuzzer writes thousands of inputs to the first directory, so the checked-in corpus must come second.
   corpora=("fuzz/target/corpus/$target" "fuzz/corpus/$target")
   mkdir -p "${corpora[0]}"
   if ! cargo fuzz run "${options[@]}" "$target" "${corpora[@]}" -- -max_total_time="$seconds" -timeout=10 2>"$log"; then

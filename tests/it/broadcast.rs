@@ -1,4 +1,4 @@
-//! Live topics, and the watchers of entities. Each test here stands for INV-19.
+//! Tests for broadcast topics and entity watchers (INV-19).
 
 use std::{
     sync::{
@@ -33,11 +33,11 @@ async fn start(count: usize) -> TestCluster {
     setup.set("metrics.listen", "127.0.0.1:0").set("store.timeout", "300ms").start(wallets::app).await
 }
 
-/// Returns a subscription at `node` that has got a message from `sender`, and has nothing left to read.
-async fn working(cluster: &TestCluster, node: &str, sender: &str) -> Subscription<Balance> {
+/// Returns a fresh subscription on `node`, after confirming that messages from `sender` reach that node.
+async fn connected_subscription(cluster: &TestCluster, node: &str, sender: &str) -> Subscription<Balance> {
     let mut subscription = cluster.node(node).broadcast::<Balance>().subscribe("ada").await;
     let topic = cluster.node(sender).broadcast();
-    // Each connection that begins is a gap.
+    // Every new connection is reported as a gap, so retry until a message gets through.
     loop {
         topic.send("ada", balance(0)).unwrap();
         if within("a message or a gap", subscription.recv()).await.is_ok() {
@@ -47,9 +47,9 @@ async fn working(cluster: &TestCluster, node: &str, sender: &str) -> Subscriptio
 }
 
 #[tokio::test]
-async fn messages_come_in_order_and_go_only_to_nodes_with_a_subscriber() {
+async fn messages_are_ordered_and_sent_only_to_subscribed_nodes() {
     let cluster = start(2).await;
-    let mut subscription = working(&cluster, "n2", "n1").await;
+    let mut subscription = connected_subscription(&cluster, "n2", "n1").await;
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
     for free in 0..500 {
         topic.send("bob", balance(free)).unwrap();
@@ -66,9 +66,9 @@ async fn messages_come_in_order_and_go_only_to_nodes_with_a_subscriber() {
 }
 
 #[tokio::test]
-async fn subscription_is_told_of_a_crash_and_outlives_it() {
+async fn subscription_reports_gap_and_survives_crash() {
     let mut cluster = start(2).await;
-    let mut subscription = working(&cluster, "n1", "n2").await;
+    let mut subscription = connected_subscription(&cluster, "n1", "n2").await;
     cluster.kill("n2");
     within("the gap", subscription.recv()).await.unwrap_err();
     cluster.restart("n2").await;
@@ -82,7 +82,7 @@ async fn subscription_is_told_of_a_crash_and_outlives_it() {
 }
 
 #[tokio::test]
-async fn message_of_a_durable_change_waits_for_its_commit_and_is_a_gap_without_one() {
+async fn durable_update_is_broadcast_only_after_commit() {
     let cluster = start(1).await;
     let wallets: WalletHandle = cluster.handle("n1");
     wallets.deposit(deposit(1)).await.unwrap();
@@ -129,7 +129,7 @@ async fn slow_watcher_skips_to_the_latest_state() {
     assert_eq!(states.next().await.unwrap().unwrap().free, 100);
 }
 
-/// Replaces Ada's wallet as an operator does, without a method. `None` deletes it.
+/// Overwrites Ada's wallet through the admin API, bypassing the module's methods. `None` deletes the wallet.
 async fn import(cluster: &TestCluster, free: Option<u64>) {
     let state = free.map(|free| format!(r#"{{"free": {free}}}"#));
     let entities = vec![StoredEntity { key: b"ada".to_vec(), version: 1, state, ..StoredEntity::default() }];
@@ -139,7 +139,7 @@ async fn import(cluster: &TestCluster, free: Option<u64>) {
         .await;
 }
 
-/// Reads states until one is `expected`.
+/// Reads from `states` until the balance equals `expected`.
 async fn wait_for(mut states: impl Stream<Item = Result<Arc<Balance>, Status>> + Unpin, expected: u64) {
     within("a state", async { while states.next().await.unwrap().unwrap().free != expected {} }).await;
 }
@@ -147,9 +147,9 @@ async fn wait_for(mut states: impl Stream<Item = Result<Arc<Balance>, Status>> +
 #[tokio::test]
 async fn watchers_on_every_node_see_an_import_and_a_deletion() {
     let cluster = start(2).await;
-    // The gaps of the start must be over, or they would cause the read.
-    working(&cluster, "n1", "n2").await;
-    working(&cluster, "n2", "n1").await;
+    // Wait out the gaps caused by startup, which would otherwise trigger the re-read that we want to test.
+    connected_subscription(&cluster, "n1", "n2").await;
+    connected_subscription(&cluster, "n2", "n1").await;
     let wallets: WalletHandle = cluster.handle("n1");
     wallets.deposit(deposit(5)).await.unwrap();
     let mut watchers = ["n1", "n2"].map(|node| {
@@ -162,7 +162,7 @@ async fn watchers_on_every_node_see_an_import_and_a_deletion() {
     join_all(watchers.iter_mut().map(|states| wait_for(states, 0))).await;
 }
 
-/// A state that watchers read. It counts the reads.
+/// A watched value that counts how often it is read.
 #[derive(Default)]
 struct Counted {
     free: AtomicU64,
@@ -184,7 +184,7 @@ async fn watchers_of_a_key_share_the_read_after_a_gap() {
     let state = Counted::default();
     let mut watchers: Vec<_> = (0..5 * KEYS).map(|number| topic.watch(&(number % KEYS), || state.read())).collect();
     join_all(watchers.iter_mut().map(|states| wait_for(states, 0))).await;
-    assert_eq!(state.reads.swap(0, SeqCst), 5 * KEYS, "each first read is the watcher's own");
+    assert_eq!(state.reads.swap(0, SeqCst), 5 * KEYS, "each watcher should perform its own initial read");
 
     state.free.store(1, SeqCst);
     tokio::join!(join_all(watchers.iter_mut().map(|states| wait_for(states, 1))), import(&cluster, Some(1)));
@@ -192,10 +192,10 @@ async fn watchers_of_a_key_share_the_read_after_a_gap() {
 }
 
 #[tokio::test]
-async fn restart_of_a_node_costs_fewer_reads_than_there_are_watchers() {
+async fn node_restart_causes_fewer_reads_than_watchers() {
     const WATCHERS: u64 = 100;
     let mut cluster = start(3).await;
-    working(&cluster, "n1", "n3").await;
+    connected_subscription(&cluster, "n1", "n3").await;
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
     let state = Counted::default();
     let mut watchers: Vec<_> = (0..WATCHERS).map(|number| topic.watch(&(number % 5), || state.read())).collect();
@@ -205,8 +205,8 @@ async fn restart_of_a_node_costs_fewer_reads_than_there_are_watchers() {
     let restart = async {
         cluster.stop("n3").await;
         cluster.restart("n3").await;
-        working(&cluster, "n1", "n3").await;
-        // One more gap ends the wait of the watchers.
+        connected_subscription(&cluster, "n1", "n3").await;
+        // Trigger one more gap so that the watchers see the final value and return.
         state.free.store(1, SeqCst);
         import(&cluster, Some(1)).await;
     };
@@ -216,12 +216,12 @@ async fn restart_of_a_node_costs_fewer_reads_than_there_are_watchers() {
 }
 
 #[tokio::test]
-async fn restart_of_a_module_with_state_is_a_gap() {
+async fn stateful_module_restart_causes_gap() {
     static IS_BROKEN: AtomicBool = AtomicBool::new(false);
     async fn cache(ctx: Context, _: State<SerdeState<u64>>) -> Result<(), BoxError> {
         IS_BROKEN.store(false, SeqCst);
         ctx.health_check(Duration::from_millis(20), async || {
-            if IS_BROKEN.load(SeqCst) { Err("the test asks for it".into()) } else { Ok(()) }
+            if IS_BROKEN.load(SeqCst) { Err("injected failure".into()) } else { Ok(()) }
         });
         Ok(())
     }
@@ -229,25 +229,25 @@ async fn restart_of_a_module_with_state_is_a_gap() {
     let mut subscription = cluster.node("n1").broadcast::<Balance>().subscribe("ada").await;
     IS_BROKEN.store(true, SeqCst);
     within("the gap", subscription.recv()).await.unwrap_err();
-    assert!(!IS_BROKEN.load(SeqCst), "the gap came before the restart");
+    assert!(!IS_BROKEN.load(SeqCst), "the gap should be reported after the restart");
 }
 
 #[tokio::test]
-async fn loss_of_state_is_a_gap_although_all_nodes_stay_connected() {
+async fn state_loss_causes_gap_without_disconnect() {
     fn app() -> App {
         let cache = Module::worker("cache", async || Ok::<_, BoxError>(()));
         App::new("cache", "1.0.0").add(cache.state(StateClass::Fixed))
     }
     let cluster = nodes(2).start(app).await;
     let node = cluster.node_without("cache").await;
-    let mut subscription = working(&cluster, "n1", "n2").await;
+    let mut subscription = connected_subscription(&cluster, "n1", "n2").await;
     let request = MoveRequest { module: "cache".into(), node, discard_state: true, ..MoveRequest::default() };
     cluster.any_admin().r#move(request).await.unwrap();
     within("the gap", subscription.recv()).await.unwrap_err();
 }
 
 #[tokio::test]
-async fn watcher_is_not_admitted_ended_or_blocked_by_another_one() {
+async fn watchers_are_isolated_from_each_other() {
     let cluster = start(1).await;
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
     let state = Counted::default();
@@ -259,7 +259,7 @@ async fn watcher_is_not_admitted_ended_or_blocked_by_another_one() {
     tokio::join!(wait_for(&mut healthy, 0), wait_for(&mut stalled, 0), wait_for(&mut logged_out, 0));
     let mut gaps = topic.subscribe("ada").await;
 
-    // The first watcher to see a gap is the reader, and its read fails.
+    // The first watcher to see a gap performs the shared read. Here, that read fails.
     state.free.store(1, SeqCst);
     import(&cluster, Some(1)).await;
     gaps.recv().await.unwrap_err();
@@ -267,7 +267,7 @@ async fn watcher_is_not_admitted_ended_or_blocked_by_another_one() {
     let (ended, (), ()) = tokio::join!(logged_out.next(), wait_for(&mut healthy, 1), wait_for(&mut stalled, 1));
     assert_eq!(ended.unwrap().unwrap_err().code(), Code::Unauthenticated);
 
-    // This reader is never polled again.
+    // This time, the watcher that performs the shared read is never polled again.
     state.free.store(2, SeqCst);
     import(&cluster, Some(2)).await;
     gaps.recv().await.unwrap_err();
@@ -277,26 +277,26 @@ async fn watcher_is_not_admitted_ended_or_blocked_by_another_one() {
     assert_eq!(refused.unwrap().unwrap_err().code(), Code::NotFound);
 }
 
-/// Reads states until one has `last`. None may be older than the one before.
+/// Reads from `states` until the balance reaches `last`, asserting that it never decreases.
 async fn follow(mut states: impl Stream<Item = Result<Arc<Balance>, Status>> + Unpin, last: u64) {
     let mut seen = 0;
     while seen < last {
         let free = states.next().await.unwrap().unwrap().free;
-        assert!(free >= seen, "{free} has come after {seen}");
+        assert!(free >= seen, "received {free} after {seen}");
         seen = free;
     }
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn watchers_never_go_back_and_see_the_last_state_through_moves_and_a_crash() {
+async fn watchers_are_monotonic_across_moves_and_crash() {
     const LAST: u64 = 1 << 20;
     let mut cluster = start(3).await;
     let wallets: WalletHandle = cluster.handle("n1");
     let topic: Broadcast<Balance> = cluster.node("n1").broadcast();
     let paid = watch::Sender::new(0);
     let watchers = (0..50).map(async |number| {
-        // They begin among the changes.
+        // Stagger the watchers so that they start while deposits are in progress.
         paid.subscribe().wait_for(|paid| *paid >= number).await.unwrap();
         follow(topic.watch("ada", || wallets.get(GetRequest { owner: "ada".to_owned() })), LAST).await;
     });
@@ -322,7 +322,7 @@ async fn watchers_never_go_back_and_see_the_last_state_through_moves_and_a_crash
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn moves_and_a_crash_of_an_entity_close_no_socket_and_hide_no_gap() {
+async fn sockets_stay_open_and_report_gaps_across_moves_and_crash() {
     for seen in outpost_tests::live::through_faults(10, 4, 1).await {
         assert!(!seen.is_closed && seen.silent_gaps == 0 && seen.told_gaps > 0 && seen.balances > 1, "{seen:?}");
     }

@@ -1,11 +1,11 @@
-//! Which clients, and which modules, may call what; and what a module learns of who has begun a call.
+//! Tests for authentication, authorization and the propagation of client identity.
 
 use std::{path::Path, sync::Arc};
 
 use outpost::{App, BoxError, ConfigSources, Context, Module, Node};
 use outpost_testkit::until;
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     authority::{Authority, Kind, replace},
     cluster::{self, Setup, TestCluster, nodes},
     deliveries::{
@@ -36,32 +36,32 @@ fn text(response: Result<Response<Answer>, Status>) -> Result<String, Status> {
     response.map(|response| response.into_inner().text)
 }
 
-/// The code of an error, and its reason.
-fn told(status: &Status) -> (Code, String) {
+/// Returns the status code and the `outpost-reason` of an error.
+fn code_and_reason(status: &Status) -> (Code, String) {
     let reason = status.metadata().get("outpost-reason").map(|reason| reason.to_str().unwrap().to_owned());
     (status.code(), reason.unwrap_or_default())
 }
 
-/// Whether nobody has answered: the connection ended before.
-fn is_of_no_use(status: &Status) -> bool {
+/// Returns `true` if the connection failed before the server responded.
+fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
-fn refused<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
-    told(&response.unwrap_err())
+fn rejection<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
+    code_and_reason(&response.unwrap_err())
 }
 
-fn bearing(channel: Channel, token: &str) -> InterceptedService<Channel, Bearer> {
+fn with_token(channel: Channel, token: &str) -> InterceptedService<Channel, Bearer> {
     InterceptedService::new(channel, Bearer::new(token))
 }
 
-/// A folder with a policy and the keys of an issuer, and the settings that name them.
-struct Files {
+/// A temporary directory containing an auth policy and a token issuer's keys.
+struct AuthFiles {
     dir: tempfile::TempDir,
     issuer: TokenIssuer,
 }
 
-impl Files {
+impl AuthFiles {
     fn new(policy: &str) -> Self {
         let this = Self { dir: tempfile::tempdir().unwrap(), issuer: TokenIssuer::new("first") };
         this.put("policy.toml", policy);
@@ -90,9 +90,9 @@ impl Files {
         self.settings().iter().fold(nodes(count), |setup, (key, value)| setup.set(key, value))
     }
 
-    /// Two nodes, with `kinds` on one and `relay` on the other.
+    /// Starts a two-node cluster with `kinds` and `relay` on different nodes.
     async fn apart(&self) -> TestCluster {
-        let cluster = self.cluster(2).start(|| app(Obedient::default())).await;
+        let cluster = self.cluster(2).start(|| app(ScriptedService::default())).await;
         cluster.move_module("relay", &cluster.node_without("kinds").await).await;
         cluster
     }
@@ -109,34 +109,33 @@ fn plain(node: &Node) -> Channel {
     cluster::connection(node.ingress_address())
 }
 
-/// `kinds` on one node and `relay` on another one, and a client that is known at both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_identity_follows_its_call_across_nodes() {
-    let files = Files::new("");
+    let files = AuthFiles::new("");
     let cluster = files.apart().await;
     let token = files.issuer.token("alice", "orders refunds", 600);
     for name in cluster.node_names() {
-        let known = || bearing(cluster.client(&name), &token);
+        let known = || with_token(cluster.client(&name), &token);
         let alice = "token alice (orders refunds)";
         assert_eq!(text(KindsClient::new(known()).unary(ask()).await).unwrap(), alice);
         let relayed = text(RelayClient::new(known()).unary(ask()).await).unwrap();
         assert_eq!(relayed, format!("{alice}, through relay"));
-        // The kinds that do not share a stream between nodes.
+        // Streaming calls are not multiplexed between nodes, so they take a different path.
         let mut stream = KindsClient::new(known()).server_stream(ask()).await.unwrap().into_inner();
         assert_eq!(stream.message().await.unwrap().unwrap().text, alice);
         let asks = || tokio_stream::iter([ask()]);
         assert_eq!(text(KindsClient::new(known()).client_stream(asks()).await).unwrap(), alice);
         let mut stream = KindsClient::new(known()).bidi(asks()).await.unwrap().into_inner();
         assert_eq!(stream.message().await.unwrap().unwrap().text, alice);
-        // A message that is too large to share a stream.
+        // Large messages are not multiplexed either.
         let large = Ask { payload: vec![0; 100_000], ..ask() };
         assert_eq!(text(KindsClient::new(known()).unary(large.clone()).await).unwrap(), alice);
         assert_eq!(text(RelayClient::new(known()).unary(large).await).unwrap(), relayed);
 
-        // Somebody who is not known, and the program itself.
-        let nobody = cluster.client(&name);
-        assert_eq!(text(KindsClient::new(nobody.clone()).unary(ask()).await).unwrap(), "nobody");
-        assert_eq!(text(RelayClient::new(nobody).unary(ask()).await).unwrap(), "through relay");
+        // Anonymous clients and the program's own handles have no identity.
+        let anonymous = cluster.client(&name);
+        assert_eq!(text(KindsClient::new(anonymous.clone()).unary(ask()).await).unwrap(), "nobody");
+        assert_eq!(text(RelayClient::new(anonymous).unary(ask()).await).unwrap(), "through relay");
         let handle: KindsHandle = cluster.handle(&name);
         assert_eq!(text(handle.unary(ask()).await).unwrap(), "nobody");
     }
@@ -144,8 +143,8 @@ async fn client_identity_follows_its_call_across_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_identity_metadata_of_a_client_is_ignored() {
-    let files = Files::new("");
-    let cluster = files.cluster(2).start(|| app(Obedient::default())).await;
+    let files = AuthFiles::new("");
+    let cluster = files.cluster(2).start(|| app(ScriptedService::default())).await;
     let forged = |metadata: &mut MetadataMap| {
         let value = tonic::metadata::MetadataValue::from_bytes(b"\n\x05admin");
         metadata.insert_bin("outpost-client-bin", value);
@@ -167,7 +166,7 @@ async fn forged_identity_metadata_of_a_client_is_ignored() {
 }
 
 #[tokio::test]
-async fn a_policy_says_which_clients_may_call_a_method() {
+async fn policy_restricts_clients() {
     let policy = r#"
         [kinds]
         clients = ["token"]
@@ -176,55 +175,55 @@ async fn a_policy_says_which_clients_may_call_a_method() {
         [relay]
         clients = ["anyone"]
     "#;
-    let files = Files::new(policy);
-    let node = files.node(app(Obedient::default())).await;
-    let nobody = || KindsClient::new(plain(&node));
-    let known = |subject, scopes| KindsClient::new(bearing(plain(&node), &files.issuer.token(subject, scopes, 600)));
+    let files = AuthFiles::new(policy);
+    let node = files.node(app(ScriptedService::default())).await;
+    let anonymous = || KindsClient::new(plain(&node));
+    let known = |subject, scopes| KindsClient::new(with_token(plain(&node), &files.issuer.token(subject, scopes, 600)));
     let unauthenticated = (Code::Unauthenticated, "unauthenticated".to_owned());
-    assert_eq!(refused(nobody().unary(ask()).await), unauthenticated);
-    assert_eq!(refused(nobody().server_stream(ask()).await), unauthenticated);
+    assert_eq!(rejection(anonymous().unary(ask()).await), unauthenticated);
+    assert_eq!(rejection(anonymous().server_stream(ask()).await), unauthenticated);
     assert!(known("alice", "").unary(ask()).await.is_ok());
     let denied = (Code::PermissionDenied, "client-denied".to_owned());
-    assert_eq!(refused(known("alice", "other").server_stream(ask()).await), denied);
+    assert_eq!(rejection(known("alice", "other").server_stream(ask()).await), denied);
     assert!(known("alice", "other streams").server_stream(ask()).await.is_ok());
-    // What a client may not call, a module that it may call may call for it.
+    // A client can still reach a restricted method indirectly, through a module that it is allowed to call.
     assert_eq!(text(RelayClient::new(plain(&node)).unary(ask()).await).unwrap(), "through relay");
-    // A token that is not good is worse than none.
+    // An invalid token is rejected even where anonymous calls are allowed.
     for token in [
         files.issuer.token("alice", "streams", -60),
         TokenIssuer::new("first").token("alice", "streams", 600),
         "nonsense".to_owned(),
     ] {
-        let bad = RelayClient::new(bearing(plain(&node), &token)).unary(ask()).await;
-        assert_eq!(refused(bad), (Code::Unauthenticated, "invalid-token".to_owned()));
+        let bad = RelayClient::new(with_token(plain(&node), &token)).unary(ask()).await;
+        assert_eq!(rejection(bad), (Code::Unauthenticated, "invalid-token".to_owned()));
     }
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn token_keys_and_policy_reload_without_restart() {
-    let files = Files::new("[kinds]\nclients = [\"token\"]");
-    let node = files.node(app(Obedient::default())).await;
+    let files = AuthFiles::new("[kinds]\nclients = [\"token\"]");
+    let node = files.node(app(ScriptedService::default())).await;
     let second = TokenIssuer::new("second");
     let call = async |token: &str| {
-        let response = KindsClient::new(bearing(plain(&node), token)).unary(ask()).await;
-        response.map(drop).map_err(|status| told(&status))
+        let response = KindsClient::new(with_token(plain(&node), token)).unary(ask()).await;
+        response.map(drop).map_err(|status| code_and_reason(&status))
     };
     let old = files.issuer.token("alice", "", 600);
     let new = second.token("alice", "", 600);
     assert_eq!(call(&old).await, Ok(()));
     assert_eq!(call(&new).await, Err((Code::Unauthenticated, "invalid-token".to_owned())));
     files.put("keys.json", &key_set(&[&files.issuer, &second]));
-    until("the new key", async || call(&new).await.map_err(|told| format!("{told:?}"))).await;
-    assert_eq!(call(&old).await, Ok(()), "both are believed");
+    until("the new key", async || call(&new).await.map_err(|code_and_reason| format!("{code_and_reason:?}"))).await;
+    assert_eq!(call(&old).await, Ok(()), "both keys should be accepted");
     files.put("keys.json", &key_set(&[&second]));
     let gone = async || match call(&old).await {
         Err((Code::Unauthenticated, _)) => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    until("the end of the old key", gone).await;
+    until("the old key to be rejected", gone).await;
     assert_eq!(call(&new).await, Ok(()));
-    // Keys that are of no use are not put in force.
+    // An invalid key set must not replace the current one.
     files.put("keys.json", "{}");
     files.put("policy.toml", "[kinds]\nclients = [\"token:bob\"]");
     let denied = async || match call(&new).await {
@@ -232,32 +231,39 @@ async fn token_keys_and_policy_reload_without_restart() {
         other => Err(format!("{other:?}")),
     };
     until("the new policy", denied).await;
-    assert_eq!(call(&second.token("bob", "", 600)).await, Ok(()), "the keys that were good stay in force");
+    assert_eq!(call(&second.token("bob", "", 600)).await, Ok(()), "the last valid keys should remain active");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_policy_says_which_modules_may_call_a_method() {
+async fn policy_restricts_modules() {
     let policy = r#"
         [kinds.methods."kinds.v1.Kinds/Unary"]
         modules = []
     "#;
-    let files = Files::new(policy);
-    let cluster = files.cluster(2).start(|| app(Obedient::default())).await;
+    let files = AuthFiles::new(policy);
+    let cluster = files.cluster(2).start(|| app(ScriptedService::default())).await;
     for apart in [false, true] {
         if apart {
             cluster.move_module("relay", &cluster.node_without("relay").await).await;
         }
         for name in cluster.node_names() {
             let response = RelayClient::new(cluster.client(&name)).unary(ask()).await;
-            assert_eq!(refused(response), (Code::PermissionDenied, String::new()), "as `relay` hands it on");
-            assert!(KindsClient::new(cluster.client(&name)).unary(ask()).await.is_ok(), "clients are not spoken of");
+            assert_eq!(
+                rejection(response),
+                (Code::PermissionDenied, String::new()),
+                "`relay` should forward the error"
+            );
+            assert!(
+                KindsClient::new(cluster.client(&name)).unary(ask()).await.is_ok(),
+                "the policy should not restrict clients"
+            );
             let handle: KindsHandle = cluster.handle(&name);
-            assert!(handle.unary(ask()).await.is_ok(), "the program itself");
+            assert!(handle.unary(ask()).await.is_ok(), "the policy should not restrict the program");
         }
     }
 }
 
-/// Like `relay`, but by a stock client on the node's channel.
+/// A relay that calls `kinds` through a plain tonic client on the node's channel.
 struct ByChannel(KindsClient<outpost::Channel>);
 
 #[tonic::async_trait]
@@ -268,9 +274,9 @@ impl Relay for ByChannel {
     }
 }
 
-/// `relay` calls `kinds` by the channel, and may declare so.
+/// Returns a program in which `relay` calls `kinds` over the channel, optionally declaring the dependency.
 fn by_channel(declares: bool) -> App {
-    let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
+    let kinds = || async { Ok::<_, BoxError>(KindsServer::new(ScriptedService::default())) };
     let relay = |context: Context| async move {
         Ok::<_, BoxError>(RelayServer::new(ByChannel(KindsClient::new(context.channel()))))
     };
@@ -301,24 +307,24 @@ async fn module_may_call_only_its_declared_dependencies() {
 }
 
 #[tokio::test]
-async fn a_client_is_known_by_its_certificate() {
+async fn client_is_identified_by_certificate() {
     let authority = Authority::new();
     let server = authority.server_files();
     let authorities = authority.write("clients.pem", authority.pem());
-    let files = Files::new("[kinds]\nclients = [\"certificate:spiffe://example.org/web/*\"]");
+    let files = AuthFiles::new("[kinds]\nclients = [\"certificate:spiffe://example.org/web/*\"]");
     let tls = [
         ("ingress.tls.certificate", server.certificate.display().to_string()),
         ("ingress.tls.key", server.key.display().to_string()),
         ("ingress.tls.client_ca", authorities.display().to_string()),
     ];
-    let stranger = Authority::new();
+    let untrusted = Authority::new();
     let web = "spiffe://example.org/web/7";
     let other = "spiffe://example.org/batch";
     for required in [false, true] {
         let settings = files.settings().into_iter().chain(tls.clone());
         let sources = settings.fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, &value));
         let sources = sources.set("ingress.tls.client_certificates", if required { "required" } else { "optional" });
-        let node = app(Obedient::default()).start(&sources).await.unwrap();
+        let node = app(ScriptedService::default()).start(&sources).await.unwrap();
         let connect = |shown: Option<(String, String)>| {
             let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
             let config = match shown {
@@ -331,27 +337,27 @@ async fn a_client_is_known_by_its_certificate() {
         let call = async |channel: Channel| text(KindsClient::new(channel).unary(ask()).await);
         let good = connect(Some(authority.issue(web, Kind::Good)));
         assert_eq!(call(good.clone()).await.unwrap(), format!("certificate {web}"));
-        let both = KindsClient::new(bearing(good, &files.issuer.token("alice", "a", 600))).unary(ask()).await;
+        let both = KindsClient::new(with_token(good, &files.issuer.token("alice", "a", 600))).unary(ask()).await;
         assert_eq!(text(both).unwrap(), format!("certificate {web}, token alice (a)"));
         let denied = (Code::PermissionDenied, "client-denied".to_owned());
-        assert_eq!(refused(call(connect(Some(authority.issue(other, Kind::Good)))).await), denied);
-        let nobody = call(connect(None)).await.unwrap_err();
+        assert_eq!(rejection(call(connect(Some(authority.issue(other, Kind::Good)))).await), denied);
+        let anonymous = call(connect(None)).await.unwrap_err();
         match required {
-            true => assert!(is_of_no_use(&nobody), "{nobody:?}"),
-            false => assert_eq!(told(&nobody), (Code::Unauthenticated, "unauthenticated".to_owned())),
+            true => assert!(is_transport_error(&anonymous), "{anonymous:?}"),
+            false => assert_eq!(code_and_reason(&anonymous), (Code::Unauthenticated, "unauthenticated".to_owned())),
         }
-        for (of, kind) in [(&stranger, Kind::Good), (&authority, Kind::Expired), (&authority, Kind::Early)] {
-            let refused = call(connect(Some(of.issue(web, kind)))).await.unwrap_err();
-            assert!(is_of_no_use(&refused), "{kind:?}: {refused:?}");
+        for (of, kind) in [(&untrusted, Kind::Good), (&authority, Kind::Expired), (&authority, Kind::Early)] {
+            let rejection = call(connect(Some(of.issue(web, kind)))).await.unwrap_err();
+            assert!(is_transport_error(&rejection), "{kind:?}: {rejection:?}");
         }
         drop(node);
     }
 }
 
-/// Two clients choose the same id for a call whose answer is kept.
+/// Two different clients use the same call ID for a deduplicated method.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deduplicated_answer_goes_only_to_the_same_client() {
-    let files = Files::new("");
+async fn cached_response_is_scoped_to_client() {
+    let files = AuthFiles::new("");
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
     let cluster = files.cluster(2).start_each(move |node| deliveries::app(node, &written)).await;
@@ -359,31 +365,35 @@ async fn deduplicated_answer_goes_only_to_the_same_client() {
         let token = files.issuer.token(subject, scopes, 600);
         let mut request = Request::new(Work { text: "pay".to_owned(), ..Work::default() });
         request.metadata_mut().insert("outpost-call-id", "order-1".parse().unwrap());
-        let response = DeliveriesClient::new(bearing(cluster.client(node), &token)).dedupe(request).await;
+        let response = DeliveriesClient::new(with_token(cluster.client(node), &token)).dedupe(request).await;
         response.unwrap().into_inner().run
     };
     let home = cluster.host_of("deliveries").await;
     let other = cluster.node_without("deliveries").await;
     for node in [&home, &other] {
         assert_eq!(ask("alice", "", node).await, 1);
-        assert_eq!(ask("bob", "", node).await, 2, "a run of its own");
-        assert_eq!(ask("alice", "more", node).await, 1, "by her next token");
+        assert_eq!(ask("bob", "", node).await, 2, "another client's call should run separately");
+        assert_eq!(ask("alice", "more", node).await, 1, "a new token for the same subject should hit the cache");
     }
     cluster.move_module("deliveries", &other).await;
-    assert_eq!((ask("alice", "", &home).await, ask("bob", "", &home).await), (1, 2), "answers move with their module");
+    assert_eq!(
+        (ask("alice", "", &home).await, ask("bob", "", &home).await),
+        (1, 2),
+        "cached responses should move with the module"
+    );
 }
 
-/// Many calls of two clients share a connection, and a stream between nodes.
+/// Calls from several clients share one ingress connection and one multiplexed stream between nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_share_a_connection_are_told_apart() {
-    let files = Files::new("");
+async fn clients_sharing_a_connection_keep_their_identities() {
+    let files = AuthFiles::new("");
     let cluster = files.apart().await;
     for name in cluster.node_names() {
         let shared = cluster.client(&name);
         let calls = (0..400).map(|number| {
             let subject = format!("client-{}", number % 7);
             let token = files.issuer.token(&subject, "", 600);
-            let known = bearing(shared.clone(), &token);
+            let known = with_token(shared.clone(), &token);
             async move {
                 let response = match number % 2 {
                     0 => text(KindsClient::new(known).unary(ask()).await),
@@ -406,32 +416,32 @@ async fn expired_client_certificate_admits_no_new_call() {
         .set("ingress.tls.certificate", &server.certificate.display().to_string())
         .set("ingress.tls.key", &server.key.display().to_string())
         .set("ingress.tls.client_ca", &authorities.display().to_string());
-    let node = app(Obedient::default()).start(&sources).await.unwrap();
+    let node = app(ScriptedService::default()).start(&sources).await.unwrap();
     let (certificate, key) = authority.issue("spiffe://example.org/web", Kind::Brief);
     let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
     let config = config.identity(Identity::from_pem(certificate, key));
     let at = format!("https://localhost:{}", node.ingress_address().port());
     let channel = Endpoint::try_from(at).unwrap().tls_config(config).unwrap().connect().await.unwrap();
     let mut client = KindsClient::new(channel);
-    // What has begun may end.
+    // A call that started before the certificate expired is allowed to finish.
     let (asks, requests) = tokio::sync::mpsc::channel(1);
     let open = client.bidi(tokio_stream::wrappers::ReceiverStream::new(requests)).await.unwrap();
     let mut responses = open.into_inner();
     assert_eq!(text(client.unary(ask()).await).unwrap(), "certificate spiffe://example.org/web");
     let over = async || match text(client.clone().unary(ask()).await) {
-        Ok(_) => Err("it is served".to_owned()),
-        // It is told so, or has connected again and is not let in.
-        Err(status) if told(&status).1 == "expired-certificate" || is_of_no_use(&status) => Ok(()),
+        Ok(_) => Err("the call succeeded".to_owned()),
+        // The client either receives an explicit error, or reconnects and fails the handshake.
+        Err(status) if code_and_reason(&status).1 == "expired-certificate" || is_transport_error(&status) => Ok(()),
         Err(status) => panic!("{status:?}"),
     };
-    until("the end of the certificate", over).await;
+    until("the certificate to expire", over).await;
     asks.send(ask()).await.unwrap();
     assert_eq!(responses.message().await.unwrap().unwrap().text, "certificate spiffe://example.org/web");
 }
 
-/// New connections of it are refused, and one that is open takes no more calls.
+/// After revocation, new connections are rejected and existing connections accept no further calls.
 #[tokio::test]
-async fn a_client_that_is_revoked_is_shut_out() {
+async fn revoked_client_is_rejected() {
     let authority = Authority::new();
     let server = authority.server_files();
     let authorities = authority.write("clients.pem", authority.pem());
@@ -441,7 +451,7 @@ async fn a_client_that_is_revoked_is_shut_out() {
         .set("ingress.tls.key", &server.key.display().to_string())
         .set("ingress.tls.client_ca", &authorities.display().to_string())
         .set("ingress.tls.client_crl", &lists.display().to_string());
-    let node = app(Obedient::default()).start(&sources).await.unwrap();
+    let node = app(ScriptedService::default()).start(&sources).await.unwrap();
     let connect = |(certificate, key): (String, String)| {
         let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
         let config = config.identity(Identity::from_pem(certificate, key));
@@ -454,10 +464,10 @@ async fn a_client_that_is_revoked_is_shut_out() {
     assert_eq!(text(of_web.unary(ask()).await).unwrap(), format!("certificate {web}"));
     assert_eq!(text(of_batch.unary(ask()).await).unwrap(), format!("certificate {batch}"));
     authority.write("crl.pem", &authority.revocations(&[web]));
-    until("the client to be shut out", async || match text(of_web.clone().unary(ask()).await) {
-        Ok(_) => Err("it is served".to_owned()),
-        // It has connected again.
-        Err(status) if is_of_no_use(&status) => Ok(()),
+    until("the client to be rejected", async || match text(of_web.clone().unary(ask()).await) {
+        Ok(_) => Err("the call succeeded".to_owned()),
+        // The client reconnected and failed the handshake.
+        Err(status) if is_transport_error(&status) => Ok(()),
         Err(status) => Err(format!("{status:?}")),
     })
     .await;
@@ -467,14 +477,14 @@ async fn a_client_that_is_revoked_is_shut_out() {
 }
 
 #[tokio::test]
-async fn unusable_caller_settings_are_refused_at_start() {
+async fn invalid_auth_settings_fail_startup() {
     let certified = Authority::new().server_files();
     let tls = [
         ("ingress.tls.certificate", certified.certificate.display().to_string()),
         ("ingress.tls.key", certified.key.display().to_string()),
         ("ingress.tls.client_certificates", "required".to_owned()),
     ];
-    let files = Files::new("");
+    let files = AuthFiles::new("");
     let changed = |key: &'static str, value: &str| {
         files
             .settings()
@@ -491,7 +501,7 @@ async fn unusable_caller_settings_are_refused_at_start() {
     ] {
         let sources =
             settings.iter().fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
-        let error = app(Obedient::default()).start(&sources).await.unwrap_err().to_string();
+        let error = app(ScriptedService::default()).start(&sources).await.unwrap_err().to_string();
         assert!(error.contains(part), "{part} in {error}");
     }
 }

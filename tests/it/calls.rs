@@ -1,4 +1,4 @@
-//! What a call does at its edges: in a circle, in a destructor, before its module has started, after its node has gone.
+//! Tests for call edge cases: recursion, panicking destructors, and calls before startup or after shutdown.
 
 use std::{
     pin::Pin,
@@ -22,7 +22,7 @@ async fn start(app: App) -> Node {
     app.start(&ConfigSources::on_free_ports()).await.unwrap()
 }
 
-/// Asks itself, without an end.
+/// A service that calls itself recursively without a base case.
 struct Cycle(RelayHandle);
 
 #[tonic::async_trait]
@@ -35,19 +35,19 @@ impl Relay for Cycle {
 #[tokio::test]
 async fn circular_call_ends_at_the_depth_limit() {
     let factory = |relay: RelayHandle| async move { Ok::<_, BoxError>(RelayServer::new(Cycle(relay))) };
-    let node = start(App::new("circle", "1").module("circle", factory)).await;
+    let node = start(App::new("cycle", "1").module("cycle", factory)).await;
     let direct = node.handle::<RelayHandle>().unwrap().unary(Ask::default()).await.unwrap_err();
     let wire = RelayClient::new(node.channel()).unary(Ask::default()).await.unwrap_err();
     for status in [direct, wire] {
         assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
         assert!(status.message().contains("64"), "{status:?}");
     }
-    // Nothing is left of it in the thread.
+    // The call context must not leak into the thread.
     assert_eq!(outpost::remaining(), None);
 }
 
-/// Panics where no future is polled.
-struct Careless {
+/// A service that panics outside of `poll`, either while creating its future or while dropping it.
+struct PanicsOutsidePoll {
     when: &'static str,
     entered: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -60,8 +60,8 @@ impl Drop for PanicsWhenDropped {
     }
 }
 
-// Written out as `async_trait` would, but that the method runs code before it gives its future.
-impl Relay for Careless {
+// This is the expansion of `async_trait`, except that it runs code before returning the future.
+impl Relay for PanicsOutsidePoll {
     fn unary<'life0, 'async_trait>(
         &'life0 self,
         _: Request<Ask>,
@@ -70,7 +70,7 @@ impl Relay for Careless {
         'life0: 'async_trait,
         Self: 'async_trait,
     {
-        assert_ne!(self.when, "made", "before the future is made");
+        assert_ne!(self.when, "made", "panic before the future is created");
         let entered = self.entered.lock().unwrap().take();
         Box::pin(async move {
             let _bomb = PanicsWhenDropped;
@@ -80,12 +80,12 @@ impl Relay for Careless {
     }
 }
 
-async fn careless(when: &'static str) -> (Node, RelayHandle, oneshot::Receiver<()>) {
+async fn start_panicking(when: &'static str) -> (Node, RelayHandle, oneshot::Receiver<()>) {
     let (entered, has_entered) = oneshot::channel();
     let entered = Arc::new(Mutex::new(Some(entered)));
     let factory = move || {
         let entered = Mutex::new(entered.lock().unwrap().take());
-        async move { Ok::<_, BoxError>(RelayServer::new(Careless { when, entered })) }
+        async move { Ok::<_, BoxError>(RelayServer::new(PanicsOutsidePoll { when, entered })) }
     };
     let node = start(App::new("careless", "1").module("careless", factory)).await;
     let handle = node.handle().unwrap();
@@ -93,8 +93,8 @@ async fn careless(when: &'static str) -> (Node, RelayHandle, oneshot::Receiver<(
 }
 
 #[tokio::test]
-async fn a_panic_before_the_future_is_made_ends_one_call() {
-    let (node, handle, _) = careless("made").await;
+async fn panic_before_future_is_created_fails_one_call() {
+    let (node, handle, _) = start_panicking("made").await;
     assert_eq!(handle.unary(Ask::default()).await.unwrap_err().code(), Code::Internal);
     assert_eq!(RelayClient::new(node.channel()).unary(Ask::default()).await.unwrap_err().code(), Code::Internal);
     assert_eq!(node.describe().modules[0].panics, 2);
@@ -102,9 +102,9 @@ async fn a_panic_before_the_future_is_made_ends_one_call() {
 
 #[tokio::test]
 async fn destructor_panic_does_not_reach_a_cancelling_caller() {
-    let (node, handle, has_entered) = careless("dropped").await;
+    let (node, handle, has_entered) = start_panicking("dropped").await;
     tokio::select! {
-        ended = handle.unary(Ask::default()) => panic!("a call that hangs has ended: {ended:?}"),
+        ended = handle.unary(Ask::default()) => panic!("the call should hang, but returned: {ended:?}"),
         entered = has_entered => entered.unwrap(),
     }
     assert_eq!(node.describe().modules[0].panics, 1);
@@ -114,13 +114,13 @@ async fn destructor_panic_does_not_reach_a_cancelling_caller() {
     assert_eq!(node.describe().modules[0].panics, 2);
 }
 
-/// Leaves a task behind that reads the requests on, and tells when they end.
-struct Forgetful(mpsc::Sender<()>);
+/// A service that moves the request stream into a detached task, which reports when the stream ends.
+struct LeaksRequests(mpsc::Sender<()>);
 
 type Answers = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Kinds for Forgetful {
+impl Kinds for LeaksRequests {
     async fn unary(&self, _: Request<Ask>) -> Result<Response<Answer>, Status> {
         Err(Status::unimplemented("not needed"))
     }
@@ -140,7 +140,7 @@ impl Kinds for Forgetful {
     async fn bidi(&self, request: Request<Streaming<Ask>>) -> Result<Response<Answers>, Status> {
         let mut asks = request.into_inner();
         let ended = self.0.clone();
-        #[expect(clippy::disallowed_methods, reason = "what a module must not do, and many do")]
+        #[expect(clippy::disallowed_methods, reason = "reproduces a common mistake in modules")]
         tokio::spawn(async move {
             while let Ok(Some(_)) = asks.message().await {}
             let _ = ended.send(()).await;
@@ -154,7 +154,7 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
     let (ended, mut has_ended) = mpsc::channel(4);
     let factory = move || {
         let ended = ended.clone();
-        async move { Ok::<_, BoxError>(KindsServer::new(Forgetful(ended))) }
+        async move { Ok::<_, BoxError>(KindsServer::new(LeaksRequests(ended))) }
     };
     let node = start(App::new("forgetful", "1").add(Module::new("forgetful", factory).public())).await;
     let open = || {
@@ -163,7 +163,7 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
     };
     let ended = async |has_ended: &mut mpsc::Receiver<()>, way: &str| {
         let ended = tokio::time::timeout(Duration::from_secs(10), has_ended.recv()).await;
-        assert!(ended.is_ok(), "{way}: the module still reads requests of a call that is over");
+        assert!(ended.is_ok(), "{way}: the request stream should end with the call");
     };
 
     let (_asks, requests) = open();
@@ -174,7 +174,7 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
     drop(KindsClient::new(node.channel()).bidi(requests).await.unwrap());
     ended(&mut has_ended, "a client on the channel").await;
 
-    // The server ends this one, so that it does not depend on what the client does.
+    // Let the server end this call, so that the result does not depend on the client's behavior.
     let mut client = KindsClient::connect(format!("http://{}", node.ingress_address())).await.unwrap();
     let (_asks, requests) = open();
     let mut request = Request::new(requests);
@@ -185,12 +185,12 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
 }
 
 #[tokio::test]
-async fn a_deadline_holds_while_the_module_starts() {
+async fn deadline_applies_while_module_starts() {
     let waits = |relay: RelayHandle| async move {
         let mut request = Request::new(Ask::default());
         request.set_timeout(Duration::from_millis(20));
         let status = relay.unary(request).await.unwrap_err();
-        Err::<KindsServer<Forgetful>, BoxError>(format!("the call ended with {:?}", status.code()).into())
+        Err::<KindsServer<LeaksRequests>, BoxError>(format!("the call ended with {:?}", status.code()).into())
     };
     let hangs = || std::future::pending::<Result<RelayServer<Cycle>, BoxError>>();
     let app = App::new("waits", "1").module("waits", waits).module("hangs", hangs);
@@ -220,15 +220,12 @@ async fn dropped_node_drops_its_services() {
     let node = start(App::new("held", "1").add(Module::new("held", factory).public())).await;
     let handle: RelayHandle = node.handle().unwrap();
     handle.unary(Ask::default()).await.unwrap();
-    assert_eq!(Arc::strong_count(&resource), 3, "the test's, the factory's and the service's");
+    assert_eq!(Arc::strong_count(&resource), 3, "expected references in the test, factory and service");
     drop(node);
-    outpost_testkit::until(
-        "the end of the service, though it had a handle on itself",
-        async || match Arc::strong_count(&resource) {
-            1 => Ok(()),
-            count => Err(format!("{count} hold it")),
-        },
-    )
+    outpost_testkit::until("the self-referencing service to be dropped", async || match Arc::strong_count(&resource) {
+        1 => Ok(()),
+        count => Err(format!("{count} references remain")),
+    })
     .await;
     assert_eq!(handle.unary(Ask::default()).await.unwrap_err().code(), Code::Unavailable);
 }
@@ -243,7 +240,7 @@ async fn an_axum_handler_calls_modules_over_the_channel() {
         KindsClient::new(channel).unary(ask).await.unwrap().into_inner().text
     }
 
-    let node = start(outpost_tests::app(outpost_tests::Obedient::default())).await;
+    let node = start(outpost_tests::app(outpost_tests::ScriptedService::default())).await;
     let pages = Router::new().route("/", get(greeting)).with_state(node.channel());
     let page = pages.oneshot(http::Request::new(axum::body::Body::empty())).await.unwrap();
     let body = axum::body::to_bytes(page.into_body(), 100).await.unwrap();

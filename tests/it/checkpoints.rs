@@ -1,4 +1,5 @@
-//! Checkpoints at the edges: a module gets its newest one or its loss is told, and a failing one shows while it fails.
+//! Tests that a module resumes from its latest checkpoint or reports the loss, and that checkpoint failures are
+//! visible.
 
 use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
 
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
 const OFTEN: Duration = Duration::from_millis(20);
-/// No test lasts as long as this.
+/// An interval longer than any test runs.
 const SELDOM: Duration = Duration::from_secs(600);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ struct Ratings {
     mean: f64,
 }
 
-/// A module whose calls set the mean to their text, if they have one, and answer with the mean.
+/// A service that returns the stored mean, after updating it if the request text is a number.
 struct Reviews(State<SerdeState<Ratings>>);
 
 #[tonic::async_trait]
@@ -56,16 +57,16 @@ async fn call(cluster: &TestCluster, node: &str, text: &str) -> String {
     cluster.handle::<RelayHandle>(node).unary(ask).await.unwrap().into_inner().text
 }
 
-/// Waits until `n1` shows a fact about the module.
+/// Waits until the module's status on `n1` satisfies `fact`.
 async fn shown(cluster: &TestCluster, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
-    until("a fact about the module", async || {
+    until("the expected module status", async || {
         let shown = module(&cluster.view_at("n1").await, "reviews")?.clone();
         if fact(&shown) { Ok(shown) } else { Err(format!("{shown:?}")) }
     })
     .await
 }
 
-/// Stops both nodes while `n2` has the module, and starts only `n1`, which is the one voter.
+/// Stops both nodes while `n2` hosts the module, then restarts only `n1`, the sole voter.
 async fn stop_all_and_start_without_the_owner() -> TestCluster {
     let mut cluster = start(nodes(2).set("cluster.lease_duration", "2s"), SELDOM).await;
     cluster.move_module("reviews", "n2").await;
@@ -73,16 +74,16 @@ async fn stop_all_and_start_without_the_owner() -> TestCluster {
     let stopped = join_all(["n1", "n2"].map(|node| cluster.take_node(node).stop())).await;
     assert_eq!(stopped, [StopReport::default(); 2]);
     cluster.restart("n1").await;
-    // While the lease of n2 may last, that is the first reason.
+    // Until n2's lease expires, the lease is reported as the reason instead.
     shown(&cluster, |it| {
-        it.problems.concat().starts_with("it waits for n2, whose disk alone has its newest checkpoint")
+        it.problems.concat().starts_with("waiting for n2, which has the only copy of the latest checkpoint")
     })
     .await;
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn module_waits_for_the_disk_with_its_newest_checkpoint() {
+async fn module_waits_for_node_with_latest_checkpoint() {
     let mut cluster = stop_all_and_start_without_the_owner().await;
     cluster.restart("n2").await;
     assert_eq!(shown(&cluster, |it| it.state == "serving").await.state_loss, None);
@@ -90,17 +91,17 @@ async fn module_waits_for_the_disk_with_its_newest_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operator_gives_up_a_checkpoint_and_the_loss_is_told() {
+async fn discarded_checkpoint_is_reported_as_state_loss() {
     let cluster = stop_all_and_start_without_the_owner().await;
     let request = DrainRequest { node: "n2".to_owned(), discard_state: true, ..DrainRequest::default() };
     cluster.any_admin().drain(request).await.unwrap();
     let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
-    assert!(lost.starts_with("what it had on n2 is lost") && lost.contains("from an earlier checkpoint"), "{lost}");
+    assert!(lost.starts_with("state on n2 was lost") && lost.contains("from an earlier checkpoint"), "{lost}");
     assert_eq!(call(&cluster, "n1", "").await, "0");
 }
 
 #[tokio::test]
-async fn report_of_a_loss_follows_from_what_was_read() {
+async fn state_loss_is_reported_only_if_checkpoint_is_missing() {
     let mut cluster = start(nodes(1), SELDOM).await;
     call(&cluster, "n1", "4.5").await;
     cluster.stop("n1").await;
@@ -114,11 +115,11 @@ async fn report_of_a_loss_follows_from_what_was_read() {
     cluster.restart("n1").await;
     assert_eq!(call(&cluster, "n1", "").await, "0");
     let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
-    assert!(lost.ends_with("it goes on from nothing"), "{lost}");
+    assert!(lost.ends_with("resuming with empty state"), "{lost}");
 }
 
 #[tokio::test]
-async fn checkpoints_of_an_earlier_cluster_are_named() {
+async fn checkpoints_from_previous_cluster_are_reported() {
     let setup = nodes(1).set("checkpoints.url", "file://{dir}/checkpoints");
     let mut cluster = start(setup, SELDOM).await;
     let earlier = cluster.view_at("n1").await.id;
@@ -127,10 +128,10 @@ async fn checkpoints_of_an_earlier_cluster_are_named() {
     cluster.restart("n1").await;
     call(&cluster, "n1", "").await;
     let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
-    assert!(lost.contains(&format!("belong to cluster {earlier}")), "{lost}");
+    assert!(lost.contains(&format!("belong to a different cluster ({earlier})")), "{lost}");
 }
 
-/// Waits until a metric has a value in a range. A node makes its page once in a second.
+/// Waits until a metric's value is within `range`. Scrape output is cached for one second, so this has to poll.
 async fn metric_is(cluster: &TestCluster, series: &str, range: RangeInclusive<f64>) {
     until(series, async || {
         let (_, page) = get(cluster.node("n1").metrics_address().unwrap(), "/metrics", "*/*").await.unwrap();
@@ -141,7 +142,7 @@ async fn metric_is(cluster: &TestCluster, series: &str, range: RangeInclusive<f6
 }
 
 #[tokio::test]
-async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() {
+async fn failed_checkpoint_is_reported_and_keeps_previous_one() {
     const PROBLEMS: &str = r#"outpost_module_problems{module="reviews",kind="checkpoint"}"#;
     const FAILURES: &str = r#"outpost_module_problem_failures_total{module="reviews",kind="checkpoint"}"#;
     const AGE: &str = r#"outpost_module_checkpoint_age_seconds{module="reviews"}"#;
@@ -149,7 +150,7 @@ async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() 
     call(&cluster, "n1", "NaN").await;
     let impaired = shown(&cluster, |it| it.state == "impaired").await;
     assert_eq!(impaired.impaired_by, ["checkpoint"]);
-    assert!(impaired.runtime_problems[0].ends_with("NaN is no number of JSON, in field `mean`"), "{impaired:?}");
+    assert!(impaired.runtime_problems[0].ends_with("NaN is not a valid JSON number, in field `mean`"), "{impaired:?}");
     metric_is(&cluster, PROBLEMS, 1.0..=1.0).await;
 
     call(&cluster, "n1", "4.5").await;
@@ -165,7 +166,7 @@ async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() 
     call(&cluster, "n1", "NaN").await;
     metric_is(&cluster, AGE, 0.5..=60.0).await;
     metric_is(&cluster, FAILURES, 3.0..=f64::MAX).await;
-    shown(&cluster, |it| it.runtime_problems.concat().contains("checkpoints fail, and the last good one is ")).await;
+    shown(&cluster, |it| it.runtime_problems.concat().contains("checkpoints are failing (last success was ")).await;
     assert_eq!(cluster.stop("n1").await.states_lost, 1);
     cluster.restart("n1").await;
     assert_eq!(call(&cluster, "n1", "").await, "4.5");
@@ -173,7 +174,7 @@ async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn store_that_takes_nothing_shows_and_the_stop_exits_with_7() {
+async fn unwritable_checkpoint_store_is_reported_and_exits_with_7() {
     const LIMIT: Duration = Duration::from_secs(30);
     let dir = tempfile::tempdir().unwrap();
     let url = format!("checkpoints.url=file://{}", dir.path().display());
@@ -181,9 +182,10 @@ async fn store_that_takes_nothing_shows_and_the_stop_exits_with_7() {
     fleet.node_mut(0).wrapper.extend(["env", "TEST_APP=checkpointed"].map(str::to_owned));
     fleet.start(0);
     let id = fleet.until(0, "the module to serve", LIMIT, all_served).await.id;
-    // Root may write to any folder, but nobody to one that is a file. A checkpoint may make the folder again meanwhile.
+    // Permissions have no effect on root, so break the directory by replacing it with a file. This is retried because a
+    // concurrent checkpoint can recreate the directory.
     let of_cluster: PathBuf = dir.path().join(id);
-    until("a file in the place of the folder", async || {
+    until("the directory to be replaced by a file", async || {
         let _ = fs::remove_dir_all(&of_cluster);
         fs::write(&of_cluster, "").map_err(|error| error.to_string())
     })
@@ -192,7 +194,7 @@ async fn store_that_takes_nothing_shows_and_the_stop_exits_with_7() {
     within("a call", StoreClient::new(fleet.node(0).channel()).append(append)).await.unwrap();
     let view = fleet.until(0, "the problem", LIMIT, |view| view.modules[0].state == "impaired").await;
     let trouble = &view.modules[0].runtime_problems[0];
-    assert!(trouble.contains("a write to the store has failed") && trouble.contains("Not a directory"), "{trouble}");
+    assert!(trouble.contains("writing the checkpoint failed") && trouble.contains("Not a directory"), "{trouble}");
     fleet.terminate(0);
     assert_eq!(fleet.ended(0, LIMIT).await.code(), Some(7), "{}", fleet.node(0).log());
 }

@@ -1,4 +1,4 @@
-//! Nodes of one application that place, move and lose modules, seen by clients and by operators.
+//! Tests for placement, moves and failover, as observed by clients and operators.
 
 mod failed_moves;
 mod links;
@@ -23,8 +23,8 @@ use outpost_proto::{
 };
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    Obedient, app,
-    cluster::{TestCluster, connection, module, nodes, serves, settled},
+    ScriptedService, app,
+    cluster::{TestCluster, connection, exclusive_host, module, nodes, serving_hosts},
     failure,
     load::{Load, Report},
     relay,
@@ -44,7 +44,7 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, IntoRequest as _, Request, Response, Status};
 
-/// A cluster whose calls are written down.
+/// Starts a cluster that records every call.
 async fn witnessed(setup: outpost_tests::cluster::Setup) -> (TestCluster, Arc<Book>) {
     let book = Arc::new(Book::default());
     let written = Arc::clone(&book);
@@ -59,7 +59,7 @@ fn asked_to(deed: Deed) -> Ask {
     Ask { deed: deed.into(), ..Ask::default() }
 }
 
-/// The node that answers a client of another one.
+/// Calls `kinds` through the ingress of `client_of` and returns the name of the node that served the call.
 async fn served_by(cluster: &TestCluster, client_of: &str) -> Result<String, Status> {
     let response = KindsClient::new(cluster.client(client_of)).unary(ask("")).await?;
     Ok(response.metadata().get(SERVED_BY).unwrap().to_str().unwrap().to_owned())
@@ -73,13 +73,13 @@ fn assert_once(report: &Report, book: &Book) {
     report.assert_all_responded();
     assert_eq!(book.executed_twice(), Vec::<String>::new());
     let lost: Vec<_> = report.responded.iter().filter(|call| book.executed(call) != 1).collect();
-    assert!(lost.is_empty(), "answered, and not executed: {lost:?}");
+    assert!(lost.is_empty(), "calls succeeded without being executed exactly once: {lost:?}");
 }
 
 // ---- Calls ----
 
 #[tokio::test]
-async fn a_module_answers_at_every_node_wherever_it_is() {
+async fn module_is_reachable_from_every_node() {
     let (cluster, book) = witnessed(nodes(3)).await;
     cluster.move_module("kinds", "n2").await;
     cluster.move_module("relay", "n3").await;
@@ -94,7 +94,6 @@ async fn a_module_answers_at_every_node_wherever_it_is() {
     assert_eq!((book.admitted_by("n1"), book.admitted_by("n3")), (0, 0));
 }
 
-/// 100 moves, while everybody calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn no_call_fails_or_runs_twice_during_a_hundred_moves() {
@@ -110,10 +109,10 @@ async fn no_call_fails_or_runs_twice_during_a_hundred_moves() {
         if round % 10 == 0 {
             cluster.move_module("relay", &names[round / 10 % names.len()]).await;
         }
-        // Each owner lets a call in, so that the book tells all of them.
+        // Wait for each owner to admit a call, so that all of them appear in the record.
         outpost_testkit::until("a call at the new owner", async || match book.admitted_by(target) {
             after if after > before => Ok(()),
-            after => Err(format!("{target} has let {after} calls in")),
+            after => Err(format!("{target} has admitted {after} calls")),
         })
         .await;
     }
@@ -133,12 +132,12 @@ async fn open_stream_finishes_at_old_node_after_a_move() {
     assert_eq!(responses.message().await.unwrap().unwrap().text, "before");
     cluster.move_module("kinds", &cluster.node_without("kinds").await).await;
     asks.send(ask("after")).await.unwrap();
-    assert_eq!(responses.message().await.unwrap().unwrap().text, "after", "{home} serves it to its end");
+    assert_eq!(responses.message().await.unwrap().unwrap().text, "after", "{home} should keep serving the stream");
     drop(asks);
     assert!(responses.message().await.unwrap().is_none());
 }
 
-/// What a node does that is sent a call for a module which it does not have.
+/// Sends calls directly to a node that does not host the module.
 #[tokio::test]
 async fn call_by_stale_route_is_forwarded_within_hop_limit() {
     let (cluster, _) = witnessed(nodes(3)).await;
@@ -155,7 +154,7 @@ async fn call_by_stale_route_is_forwarded_within_hop_limit() {
     assert_eq!(response.metadata().get(SERVED_BY).unwrap(), "n2");
     assert!(
         response.metadata().get(keys::MOVED).unwrap().to_str().unwrap().ends_with(" n2"),
-        "the sender learns of it"
+        "the response should include the new route"
     );
     for (hops, epoch) in [("3", "1"), ("1", "1000000")] {
         let status = by_route(hops, epoch).await.unwrap_err();
@@ -183,7 +182,7 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
         match status.code() {
             Code::Unavailable => {
                 unavailable += 1;
-                assert!(began.elapsed() >= Duration::from_secs(1), "it waits for as long as it may");
+                assert!(began.elapsed() >= Duration::from_secs(1), "the call should wait for `max_call_wait`");
             }
             Code::ResourceExhausted => refused += 1,
             _ => panic!("{status:?}"),
@@ -193,7 +192,7 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
     assert_eq!(book.executed("lost"), 0);
 }
 
-/// Their requests are more than a connection may send ahead, so they are read while they wait.
+/// The requests exceed the connection's flow control window, so the node has to buffer them while they wait.
 #[tokio::test]
 async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
     const EACH: usize = 60 << 10;
@@ -208,19 +207,19 @@ async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
         calls.spawn(async move { client.unary(Ask { payload: vec![1; EACH], ..ask("lost") }).await.unwrap_err() });
     }
     for _ in 24..30 {
-        let status = within("a call to be refused", calls.join_next()).await.unwrap().unwrap();
+        let status = within("a call to be rejected", calls.join_next()).await.unwrap().unwrap();
         assert_eq!((status.code(), outcome(&status)), (Code::ResourceExhausted, Some("not-executed")), "{status:?}");
         assert!(status.message().contains("cluster.max_waiting_bytes"), "{status:?}");
     }
     EverywhereClient::new(channel).unary(Ask { payload: vec![1; EACH], ..ask("") }).await.unwrap();
-    assert!(calls.try_join_next().is_none(), "the others wait");
+    assert!(calls.try_join_next().is_none(), "the remaining calls should still be waiting");
     while let Some(status) = within("the calls to end", calls.join_next()).await {
         assert_eq!(status.unwrap().code(), Code::Unavailable);
     }
 }
 
 #[tokio::test]
-async fn waiting_call_is_answered_when_its_module_returns() {
+async fn waiting_call_completes_when_module_returns() {
     let (mut cluster, book) = witnessed(nodes(2).set("cluster.max_call_wait", "20s")).await;
     cluster.move_module("kinds", "n2").await;
     cluster.host_of("kinds").await;
@@ -232,7 +231,7 @@ async fn waiting_call_is_answered_when_its_module_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn take_over_skips_node_whose_factory_fails_and_says_why() {
+async fn failover_skips_node_whose_factory_fails() {
     let armed = Arc::new(AtomicBool::new(false));
     let failed = Arc::new(OnceLock::new());
     let arm = Arc::clone(&armed);
@@ -241,12 +240,12 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
         let armed = Arc::clone(&armed);
         let failing = Arc::clone(&failing);
         let node = node.to_owned();
-        // On the first node that tries, it goes on failing.
+        // The factory fails permanently on the first node that attempts the failover.
         let factory = move || {
             let fails = armed.load(Ordering::SeqCst) && *failing.get_or_init(|| node.clone()) == node;
             std::future::ready(match fails {
                 true => Err(BoxError::from("no database")),
-                false => Ok(EverywhereServer::new(Obedient::default())),
+                false => Ok(EverywhereServer::new(ScriptedService::default())),
             })
         };
         App::new("frail", "1.0.0").add(Module::new("frail", factory).public().stateless())
@@ -255,15 +254,15 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
     let home = cluster.host_of("frail").await;
     arm.store(true, Ordering::SeqCst);
     cluster.kill(&home);
-    let taken_over = |view: &admin::Cluster| match settled(view, "frail")? {
+    let taken_over = |view: &admin::Cluster| match exclusive_host(view, "frail")? {
         (host, _) if host != home => Ok(host),
         other => Err(format!("{other:?}")),
     };
-    let host = cluster.wait_until("the module to be taken over", taken_over).await;
-    let failed = failed.get().expect("a factory has failed");
+    let host = cluster.wait_until("the module to fail over", taken_over).await;
+    let failed = failed.get().expect("the factory should have failed on one node");
     assert!(host != *failed, "{host}");
     let explained = cluster.any_admin().explain(ExplainRequest { module: "frail".into() }).await.unwrap().into_inner();
-    let why = format!("{failed}: the module failed to start there lately (no database)");
+    let why = format!("{failed}: module recently failed to start on the node (no database)");
     assert!(explained.events.iter().any(|event| event.text.contains(&why)), "{why}: {:#?}", explained.events);
     let tree = cluster.admin(failed).tree(admin::TreeRequest {}).await.unwrap().into_inner();
     let there = tree.nodes.iter().find(|node| node.name == *failed).unwrap();
@@ -275,12 +274,12 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
 async fn hundreds_of_modules_on_one_node_overflow_neither_gossip_nor_the_log() {
     let program = || {
         let filler =
-            |number| Module::new(&format!("m{number:060}"), async || Ok::<_, BoxError>(outpost::testing::Nothing));
-        (0..400).map(filler).fold(app(Obedient::default()), App::add)
+            |number| Module::new(&format!("m{number:060}"), async || Ok::<_, BoxError>(outpost::testing::NoServices));
+        (0..400).map(filler).fold(app(ScriptedService::default()), App::add)
     };
     // The fillers declare no state, so they stay on the first node.
     let cluster = nodes(2).voters(1).start(program).await;
-    // Only gossip says that a replica serves.
+    // Replica status is only reported through gossip, so this checks that gossip still works.
     cluster.apply("module.relay = { kind = \"replicated\", replicas = 2 }").await;
     cluster.hosts_of("relay", 2).await;
     let lists_all = |view: &admin::Cluster| {
@@ -288,16 +287,16 @@ async fn hundreds_of_modules_on_one_node_overflow_neither_gossip_nor_the_log() {
         (listed == 400).then_some(()).ok_or(format!("{listed} modules"))
     };
     cluster.wait_until_at("n2", "n2 to list all modules of n1", lists_all).await;
-    // Each module needs two entries. Proposals that flood the log time out, and come again.
+    // Each module needs two entries. If proposals flooded the log, they would time out and be retried, adding more.
     let index = cluster.view_at("n1").await.index;
     assert!(index < 900, "{index} entries");
 }
 
-/// Tells whether a request of HTTP has brought the call.
-struct Teller;
+/// A service that reports whether the call arrived as an HTTP request.
+struct TransportReporter;
 
 #[tonic::async_trait]
-impl Relay for Teller {
+impl Relay for TransportReporter {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         if request.get_ref().deed() == Deed::Fail {
             return Err(failure());
@@ -313,14 +312,17 @@ impl Relay for Teller {
 
 #[tokio::test]
 async fn small_remote_call_by_handle_bypasses_http() {
-    let teller = || async { Ok::<_, BoxError>(RelayServer::new(Teller)) };
+    let reporter = || async { Ok::<_, BoxError>(RelayServer::new(TransportReporter)) };
     let cluster = nodes(2)
-        .start(move || App::new("teller", "1.0.0").add(Module::new("relay", teller).public().stateless()))
+        .start(move || App::new("teller", "1.0.0").add(Module::new("relay", reporter).public().stateless()))
         .await;
     cluster.move_module("relay", "n2").await;
     let handle = cluster.handle::<RelayHandle>("n1");
-    // While the nodes connect, calls take the long way.
-    within("the short way", async { while handle.unary(ask("")).await.unwrap().get_ref().text != "short" {} }).await;
+    // Calls use HTTP until the multiplexed connection is established.
+    within("the multiplexed connection", async {
+        while handle.unary(ask("")).await.unwrap().get_ref().text != "short" {}
+    })
+    .await;
     let mut request = Request::new(Ask { payload: vec![1; 30_000], ..ask("") });
     request.metadata_mut().insert("mine", "kept".parse().unwrap());
     request.set_timeout(Duration::from_secs(60));
@@ -332,28 +334,33 @@ async fn small_remote_call_by_handle_bypasses_http() {
     let failed = handle.unary(asked_to(Deed::Fail)).await.unwrap_err();
     assert_eq!((failed.code(), failed.details()), (Code::Aborted, &[1, 2, 3][..]));
     assert_eq!(failed.metadata().get("why").unwrap(), "because");
-    // A client of the node that does not host it has come by HTTP, and the node passes it on.
+    // A client call arrives over HTTP and is forwarded to the host as is.
     let passed_on = RelayClient::new(cluster.client("n1")).unary(ask("")).await.unwrap();
     assert_eq!(passed_on.get_ref().text, "http");
 }
 
-// ---- What nodes say of a call ----
+// ---- Internal metadata ----
 
-/// A program whose `kinds` refuses every call that has metadata of the framework's.
+/// Returns a program whose `kinds` module rejects any call that carries internal metadata.
 fn strict(_: &str) -> App {
     let none = |request: Request<()>| {
         let keys = request.metadata().keys().map(|key| format!("{key:?}"));
         let ours: Vec<String> = keys.filter(|key| key.contains(keys::PREFIX)).collect();
-        if ours.is_empty() { Ok(request) } else { Err(Status::internal(format!("the module sees {ours:?}"))) }
+        if ours.is_empty() {
+            Ok(request)
+        } else {
+            Err(Status::internal(format!("internal metadata reached the module: {ours:?}")))
+        }
     };
-    let kinds = move || async move { Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), none)) };
+    let kinds =
+        move || async move { Ok::<_, BoxError>(KindsServer::with_interceptor(ScriptedService::default(), none)) };
     App::new("kinds", "1.0.0")
         .add(Module::new("kinds", kinds).public().stateless())
         .add(Module::new("relay", relay).public().stateless())
 }
 
 #[tokio::test]
-async fn client_cannot_forge_metadata_of_nodes() {
+async fn client_cannot_forge_internal_metadata() {
     let cluster = nodes(2).start_each(strict).await;
     cluster.host_of("kinds").await;
     for node in cluster.node_names() {
@@ -368,16 +375,19 @@ async fn client_cannot_forge_metadata_of_nodes() {
             request.metadata_mut().insert(key, value.parse().unwrap());
         }
         let response = KindsClient::new(cluster.client(&node)).unary(request).await.unwrap();
-        let told: Vec<_> = response.metadata().keys().map(|key| format!("{key:?}")).collect();
-        assert!(!told.iter().any(|key| key.contains(keys::PREFIX)), "a client is told {told:?}");
+        let reported: Vec<_> = response.metadata().keys().map(|key| format!("{key:?}")).collect();
+        assert!(
+            !reported.iter().any(|key| key.contains(keys::PREFIX)),
+            "internal metadata reached the client: {reported:?}"
+        );
     }
 }
 
-/// The status of a call that a module made, handed on, is the module's: that the inner call did not run says nothing
-/// of the outer one.
+/// When a module propagates the error from an inner call, the outcome metadata must be removed, because it does not
+/// describe the outer call.
 #[tokio::test]
 async fn outcome_of_inner_call_is_not_reported_for_outer_call() {
-    let cluster = nodes(2).start(|| outpost_tests::app(Obedient::default())).await;
+    let cluster = nodes(2).start(|| outpost_tests::app(ScriptedService::default())).await;
     cluster.host_of("relay").await;
     for node in cluster.node_names() {
         let kinds = KindsClient::new(cluster.client(&node)).unary(asked_to(Deed::Panic)).await.unwrap_err();
@@ -389,11 +399,11 @@ async fn outcome_of_inner_call_is_not_reported_for_outer_call() {
 }
 
 #[tokio::test]
-async fn stateful_module_moves_only_with_lose_state() {
+async fn stateful_module_moves_only_with_discard_state() {
     let book = Arc::new(Book::default());
     let cluster = nodes(2)
         .start_each(move |node| {
-            let kinds = witness::kinds_without_class(node, &book, &Obedient::default()).state(StateClass::Fixed);
+            let kinds = witness::kinds_without_class(node, &book, &ScriptedService::default()).state(StateClass::Fixed);
             App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).public().stateless())
         })
         .await;
@@ -405,22 +415,22 @@ async fn stateful_module_moves_only_with_lose_state() {
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     let scale = ScaleRequest { module: "kinds".into(), replicas: 2, ..ScaleRequest::default() };
     assert_eq!(cluster.any_admin().scale(scale).await.unwrap_err().code(), Code::InvalidArgument);
-    assert_eq!(cluster.host_of("kinds").await, "n1", "nothing of it has moved it");
+    assert_eq!(cluster.host_of("kinds").await, "n1", "the module should not have moved");
 
     let request =
         MoveRequest { module: "kinds".into(), node: "n2".into(), discard_state: true, ..MoveRequest::default() };
     cluster.any_admin().r#move(request).await.unwrap();
-    let there = |view: &admin::Cluster| match settled(view, "kinds")? {
+    let there = |view: &admin::Cluster| match exclusive_host(view, "kinds")? {
         (host, _) if host == "n2" => Ok(()),
         other => Err(format!("{other:?}")),
     };
     cluster.wait_until("kinds to be on n2", there).await;
 }
 
-/// Only the author knows whether the module keeps something in memory.
+/// A module that declares no state class may still hold state in memory, so it is treated as stateful.
 #[tokio::test]
 async fn undeclared_state_is_lost_only_at_node_stop_and_reported() {
-    let kinds = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
+    let kinds = || async { Ok::<_, BoxError>(KindsServer::new(ScriptedService::default())) };
     let mut cluster =
         nodes(2).start(move || App::new("plain", "1.0.0").add(Module::new("kinds", kinds).public())).await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
@@ -434,21 +444,21 @@ async fn undeclared_state_is_lost_only_at_node_stop_and_reported() {
             "{status:?}"
         );
     }
-    assert_eq!(cluster.host_of("kinds").await, "n1", "nothing of it has moved it");
+    assert_eq!(cluster.host_of("kinds").await, "n1", "the module should not have moved");
 
     let mut client = KindsClient::new(cluster.client("n2"));
     let going = cluster.take_node("n1");
     let mut stopping = JoinSet::new();
     stopping.spawn(going.stop());
     while stopping.try_join_next().is_none() {
-        client.unary(ask("")).await.expect("callers wait until it has started elsewhere");
+        client.unary(ask("")).await.expect("calls should wait for the module to restart elsewhere");
     }
-    let told = |view: &admin::Cluster| match settled(view, "kinds")? {
+    let reported = |view: &admin::Cluster| match exclusive_host(view, "kinds")? {
         (host, _) if host == "n2" => Ok(view.modules[0].state_loss.clone()),
         other => Err(format!("{other:?}")),
     };
-    let lost = cluster.wait_until_at("n2", "kinds to be on n2", told).await.expect("the loss is told");
-    assert_eq!(lost.text, "what it had in memory on n1 is lost");
+    let lost = cluster.wait_until_at("n2", "kinds to be on n2", reported).await.expect("the loss should be reported");
+    assert_eq!(lost.text, "in-memory state on n1 was lost");
 }
 
 #[tokio::test]
@@ -465,7 +475,7 @@ async fn periodic_task_runs_only_where_its_module_serves() {
                 worked.lock().unwrap().push(node.clone());
                 std::future::ready(())
             });
-            std::future::ready(Ok::<_, BoxError>(KindsServer::new(Obedient::default())))
+            std::future::ready(Ok::<_, BoxError>(KindsServer::new(ScriptedService::default())))
         };
         App::new("busy", "1.0.0").add(Module::new("kinds", new).public().stateless())
     };
@@ -479,11 +489,14 @@ async fn periodic_task_runs_only_where_its_module_serves() {
             times => Err(format!("{times} times")),
         };
         until("the module to work", much).await;
-        assert!(worked.lock().unwrap().iter().all(|node| node == home), "on {home} alone: {worked:?}");
+        assert!(
+            worked.lock().unwrap().iter().all(|node| node == home),
+            "the task should only run on {home}: {worked:?}"
+        );
     }
 }
 
-// ---- Nodes that go and come ----
+// ---- Nodes leaving and joining ----
 
 #[tokio::test]
 async fn stopping_node_hands_over_modules_and_no_call_fails() {
@@ -498,17 +511,17 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
     let began = Instant::now();
     let state = |states: &'static [&'static str]| {
         move |view: &admin::Cluster| {
-            let node = view.nodes.iter().find(|node| node.name == "n2").ok_or("it is not there")?;
+            let node = view.nodes.iter().find(|node| node.name == "n2").ok_or("node not found")?;
             states.contains(&node.state.as_str()).then(Instant::now).ok_or_else(|| node.state.clone())
         }
     };
-    let seen = cluster.wait_until_at("n3", "others to see that it goes", state(&["draining", "leaving", "left"]));
+    let seen = cluster.wait_until_at("n3", "peers to see the shutdown", state(&["draining", "leaving", "left"]));
     let (stopped, seen) = tokio::join!(going.stop(), seen);
-    assert!(seen - began < Duration::from_secs(1), "others saw it after {:?}", seen - began);
+    assert!(seen - began < Duration::from_secs(1), "peers noticed after {:?}", seen - began);
     assert_eq!((stopped.calls_cancelled, stopped.tasks_aborted), (0, 0));
     let ended = Instant::now();
-    let left = cluster.wait_until_at("n3", "others to see that it has left", state(&["left"])).await;
-    assert!(left - ended < Duration::from_secs(1), "others saw it after {:?}", left - ended);
+    let left = cluster.wait_until_at("n3", "peers to see that n2 has left", state(&["left"])).await;
+    assert!(left - ended < Duration::from_secs(1), "peers noticed after {:?}", left - ended);
     load.more(100).await;
     assert_once(&load.stop().await, &book);
     assert!(stay.contains(&cluster.host_of("kinds").await));
@@ -521,7 +534,7 @@ async fn a_replicated_module_survives_the_crash_of_a_node() {
     cluster.try_apply("[default]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
     for name in ["kinds", "relay"] {
         for node in cluster.node_names() {
-            cluster.wait_until_at(&node, "every node to serve", |view| serves(view, name, 3)).await;
+            cluster.wait_until_at(&node, "every node to serve", |view| serving_hosts(view, name, 3)).await;
         }
     }
     let leader = cluster.view_at("n1").await.leader;
@@ -529,7 +542,7 @@ async fn a_replicated_module_survives_the_crash_of_a_node() {
     let load = Load::start(&cluster, &stay);
     load.more(300).await;
     let shares: Vec<_> = cluster.node_names().iter().map(|node| (node.clone(), book.admitted_by(node))).collect();
-    assert!(book.admitted_by(&leader) > 0, "{leader} has no share of the calls: {shares:?}");
+    assert!(book.admitted_by(&leader) > 0, "{leader} received no calls: {shares:?}");
     cluster.kill(&leader);
     let safe = Instant::now() + Duration::from_secs(1);
     while Instant::now() < safe {
@@ -546,7 +559,7 @@ async fn a_replicated_module_survives_the_crash_of_a_node() {
         .iter()
         .filter(|failed| outcome(&failed.status) == Some("not-executed") && book.executed(&failed.call) > 0)
         .collect();
-    assert!(lied.is_empty(), "executed, and said not to be: {lied:#?}");
+    assert!(lied.is_empty(), "executed calls were reported as not executed: {lied:#?}");
 }
 
 #[tokio::test]
@@ -557,15 +570,15 @@ async fn calls_prefer_a_reachable_replica_in_their_zone() {
     let (mut cluster, _) = witnessed(setup).await;
     let placement = "[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"\nrequire = { hosts = \"yes\" }";
     cluster.try_apply(placement).await.unwrap();
-    cluster.wait_until_at("n1", "three nodes to serve", |view| serves(view, "kinds", 3)).await;
+    cluster.wait_until_at("n1", "three nodes to serve", |view| serving_hosts(view, "kinds", 3)).await;
     for _ in 0..100 {
         assert_eq!(served_by(&cluster, "n1").await.unwrap(), "n2");
     }
-    // One that can't be reached is no reason to wait.
+    // If the replica in the local zone is unreachable, calls go to another zone without waiting.
     cluster.kill("n2");
     let mut seen = BTreeSet::new();
     while seen.len() < 2 {
-        match within("an answer", served_by(&cluster, "n1")).await {
+        match within("a response", served_by(&cluster, "n1")).await {
             Ok(node) => drop(seen.insert(node)),
             Err(status) => assert_eq!(outcome(&status), Some("unknown"), "{status:?}"),
         }
@@ -573,9 +586,9 @@ async fn calls_prefer_a_reachable_replica_in_their_zone() {
     assert_eq!(seen, BTreeSet::from(["n3", "n4"].map(str::to_owned)));
 }
 
-/// Gossip keeps a node in mind for longer than the log does.
+/// Gossip remembers a removed node for longer than the placement log does.
 #[tokio::test]
-async fn forgotten_node_is_no_longer_shown() {
+async fn removed_node_is_no_longer_shown() {
     let (mut cluster, _) = witnessed(nodes(3)).await;
     cluster.stop("n3").await;
     let request = RemoveNodeRequest { node: "n3".to_owned(), author: "test".to_owned() };
@@ -585,14 +598,16 @@ async fn forgotten_node_is_no_longer_shown() {
             let names: Vec<_> = view.nodes.iter().map(|node| node.name.as_str()).collect();
             if names == ["n1", "n2"] { Ok(()) } else { Err(format!("{names:?}")) }
         };
-        cluster.wait_until_at(&name, "n3 to be forgotten", gone).await;
+        cluster.wait_until_at(&name, "n3 to be removed", gone).await;
     }
 }
 
-/// The node that answers call "after", made while its owner crashes. What was on its way in that moment may have run.
+/// Calls the module until it responds, and returns the name of the serving node.
+///
+/// A call that was in flight during the crash fails with an unknown outcome and is retried.
 async fn first_response(handle: &KindsHandle) -> String {
     loop {
-        match within("a new owner to answer", handle.unary(ask("after"))).await {
+        match within("a new owner to respond", handle.unary(ask("after"))).await {
             Ok(response) => return response.metadata().get(SERVED_BY).unwrap().to_str().unwrap().to_owned(),
             Err(status) => assert_eq!(outcome(&status), Some("unknown"), "{status:?}"),
         }
@@ -600,11 +615,11 @@ async fn first_response(handle: &KindsHandle) -> String {
 }
 
 #[tokio::test]
-async fn take_over_waits_for_the_lease_of_a_crashed_node() {
+async fn failover_waits_for_lease_expiry() {
     let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
-    // One that leads, whose end the others notice later; and another one.
+    // Crash a follower, because losing the leader takes longer to detect. That case is tested separately.
     let mut victims = cluster.node_names();
     victims.retain(|name| *name != leader);
     let victim = victims.remove(0);
@@ -618,7 +633,7 @@ async fn take_over_waits_for_the_lease_of_a_crashed_node() {
     cluster.kill(&victim);
     let crashed = Instant::now();
     let response = first_response(&handle).await;
-    assert!(crashed.elapsed() >= Duration::from_secs(1), "it was taken over before its lease could have ended");
+    assert!(crashed.elapsed() >= Duration::from_secs(1), "failed over before the lease could have expired");
     assert_ne!(response, victim);
     assert_eq!((book.admitted_by(&victim), book.executed("after")), (admitted, 1));
 }
@@ -648,7 +663,7 @@ async fn restarted_node_regains_modules_before_its_lease_ends() {
     let (mut cluster, book) =
         witnessed(nodes(2).set("cluster.lease_duration", "60s").set("cluster.max_call_wait", "20s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
-    let there = |view: &admin::Cluster| match settled(view, "kinds")? {
+    let there = |view: &admin::Cluster| match exclusive_host(view, "kinds")? {
         (host, epoch) if host == "n2" => Ok(epoch),
         other => Err(format!("{other:?}")),
     };
@@ -660,7 +675,7 @@ async fn restarted_node_regains_modules_before_its_lease_ends() {
     cluster.kill("n2");
     cluster.restart("n2").await;
     assert_eq!(served_by(&cluster, "n1").await.unwrap(), "n2");
-    assert!(cluster.wait_until_at("n1", "kinds to be on n2", there).await > epoch, "another process, another epoch");
+    assert!(cluster.wait_until_at("n1", "kinds to be on n2", there).await > epoch, "the epoch should increase");
     assert!(cluster.wait_until("n2", generation).await > first);
     let view = cluster.view_at("n2").await;
     assert_eq!((view.placement, module(&view, "kinds").unwrap().pin.clone().unwrap().reason.as_str()), (1, "a test"));
@@ -685,7 +700,7 @@ async fn single_node_cluster_keeps_placement_after_restart() {
 async fn older_node_of_same_name_yields_before_newer_serves() {
     let (cluster, book) = witnessed(nodes(2).set("cluster.max_call_wait", "20s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
-    let pinned = |view: &admin::Cluster| match settled(view, "kinds")? {
+    let pinned = |view: &admin::Cluster| match exclusive_host(view, "kinds")? {
         (host, _) if host == "n2" => Ok(()),
         other => Err(format!("{other:?}")),
     };
@@ -696,26 +711,27 @@ async fn older_node_of_same_name_yields_before_newer_serves() {
     let mut older = JoinSet::new();
     older.spawn(async move {
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
-            // Once it has given way, it has nowhere to send the call to.
+            // Once the old node has been replaced, it cannot route the call anywhere, so errors are expected.
             let _ = tokio::time::timeout(Duration::from_millis(100), handle.unary(ask("older"))).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     });
     let other = tempfile::tempdir().unwrap();
     let sources: ConfigSources = cluster.sources("n2").set("node.data_dir", other.path().to_str().unwrap());
-    let newer = witness::app("n2 anew", &book).start(&sources).await.unwrap();
+    let newer = witness::app("new n2", &book).start(&sources).await.unwrap();
     let failure = within("the older node to notice", cluster.node("n2").failed()).await;
     assert!(matches!(&failure, NodeFailure::Superseded { node, .. } if node.as_str() == "n2"), "{failure}");
-    let response = within("the newer to serve", newer.handle::<KindsHandle>().unwrap().unary(ask(""))).await.unwrap();
-    assert_eq!(response.metadata().get(SERVED_BY).unwrap(), "n2 anew");
+    let response =
+        within("the new node to serve", newer.handle::<KindsHandle>().unwrap().unary(ask(""))).await.unwrap();
+    assert_eq!(response.metadata().get(SERVED_BY).unwrap(), "new n2");
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     older.join_next().await.unwrap().unwrap();
-    let owners = ["n1", "n2", "n2 anew"].map(str::to_owned);
+    let owners = ["n1", "n2", "new n2"].map(str::to_owned);
     let began = usize::from(book.admitted_by("n1") == 0);
     book.one_owner_at_a_time(&owners[began..]).unwrap();
 }
 
-/// Slow: a node must have been there for ten seconds before it votes.
+/// This test is slow because a node must be up for ten seconds before it becomes a voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
@@ -724,7 +740,7 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
         move |view: &admin::Cluster| {
             let voters: BTreeSet<&str> = view.voters.iter().map(|voter| voter.node.as_str()).collect();
             let up = view.voters.iter().all(|voter| voter.state != "unreachable");
-            (voters.len() == count && up).then_some(()).ok_or_else(|| format!("{voters:?} vote"))
+            (voters.len() == count && up).then_some(()).ok_or_else(|| format!("voters: {voters:?}"))
         }
     };
     let load = Load::start(&cluster, &["n1".to_owned()]);
@@ -732,7 +748,7 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
     let mut change = async |cluster: &TestCluster| {
         version += 1;
         let text = format!("[module.kinds]\npin = {{ node = \"n1\", reason = \"change {version}\" }}");
-        assert_eq!(cluster.try_apply(&text).await.unwrap().placement, version, "no change is lost");
+        assert_eq!(cluster.try_apply(&text).await.unwrap().placement, version, "no change should be lost");
     };
     change(&cluster).await;
     for (names, count) in [(["n2", "n3"], 3), (["n4", "n5"], 3)] {
@@ -740,14 +756,15 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
             cluster.add(name).await;
             change(&cluster).await;
         }
-        // An orchestrator that waits for the last node's readiness waits for the voters, too.
+        // Readiness includes voter promotion, so an orchestrator that waits for the last node also waits for the
+        // voters.
         let health = cluster.node(names[1]).health_address().unwrap();
         let ready = async || match probe(health, "/readyz").await {
             Ok((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),
         };
         until("the last node to be ready", ready).await;
-        // Readiness follows the log. Gossip may need some more heartbeats to see each voter alive.
+        // Readiness is based on the log. Gossip may need a few more heartbeats to see every voter as alive.
         assert_eq!(cluster.view_at(names[1]).await.voters.len(), count);
         cluster.wait_until("the right number of voters", voters(count)).await;
         change(&cluster).await;
@@ -756,13 +773,14 @@ async fn slow_resizing_a_cluster_to_five_and_three_loses_nothing() {
         cluster.stop(name).await;
         change(&cluster).await;
     }
-    // The first one kept its vote. The second one could not: it gave its vote away before it went.
+    // The first node to stop remained a voter. The second had to hand over its vote first in order to preserve the
+    // quorum.
     let replaced = |view: &admin::Cluster| {
         voters(3)(view)?;
         let gone = view.voters.iter().find(|voter| ["n2", "n3"].contains(&voter.node.as_str()));
-        gone.map_or(Ok(()), |voter| Err(format!("{} votes", voter.node)))
+        gone.map_or(Ok(()), |voter| Err(format!("{} is still a voter", voter.node)))
     };
-    cluster.wait_until("voters that went to be replaced", replaced).await;
+    cluster.wait_until("the stopped voters to be replaced", replaced).await;
     load.more(100).await;
     assert_once(&load.stop().await, &book);
     let last = cluster.view_at("n5").await;

@@ -1,4 +1,4 @@
-//! Generated code compiles and works for .proto files that a generator trips over.
+//! Tests that generated code compiles and works for `.proto` files with awkward names.
 
 use std::{collections::BTreeSet, pin::Pin, sync::Arc};
 
@@ -120,7 +120,7 @@ impl Local for Echo {
 #[tonic::async_trait]
 impl Handle for Echo {}
 
-/// Implements nothing: the method answers by its default stub.
+/// A service that relies on the generated default stubs.
 struct Stub;
 
 #[tonic::async_trait]
@@ -165,7 +165,7 @@ async fn rust_keywords_work_as_method_and_message_names() {
         let numbers = handle.r#await(numbers).await.unwrap().into_inner();
         assert_eq!(numbers.map(|message| message.unwrap().number).collect::<Vec<_>>().await, [0, 1, 2]);
         assert_eq!(handle.clone(Self_ {}).await.unwrap().into_inner(), Self_ {});
-        #[expect(deprecated, reason = "it must carry the mark")]
+        #[expect(deprecated, reason = "checks that the method is marked as deprecated")]
         let old = handle.old(message.clone()).await.unwrap();
         assert_eq!(old.into_inner(), message);
     }
@@ -177,14 +177,14 @@ async fn rust_keywords_work_as_method_and_message_names() {
     node.handle::<HandleHandle>().unwrap();
     assert_eq!(<bare::BareHandle as outpost::Handle>::SERVICE, "Bare");
 
-    // `bytes` and a derive were asked for in the build script.
+    // The build script configures `bytes` fields and an extra derive for this message.
     let said = bare::Word { text: bytes::Bytes::from_static(b"hello") };
     let heard = node.handle::<bare::BareHandle>().unwrap().call(said.clone()).await.unwrap().into_inner();
     assert_eq!(BTreeSet::from([said]), BTreeSet::from([heard]));
 }
 
 #[tokio::test]
-async fn a_default_stub_answers_unimplemented() {
+async fn default_stub_returns_unimplemented() {
     let stub = || async { Ok::<_, BoxError>(bare::bare_server::BareServer::new(Stub)) };
     let node = App::new("stub", "1").module("stub", stub).start(&ConfigSources::on_free_ports()).await.unwrap();
     let status = node.handle::<bare::BareHandle>().unwrap().call(bare::Word::default()).await.unwrap_err();
@@ -196,8 +196,8 @@ fn proto_comments_reach_the_generated_handle() {
     let generated = include_str!(concat!(env!("OUT_DIR"), "/awkward.r#type.v1.rs"));
     let handle = &generated[generated.find("pub mod loop_handle").unwrap()..];
     let handle = &handle[..handle.find("pub use loop_handle::LoopHandle").unwrap()];
-    for comment in ["Words of Rust as methods", "comments may hold code", "/// Moves.", "/// Gone soon."] {
-        assert!(handle.contains(comment), "{comment:?} is not in the handle");
+    for comment in ["Uses Rust keywords as method names", "comments may hold code", "/// Moves.", "/// Gone soon."] {
+        assert!(handle.contains(comment), "{comment:?} not found in the generated handle");
     }
 }
 
@@ -214,9 +214,9 @@ async fn context() -> Result<names::context_service_server::ContextServiceServer
     Ok(names::context_service_server::ContextServiceServer::new(Context))
 }
 
-/// On the wire, the service and its methods have the names of the .proto file.
+/// Renaming generated Rust types must not affect the service and method names on the wire.
 #[tokio::test]
-async fn service_with_the_name_of_a_type_is_called_by_its_own_name() {
+async fn renamed_service_keeps_its_wire_name() {
     let app = App::new("awkward", "1").module("context", context);
     let node = app.start(&ConfigSources::on_free_ports()).await.unwrap();
     assert_eq!(names::ContextServicePort::SERVICE, "awkward.names.Context");

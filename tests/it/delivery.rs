@@ -1,4 +1,4 @@
-//! What becomes of a call whose answer was lost, by what its method says; and that nothing else differs between methods.
+//! Tests how each delivery mode handles a lost response, and that the modes otherwise behave the same.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,14 +17,14 @@ use outpost_tests::{
 use tokio_stream::StreamExt as _;
 use tonic::{Code, IntoRequest as _, Request, Response, Status, transport};
 
-/// Of a module whose kept answers move with it.
+/// Starts a cluster in which cached responses move with the module.
 async fn cluster(setup: Setup) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
     (setup.start_each(move |node| deliveries::app(node, &written)).await, ledger)
 }
 
-/// Of one that declares no state.
+/// Starts a cluster in which the module is stateless.
 async fn stateless(setup: Setup) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let written = Arc::clone(&ledger);
@@ -41,7 +41,7 @@ fn with_id(work: Work, call_id: &str) -> Request<Work> {
     request
 }
 
-fn told<'a>(status: &'a Status, key: &str) -> Option<&'a str> {
+fn header<'a>(status: &'a Status, key: &str) -> Option<&'a str> {
     status.metadata().get(key).map(|value| value.to_str().unwrap())
 }
 
@@ -54,15 +54,15 @@ enum Method {
 
 const METHODS: [Method; 3] = [Method::Once, Method::Idempotent, Method::Dedupe];
 
-/// A way to the module.
+/// A client for the module.
 #[derive(Clone)]
-enum Way {
+enum TestClient {
     Handle(DeliveriesHandle),
     Channel(DeliveriesClient<outpost::Channel>),
     Socket(DeliveriesClient<transport::Channel>),
 }
 
-impl Way {
+impl TestClient {
     async fn call(&self, method: Method, request: Request<Work>) -> Result<Response<Done>, Status> {
         match (self.clone(), method) {
             (Self::Handle(handle), Method::Once) => handle.once(request).await,
@@ -78,35 +78,35 @@ impl Way {
     }
 }
 
-/// All ways to the module, from the node that hosts it and from another one.
-fn ways(cluster: &TestCluster) -> Vec<(String, Way)> {
-    let mut ways = Vec::new();
+/// Returns every kind of client on every node, each with a descriptive label.
+fn clients(cluster: &TestCluster) -> Vec<(String, TestClient)> {
+    let mut clients = Vec::new();
     for node in cluster.node_names() {
         let channel = cluster.node(&node).channel();
         let over_socket = DeliveriesHandle::over(cluster.client(&node));
-        for (name, way) in [
-            ("handle", Way::Handle(cluster.handle(&node))),
-            ("handle over the channel", Way::Handle(DeliveriesHandle::over(channel.clone()))),
-            ("channel", Way::Channel(DeliveriesClient::new(channel))),
-            ("handle over a socket", Way::Handle(over_socket)),
-            ("socket", Way::Socket(DeliveriesClient::new(cluster.client(&node)))),
+        for (name, client_kind) in [
+            ("handle", TestClient::Handle(cluster.handle(&node))),
+            ("handle over the channel", TestClient::Handle(DeliveriesHandle::over(channel.clone()))),
+            ("channel", TestClient::Channel(DeliveriesClient::new(channel))),
+            ("handle over a socket", TestClient::Handle(over_socket)),
+            ("socket", TestClient::Socket(DeliveriesClient::new(cluster.client(&node)))),
         ] {
-            ways.push((format!("{node}, {name}"), way));
+            clients.push((format!("{node}, {name}"), client_kind));
         }
     }
-    ways
+    clients
 }
 
-// ---- Same meaning everywhere ----
+// ---- Consistent behavior ----
 
 #[tokio::test]
 async fn every_method_behaves_the_same_however_it_is_called() {
     let (cluster, ledger) = cluster(nodes(2)).await;
     let home = cluster.host_of("deliveries").await;
-    for (name, way) in ways(&cluster) {
+    for (name, client_kind) in clients(&cluster) {
         for method in METHODS {
             let text = format!("{name}, {method:?}");
-            let response = way.call(method, work(&text, Deed::Unspecified).into_request()).await.unwrap();
+            let response = client_kind.call(method, work(&text, Deed::Unspecified).into_request()).await.unwrap();
             assert_eq!(response.metadata().get("said").unwrap(), "yes", "{text}");
             let at_its_ingress = name == format!("{home}, socket") || name == format!("{home}, handle over a socket");
             assert_eq!(response.metadata().contains_key("from-a-socket"), at_its_ingress, "{text}");
@@ -117,26 +117,27 @@ async fn every_method_behaves_the_same_however_it_is_called() {
             assert_eq!(done.call_id.len(), if method == Method::Dedupe { 32 } else { 0 }, "{text}");
 
             let id = format!("{text}!").replace([' ', ','], "-");
-            let done = way.call(method, with_id(work(&text, Deed::Unspecified), &id)).await.unwrap().into_inner();
+            let done =
+                client_kind.call(method, with_id(work(&text, Deed::Unspecified), &id)).await.unwrap().into_inner();
             assert_eq!((done.call_id, done.run), (id, 2), "{text}");
 
-            let status = way.call(method, work(&text, Deed::Fail).into_request()).await.unwrap_err();
+            let status = client_kind.call(method, work(&text, Deed::Fail).into_request()).await.unwrap_err();
             let expected = failure();
             assert_eq!((status.code(), status.message()), (expected.code(), expected.message()), "{text}");
-            assert_eq!((status.details(), told(&status, "why")), (expected.details(), Some("because")), "{text}");
-            assert_eq!(told(&status, keys::OUTCOME), None, "{text}");
+            assert_eq!((status.details(), header(&status, "why")), (expected.details(), Some("because")), "{text}");
+            assert_eq!(header(&status, keys::OUTCOME), None, "{text}");
 
-            let status = way.call(method, work(&text, Deed::Panic).into_request()).await.unwrap_err();
-            assert_eq!((status.code(), told(&status, keys::REASON)), (Code::Internal, Some("panicked")), "{text}");
-            assert_eq!(told(&status, keys::OUTCOME), Some("unknown"), "{text}");
+            let status = client_kind.call(method, work(&text, Deed::Panic).into_request()).await.unwrap_err();
+            assert_eq!((status.code(), header(&status, keys::REASON)), (Code::Internal, Some("panicked")), "{text}");
+            assert_eq!(header(&status, keys::OUTCOME), Some("unknown"), "{text}");
 
             let mut late = work(&text, Deed::Hold).into_request();
             late.set_timeout(Duration::from_millis(50));
-            let status = way.call(method, late).await.unwrap_err();
-            // tonic's own channel may be the first to notice.
+            let status = client_kind.call(method, late).await.unwrap_err();
+            // tonic's channel enforces the deadline too, and reports `Cancelled` if it fires first.
             let expected = [Code::DeadlineExceeded, Code::Cancelled];
             assert!(expected.contains(&status.code()), "{text}: {status:?}");
-            assert_eq!(ledger.runs(&text).len(), 5, "{text}: nothing of it is made again");
+            assert_eq!(ledger.runs(&text).len(), 5, "{text}: no call should be retried");
         }
     }
     ledger.let_go();
@@ -146,15 +147,15 @@ async fn every_method_behaves_the_same_however_it_is_called() {
 async fn invalid_call_id_is_refused_however_it_is_sent() {
     let (cluster, ledger) = cluster(nodes(2)).await;
     cluster.host_of("deliveries").await;
-    for (name, way) in ways(&cluster) {
+    for (name, client_kind) in clients(&cluster) {
         for method in METHODS {
             let mut twice = with_id(work("never", Deed::Unspecified), "one");
             twice.metadata_mut().append(keys::CALL_ID, "two".parse().unwrap());
             for request in [with_id(work("never", Deed::Unspecified), "two words"), twice] {
-                let status = way.call(method, request).await.unwrap_err();
+                let status = client_kind.call(method, request).await.unwrap_err();
                 assert_eq!(status.code(), Code::InvalidArgument, "{name}, {method:?}");
-                assert_eq!(told(&status, keys::REASON), Some("invalid-call-id"), "{name}, {method:?}");
-                assert_eq!(told(&status, keys::OUTCOME), Some("not-executed"), "{name}, {method:?}");
+                assert_eq!(header(&status, keys::REASON), Some("invalid-call-id"), "{name}, {method:?}");
+                assert_eq!(header(&status, keys::OUTCOME), Some("not-executed"), "{name}, {method:?}");
             }
         }
     }
@@ -170,17 +171,17 @@ async fn resume_fields_may_be_optional_and_rust_keywords() {
     assert!(lines.message().await.unwrap().is_none());
 }
 
-// ---- Kept answers ----
+// ---- Cached responses ----
 
 #[tokio::test]
-async fn calls_with_the_same_id_run_once_and_get_one_answer() {
+async fn calls_with_same_id_run_once_and_share_response() {
     let (cluster, ledger) = cluster(nodes(2)).await;
     cluster.host_of("deliveries").await;
     for deed in [Deed::Unspecified, Deed::Fail, Deed::Panic] {
         let text = format!("{deed:?}");
         let mut first = None;
-        for (name, way) in ways(&cluster) {
-            let response = way.call(Method::Dedupe, with_id(work(&text, deed), &text)).await;
+        for (name, client_kind) in clients(&cluster) {
+            let response = client_kind.call(Method::Dedupe, with_id(work(&text, deed), &text)).await;
             let response = match response {
                 Ok(response) => Ok((response.metadata().get("said").cloned(), response.into_inner())),
                 Err(status) => {
@@ -192,24 +193,27 @@ async fn calls_with_the_same_id_run_once_and_get_one_answer() {
         }
         assert_eq!(ledger.runs(&text).len(), 1, "{text}");
     }
-    for (name, way) in ways(&cluster) {
-        let call =
-            async || way.call(Method::Dedupe, with_id(work(&name, Deed::Stumble), &name.replace(' ', "-"))).await;
+    for (name, client_kind) in clients(&cluster) {
+        let call = async || {
+            client_kind.call(Method::Dedupe, with_id(work(&name, Deed::Stumble), &name.replace(' ', "-"))).await
+        };
         assert_eq!(call().await.unwrap_err().message(), "not yet", "{name}");
         assert_eq!([call().await.unwrap().get_ref().run, call().await.unwrap().get_ref().run], [2, 2], "{name}");
     }
-    // They are found where the module has moved to.
-    let kept = async |way: &Way| way.call(Method::Dedupe, with_id(work("moved", Deed::Unspecified), "moved")).await;
-    let first = kept(&ways(&cluster)[0].1).await.unwrap().into_inner();
+    // Cached responses move with the module.
+    let kept = async |client_kind: &TestClient| {
+        client_kind.call(Method::Dedupe, with_id(work("moved", Deed::Unspecified), "moved")).await
+    };
+    let first = kept(&clients(&cluster)[0].1).await.unwrap().into_inner();
     for _ in 0..2 {
         cluster.move_module("deliveries", &cluster.node_without("deliveries").await).await;
-        for (name, way) in ways(&cluster) {
-            assert_eq!(kept(&way).await.unwrap().into_inner(), first, "{name}");
+        for (name, client_kind) in clients(&cluster) {
+            assert_eq!(kept(&client_kind).await.unwrap().into_inner(), first, "{name}");
         }
     }
-    // Another delivery keeps no answers.
+    // Other delivery modes do not cache responses.
     for run in 1..=2 {
-        let once = ways(&cluster)[0].1.call(Method::Once, with_id(work("once", Deed::Unspecified), "once")).await;
+        let once = clients(&cluster)[0].1.call(Method::Once, with_id(work("once", Deed::Unspecified), "once")).await;
         assert_eq!(once.unwrap().into_inner().run, run);
     }
 }
@@ -219,21 +223,21 @@ async fn second_call_with_the_same_id_waits_for_the_first() {
     let (cluster, ledger) = cluster(nodes(2)).await;
     cluster.host_of("deliveries").await;
     let mut calls = tokio::task::JoinSet::new();
-    for (_, way) in ways(&cluster) {
-        calls.spawn(async move { way.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held")).await });
+    for (_, client_kind) in clients(&cluster) {
+        calls.spawn(async move { client_kind.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held")).await });
     }
-    // The first caller may go away, too.
+    // The call keeps running even if the original caller disconnects.
     ledger.started("held", 1).await;
     calls.abort_all();
     while calls.join_next().await.is_some() {}
-    let (_, way) = ways(&cluster).remove(0);
-    let late = way.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held"));
+    let (_, client_kind) = clients(&cluster).remove(0);
+    let late = client_kind.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held"));
     let (late, ()) = tokio::join!(late, async { ledger.let_go() });
     assert_eq!((late.unwrap().into_inner().run, ledger.runs("held").len()), (1, 1));
 }
 
 #[tokio::test]
-async fn oldest_kept_answers_are_dropped_at_the_limit() {
+async fn oldest_cached_responses_are_evicted() {
     let (cluster, ledger) = cluster(nodes(1).set("cluster.dedupe_entries", "2")).await;
     let handle: DeliveriesHandle = cluster.handle("n1");
     for text in ["a", "b", "c", "c", "b", "a"] {
@@ -246,51 +250,51 @@ async fn oldest_kept_answers_are_dropped_at_the_limit() {
 async fn a_request_that_is_too_large_is_not_run() {
     let (cluster, ledger) = cluster(nodes(2)).await;
     cluster.host_of("deliveries").await;
-    for (name, way) in ways(&cluster) {
+    for (name, client_kind) in clients(&cluster) {
         let request = Work { payload: vec![0; 5 << 20], ..work("large", Deed::Unspecified) };
-        let status = way.call(Method::Dedupe, request.into_request()).await.unwrap_err();
+        let status = client_kind.call(Method::Dedupe, request.into_request()).await.unwrap_err();
         assert_eq!(status.code(), Code::ResourceExhausted, "{name}");
-        assert_eq!(told(&status, keys::OUTCOME), Some("not-executed"), "{name}");
+        assert_eq!(header(&status, keys::OUTCOME), Some("not-executed"), "{name}");
     }
     assert!(ledger.runs("large").is_empty());
 }
 
-// ---- Answers that are lost ----
+// ---- Lost responses ----
 
-/// Two nodes; what n1, which hosts the module, says to n2 goes through a proxy.
+/// Starts two nodes, with the module on `n1` and traffic from `n1` to `n2` routed through a proxy.
 async fn apart() -> (TestCluster, Arc<Ledger>, Proxy) {
     let (setup, proxy) = outpost_tests::cluster::behind_proxy(nodes(2), "n1").await;
     let (cluster, ledger) = cluster(setup).await;
     assert_eq!(cluster.host_of("deliveries").await, "n1");
-    // A handle tells its node what the methods say, before reflection does.
+    // Creating a handle registers the methods' delivery modes on n2, so the test does not have to wait for reflection.
     let _ = cluster.handle::<DeliveriesHandle>("n2");
     (cluster, ledger, proxy)
 }
 
-/// The ways of n2 on which its node can make a call again: a handle, and clients of other kinds.
-fn ways_of_n2(cluster: &TestCluster) -> Vec<(String, Way)> {
-    ways(cluster).into_iter().filter(|(name, _)| name.starts_with("n2")).collect()
+/// Returns the clients on `n2`, whose calls that node can retry.
+fn clients_on_n2(cluster: &TestCluster) -> Vec<(String, TestClient)> {
+    clients(cluster).into_iter().filter(|(name, _)| name.starts_with("n2")).collect()
 }
 
 #[tokio::test]
-async fn lost_answer_is_repeated_without_a_second_run() {
+async fn lost_response_is_replayed_without_rerun() {
     let (cluster, ledger, proxy) = apart().await;
-    for (name, way) in ways_of_n2(&cluster) {
-        // Nothing is sent before the other node has said a word.
-        way.call(Method::Dedupe, work("before", Deed::Unspecified).into_request()).await.unwrap();
-        let call = way.call(Method::Dedupe, work(&name, Deed::Unspecified).into_request());
+    for (name, client_kind) in clients_on_n2(&cluster) {
+        // Establish the connection first, because no request is sent until the peer has responded.
+        client_kind.call(Method::Dedupe, work("before", Deed::Unspecified).into_request()).await.unwrap();
+        let call = client_kind.call(Method::Dedupe, work(&name, Deed::Unspecified).into_request());
         proxy.drop_responses();
         let cut = async {
             ledger.started(&name, 1).await;
             proxy.cut();
         };
-        let (response, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
+        let (response, ()) = within("the response", async { tokio::join!(call, cut) }).await;
         assert_eq!((response.unwrap().into_inner().run, ledger.runs(&name).len()), (1, 1), "{name}");
     }
 }
 
 #[tokio::test]
-async fn retry_finds_the_answer_of_a_run_that_lost_its_caller() {
+async fn retry_receives_response_of_orphaned_call() {
     let (cluster, ledger, proxy) = apart().await;
     let handle: DeliveriesHandle = cluster.handle("n2");
     let call = handle.dedupe(work("held", Deed::Hold));
@@ -299,28 +303,28 @@ async fn retry_finds_the_answer_of_a_run_that_lost_its_caller() {
         proxy.cut();
         ledger.let_go();
     };
-    let (response, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
+    let (response, ()) = within("the response", async { tokio::join!(call, cut) }).await;
     assert_eq!((response.unwrap().into_inner().run, ledger.runs("held").len()), (1, 1));
 }
 
 #[tokio::test]
-async fn only_idempotent_call_is_retried_after_a_lost_answer() {
+async fn only_idempotent_call_is_retried_after_lost_response() {
     let (cluster, ledger, proxy) = apart().await;
-    for (name, way) in ways_of_n2(&cluster) {
+    for (name, client_kind) in clients_on_n2(&cluster) {
         for method in [Method::Once, Method::Idempotent] {
             let text = format!("{name}, {method:?}");
-            way.call(method, work("before", Deed::Unspecified).into_request()).await.unwrap();
-            let call = way.call(method, work(&text, Deed::Unspecified).into_request());
+            client_kind.call(method, work("before", Deed::Unspecified).into_request()).await.unwrap();
+            let call = client_kind.call(method, work(&text, Deed::Unspecified).into_request());
             proxy.drop_responses();
             let cut = async {
                 ledger.started(&text, 1).await;
                 proxy.cut();
             };
-            let (response, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
+            let (response, ()) = within("the response", async { tokio::join!(call, cut) }).await;
             match method {
                 Method::Once => {
                     let status = response.unwrap_err();
-                    let word = |key| told(&status, key);
+                    let word = |key| header(&status, key);
                     assert_eq!(status.code(), Code::Unavailable, "{text}: {status:?}");
                     assert_eq!(
                         (word(keys::OUTCOME), word(keys::REASON)),
@@ -336,9 +340,9 @@ async fn only_idempotent_call_is_retried_after_a_lost_answer() {
     }
 }
 
-/// A request that is not remembered whole can't be made again.
+/// A request that does not fit in the replay buffer cannot be retried.
 #[tokio::test]
-async fn request_too_large_to_keep_is_not_retried() {
+async fn request_too_large_to_buffer_is_not_retried() {
     let (cluster, ledger, proxy) = apart().await;
     let handle: DeliveriesHandle = cluster.handle("n2");
     let call = handle.dedupe(Work { payload: vec![0; 200 << 10], ..work("large", Deed::Hold) });
@@ -346,19 +350,22 @@ async fn request_too_large_to_keep_is_not_retried() {
         ledger.started("large", 1).await;
         proxy.cut();
     };
-    let (response, ()) = within("the end", async { tokio::join!(call, cut) }).await;
+    let (response, ()) = within("the call to fail", async { tokio::join!(call, cut) }).await;
     let status = response.unwrap_err();
-    assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("connection-lost")));
-    // With the id that the error tells, the caller can make it again itself.
-    let id = told(&status, keys::CALL_ID).unwrap().to_owned();
+    assert_eq!(
+        (header(&status, keys::OUTCOME), header(&status, keys::REASON)),
+        (Some("unknown"), Some("connection-lost"))
+    );
+    // The error includes the call ID, so the caller can retry safely.
+    let id = header(&status, keys::CALL_ID).unwrap().to_owned();
     ledger.let_go();
     let again = handle.dedupe(with_id(Work { payload: vec![0; 200 << 10], ..work("large", Deed::Hold) }, &id)).await;
     assert_eq!((again.unwrap().into_inner().run, ledger.runs("large").len()), (1, 1));
 }
 
-/// Its answers would not be where the module may be by then.
+/// A stateless module transfers nothing when it moves, including its dedupe cache.
 #[tokio::test]
-async fn stateless_module_loses_kept_answers_when_it_moves() {
+async fn stateless_module_loses_cached_responses_on_move() {
     let (cluster, ledger) = stateless(nodes(2)).await;
     let home = cluster.host_of("deliveries").await;
     let other = cluster.node_without("deliveries").await;
@@ -374,75 +381,75 @@ async fn stateless_module_loses_kept_answers_when_it_moves() {
 
 // ---- Moves ----
 
-/// How the calls of one method end, on every way, that hold while the module moves, and for longer than that waits.
-async fn cut_off(method: Method) -> (Vec<(String, Result<Done, Status>)>, Arc<Ledger>) {
+/// Moves the module while a call to `method` is blocked on every client, and returns the results of those calls.
+async fn cancel_by_move(method: Method) -> (Vec<(String, Result<Done, Status>)>, Arc<Ledger>) {
     let (cluster, ledger) = cluster(nodes(2).set("cluster.seal_timeout", "300ms")).await;
     let home = cluster.host_of("deliveries").await;
     let target = cluster.node_without("deliveries").await;
     let mut calls = tokio::task::JoinSet::new();
-    for (name, way) in ways(&cluster) {
+    for (name, client_kind) in clients(&cluster) {
         let request = work(&name, Deed::Hold).into_request();
-        // What the request is part of by then can't be sent again.
+        // A direct call moves the request into the method, so it cannot be retried.
         let direct = name == format!("{home}, handle");
         let name = if direct { "direct".to_owned() } else { name };
-        calls.spawn(async move { (name, way.call(method, request).await.map(Response::into_inner)) });
+        calls.spawn(async move { (name, client_kind.call(method, request).await.map(Response::into_inner)) });
     }
-    for (name, _) in ways(&cluster) {
+    for (name, _) in clients(&cluster) {
         ledger.started(&name, 1).await;
     }
     cluster.move_module("deliveries", &target).await;
     if method == Method::Idempotent {
-        for (name, _) in ways(&cluster).iter().filter(|(name, _)| *name != format!("{home}, handle")) {
+        for (name, _) in clients(&cluster).iter().filter(|(name, _)| *name != format!("{home}, handle")) {
             ledger.started(name, 2).await;
         }
         ledger.let_go();
     }
     let mut ended = Vec::new();
-    while let Some(call) = within("the end of a call", calls.join_next()).await {
+    while let Some(call) = within("a call to complete", calls.join_next()).await {
         ended.push(call.unwrap());
     }
     assert_eq!(ended.len(), 10);
     (ended, ledger)
 }
 
-fn assert_cut_off(name: &str, ended: &Result<Done, Status>) {
+fn assert_cancelled(name: &str, ended: &Result<Done, Status>) {
     let status = ended.as_ref().unwrap_err();
-    let word = |key| told(status, key);
+    let word = |key| header(status, key);
     assert_eq!((word(keys::OUTCOME), word(keys::REASON)), (Some("unknown"), Some("moved")), "{name}: {status:?}");
     assert!(word(keys::EPOCH).is_some_and(|epoch| epoch.parse::<u64>().is_ok()), "{name}: {status:?}");
 }
 
 #[tokio::test]
-async fn call_cut_off_by_a_move_reports_it() {
-    let (ended, ledger) = cut_off(Method::Once).await;
+async fn call_cancelled_by_move_reports_reason() {
+    let (ended, ledger) = cancel_by_move(Method::Once).await;
     for (name, ended) in &ended {
-        assert_cut_off(name, ended);
+        assert_cancelled(name, ended);
         assert!(ledger.runs(name).len() <= 1, "{name}");
     }
 }
 
 #[tokio::test]
-async fn idempotent_call_cut_off_by_a_move_is_retried() {
-    let (ended, _) = cut_off(Method::Idempotent).await;
+async fn idempotent_call_cancelled_by_move_is_retried() {
+    let (ended, _) = cancel_by_move(Method::Idempotent).await;
     for (name, ended) in &ended {
         match name.as_str() {
-            "direct" => assert_cut_off(name, ended),
+            "direct" => assert_cancelled(name, ended),
             _ => assert_eq!(ended.as_ref().unwrap().run, 2, "{name}"),
         }
     }
 }
 
 #[tokio::test]
-async fn deduplicated_call_cut_off_by_a_move_is_not_rerun() {
-    let (ended, ledger) = cut_off(Method::Dedupe).await;
+async fn deduplicated_call_cancelled_by_move_is_not_rerun() {
+    let (ended, ledger) = cancel_by_move(Method::Dedupe).await;
     for (name, ended) in &ended {
-        assert_cut_off(name, ended);
+        assert_cancelled(name, ended);
         assert!(ledger.runs(name).len() <= 1, "{name}");
     }
 }
 
 #[tokio::test]
-async fn repeat_does_not_wait_for_the_permit_of_its_earlier_try() {
+async fn retry_does_not_wait_for_permit_of_earlier_attempt() {
     let (cluster, ledger) = cluster(nodes(2).set("cluster.seal_timeout", "100ms")).await;
     cluster.try_apply("[module.deliveries]\nconcurrency = 1\nqueue_timeout = \"1h\"").await.unwrap();
     let target = cluster.node_without("deliveries").await;
@@ -451,10 +458,10 @@ async fn repeat_does_not_wait_for_the_permit_of_its_earlier_try() {
         ledger.started("cut", 1).await;
         cluster.move_module("deliveries", &target).await;
     };
-    // Each repeat gets the kept error of the cut, at the node where the call has begun.
-    let call = within("the end of the call", client.dedupe(work("cut", Deed::Hold)));
+    // Each retry receives the cached cancellation error on the node where the call started.
+    let call = within("the call to complete", client.dedupe(work("cut", Deed::Hold)));
     let (ended, ()) = tokio::join!(call, moved);
-    assert_cut_off("cut", &ended.map(Response::into_inner));
+    assert_cancelled("cut", &ended.map(Response::into_inner));
 }
 
 #[tokio::test]
@@ -478,15 +485,15 @@ async fn stream_resumes_over_moves_without_gap_or_duplicate() {
         let target = cluster.node_without("deliveries").await;
         cluster.move_module("deliveries", &target).await;
     }
-    while let Some(seen) = within("the end of a stream", readers.join_next()).await {
+    while let Some(seen) = within("a stream to finish", readers.join_next()).await {
         assert_eq!(seen.unwrap(), (1..=300).collect::<Vec<_>>());
     }
-    assert!(ledger.runs("watch").len() > 4, "no stream was asked for again");
+    assert!(ledger.runs("watch").len() > 4, "at least one stream should have been resumed");
 }
 
-// ---- Nodes that go ----
+// ---- Node failures ----
 
-/// A cluster that goes on without the host of the module, and a handle at a node that stays.
+/// Starts a cluster that can survive losing the module's host. Returns that host's name and a handle on another node.
 async fn with_victim() -> (TestCluster, Arc<Ledger>, String, DeliveriesHandle) {
     let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (cluster, ledger) = cluster(setup).await;
@@ -518,7 +525,7 @@ async fn idempotent_call_survives_the_crash_of_its_node() {
     let done = idempotent.unwrap().into_inner();
     assert_ne!(done.node, victim);
     assert_eq!((ledger.runs("idempotent").len(), ledger.runs("once").len()), (2, 1));
-    assert_eq!(told(&once.unwrap_err(), keys::OUTCOME), Some("unknown"));
+    assert_eq!(header(&once.unwrap_err(), keys::OUTCOME), Some("unknown"));
 }
 
 #[tokio::test]
@@ -533,15 +540,15 @@ async fn failed_retry_never_claims_the_call_was_not_executed() {
         ledger.started("lost", 1).await;
         cluster.kill("n2");
     };
-    // Nobody takes the module over for a minute, so the second try does not run.
-    let (response, ()) = within("the end", async { tokio::join!(call, crash) }).await;
+    // The lease delays failover for a minute, so the retry is never executed.
+    let (response, ()) = within("the call to fail", async { tokio::join!(call, crash) }).await;
     let status = response.unwrap_err();
-    assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("connection-lost")));
-    // Any client may get this text, so it has neither the node's name nor the transport's error.
     assert_eq!(
-        status.message(),
-        "lost the connection to the node that serves module `deliveries` before the call finished"
+        (header(&status, keys::OUTCOME), header(&status, keys::REASON)),
+        (Some("unknown"), Some("connection-lost"))
     );
+    // This message can reach any client, so it must not include the node name or the transport error.
+    assert_eq!(status.message(), "lost connection to the node serving module `deliveries` before the call completed");
 }
 
 #[tokio::test]
@@ -573,18 +580,18 @@ async fn stream_is_not_resumed_past_its_deadline() {
     assert_eq!(events.message().await.unwrap().unwrap().sequence, 1);
     cluster.kill(&victim);
     let status = loop {
-        match within("the end", events.message()).await {
+        match within("the stream to fail", events.message()).await {
             Ok(event) => drop(event.unwrap()),
             Err(status) => break status,
         }
     };
-    // It may be told so, or that there was no time left to try again.
+    // The stream fails either at the deadline, or earlier if there is not enough time left to retry.
     assert!([Code::DeadlineExceeded, Code::Unavailable].contains(&status.code()), "{status:?}");
-    assert_eq!(told(&status, keys::OUTCOME), Some("unknown"), "{status:?}");
+    assert_eq!(header(&status, keys::OUTCOME), Some("unknown"), "{status:?}");
     assert!(events.message().await.unwrap().is_none());
 }
 
-/// A module's own UNAVAILABLE is its answer.
+/// `UNAVAILABLE` returned by a module is an ordinary response.
 #[tokio::test]
 async fn status_returned_by_a_module_is_never_retried() {
     use outpost_tests::v1::{
@@ -592,11 +599,11 @@ async fn status_returned_by_a_module_is_never_retried() {
         relay_server::{Relay, RelayServer},
     };
 
-    /// Hands on the status of a call that it made, as many do.
-    struct HandsOn(DeliveriesHandle);
+    /// A service that returns a status with internal metadata, as if propagating the error from an inner call.
+    struct PropagatesStatus(DeliveriesHandle);
 
     #[tonic::async_trait]
-    impl Relay for HandsOn {
+    impl Relay for PropagatesStatus {
         async fn unary(&self, _: Request<Ask>) -> Result<Response<Answer>, Status> {
             let mut status = Status::unavailable("not today");
             status.metadata_mut().insert(keys::OUTCOME, "unknown".parse().unwrap());
@@ -608,7 +615,8 @@ async fn status_returned_by_a_module_is_never_retried() {
     }
 
     let ledger = Arc::new(Ledger::default());
-    let relay = |deliveries: DeliveriesHandle| async move { Ok::<_, BoxError>(RelayServer::new(HandsOn(deliveries))) };
+    let relay =
+        |deliveries: DeliveriesHandle| async move { Ok::<_, BoxError>(RelayServer::new(PropagatesStatus(deliveries))) };
     let program = move |node: &str| {
         App::new("relays", "1")
             .add(deliveries::module(node, &ledger).stateless())
@@ -619,6 +627,6 @@ async fn status_returned_by_a_module_is_never_retried() {
     for node in cluster.node_names() {
         let status = cluster.handle::<RelayHandle>(&node).unary(Ask::default()).await.unwrap_err();
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "not today"));
-        assert_eq!([keys::OUTCOME, keys::REASON, keys::CALL_ID].map(|key| told(&status, key)), [None; 3]);
+        assert_eq!([keys::OUTCOME, keys::REASON, keys::CALL_ID].map(|key| header(&status, key)), [None; 3]);
     }
 }

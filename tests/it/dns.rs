@@ -1,4 +1,4 @@
-//! Nodes that find each other by the name of a headless Service, through the system's resolver.
+//! Tests node discovery through a headless Service, using the system resolver.
 
 use std::{
     fs,
@@ -15,23 +15,25 @@ use outpost_tests::{
 use tokio::{net::UdpSocket, task::JoinSet};
 
 const FLEET: &str = env!("CARGO_BIN_EXE_node");
-/// All pods of a Service listen on one port.
+/// Ports shared by all pods, as in a Kubernetes Service.
 const PORTS: [u16; 3] = [7000, 7001, 7002];
+/// Enables the debug line that lists the resolved seeds.
+const LOG_FILTER: &str = "log.filter=info,outpost::membership::discovery=debug";
 
-/// A name server, and nodes whose `/etc/resolv.conf` names it.
+/// A DNS server and a fleet of nodes whose `/etc/resolv.conf` points to it.
 struct Pods {
     server: NameServer,
     fleet: Fleet,
 }
 
-/// The address of a pod: one of loopback, in a network of this process.
+/// Returns a loopback address for a pod. The address includes the process ID so that concurrent tests do not collide.
 fn pod(number: u8) -> IpAddr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 100 + number, high, low).into()
 }
 
 impl Pods {
-    /// Or none, and says why.
+    /// Creates `count` pods. Prints the reason and returns `None` if the test has to be skipped.
     async fn of(count: u8) -> Option<Self> {
         let skipped = |problem: &str| skipped("root, to listen on port 53 and to mount", problem);
         let server = match NameServer::start().await {
@@ -42,7 +44,8 @@ impl Pods {
             }
         };
         let places = (1..=count).map(|number| (pod(number), PORTS)).collect();
-        let mut fleet = Fleet::at(FLEET, places, &[&format!(r#"cluster.seeds=["{NAME}:{}"]"#, PORTS[2])]);
+        let seeds = format!(r#"cluster.seeds=["{NAME}:{}"]"#, PORTS[2]);
+        let mut fleet = Fleet::at(FLEET, places, &[&seeds, LOG_FILTER]);
         let resolv_conf = fleet.dir().join("resolv.conf");
         fs::write(&resolv_conf, server.resolv_conf()).unwrap();
         let mounted = format!(r#"mount --bind {} /etc/resolv.conf && exec "$@""#, resolv_conf.display());
@@ -64,22 +67,22 @@ impl Pods {
 }
 
 #[tokio::test]
-async fn pods_that_come_and_go_are_found_by_name() {
+async fn pods_are_discovered_through_dns() {
     let Some(Pods { server, mut fleet }) = Pods::of(4).await else { return };
-    // A Service is there before its pods are.
+    // The Service exists before any of its pods.
     fleet.start(0);
-    server.told_nobody().await;
-    fleet.logs(0, "can't look up seed", START).await;
+    server.wait_for_nxdomain().await;
+    fleet.logs(0, "failed to resolve seed", START).await;
     server.publish([pod(1)]);
     for index in [1, 2] {
         fleet.start(index);
     }
-    // They find the first one, and the first one nobody.
+    // Only the first pod is published, so the others have to contact it.
     for index in 0..3 {
         fleet.settled(index, 3, START).await;
     }
 
-    // The second comes back at another address, and looks for nobody itself.
+    // Restart the second node at a new address and without seeds, so that it can only be found through DNS.
     fleet.kill(1).await;
     let elsewhere = fleet.node(3).cluster;
     let node_2 = fleet.node_mut(1);
@@ -91,14 +94,14 @@ async fn pods_that_come_and_go_are_found_by_name() {
         fleet.settled(index, 3, START).await;
     }
     let line = fleet.logs(0, &elsewhere.to_string(), START).await;
-    assert!(line.contains("seeds resolved"), "{line}");
+    assert!(line.contains("resolved seeds"), "{line}");
 }
 
-/// Their addresses do not fit into a datagram, so the resolver asks again by TCP.
+/// The addresses do not fit in one datagram, so the resolver falls back to TCP.
 #[tokio::test]
-async fn dns_answer_too_large_for_udp_is_fetched_by_tcp() {
+async fn large_dns_response_falls_back_to_tcp() {
     let Some(Pods { server, mut fleet }) = Pods::of(1).await else { return };
-    // Which of them is greeted first is chance.
+    // Seeds are contacted in random order, so listen on all of them.
     let mut greetings = JoinSet::new();
     for last in 10..=90 {
         let socket = UdpSocket::bind((pod(last), PORTS[2])).await.unwrap();
@@ -106,8 +109,8 @@ async fn dns_answer_too_large_for_udp_is_fetched_by_tcp() {
     }
     server.publish((10..=90).map(pod));
     fleet.start(0);
-    within("a greeting", greetings.join_next()).await.unwrap().unwrap().unwrap();
-    server.asked_by_tcp().await;
-    let line = fleet.logs(0, "seeds resolved", START).await;
+    within("a gossip packet", greetings.join_next()).await.unwrap().unwrap().unwrap();
+    server.wait_for_tcp_query().await;
+    let line = fleet.logs(0, "resolved seeds", START).await;
     assert_eq!(line.matches(":7002").count(), 81, "{line}");
 }

@@ -1,4 +1,4 @@
-//! The ledger and the wallets in clusters: what they keep is there, wherever their modules go.
+//! Tests that the ledger and wallet examples preserve their data across moves and crashes.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::future::join_all;
 use ledger::{
-    store::{Store, StoreError},
+    store::{LedgerStore, StoreError},
     v1::{BalanceRequest, EntriesRequest, LedgerHandle, PostRequest, TurnoverHandle, ledger_client::LedgerClient},
 };
 use outpost::{
@@ -24,13 +24,13 @@ use tonic::{Code, Status};
 
 // ---- The ledger ----
 
-/// Three nodes with one database; a crash is noticed soon.
+/// Starts three nodes that share a database, with a short lease for fast failover.
 async fn ledgers(database: &Postgres) -> TestCluster {
     let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     setup.set("store.url", &database.url()).set("modules.ledger.database", &database.url()).start(ledger::app).await
 }
 
-/// Callers that book, each an entry of its own each time, and the same one again until it has an answer.
+/// Background callers that post unique entries, retrying each one until it is acknowledged.
 #[derive(Debug)]
 struct Bookings {
     tasks: JoinSet<()>,
@@ -41,14 +41,14 @@ struct Bookings {
 #[derive(Debug, Default)]
 struct BookingLog {
     acknowledged: Vec<String>,
-    /// What was answered with an error before.
+    /// Errors from attempts that were retried.
     failed: Vec<Status>,
 }
 
 const ACCOUNT: &str = "ada";
 
 impl Bookings {
-    /// By a stock client and by a handle of each node.
+    /// Starts two callers on each node, one using a tonic client and one using a handle.
     fn start(cluster: &TestCluster, nodes: &[String]) -> Self {
         let mut bookings = Self { tasks: JoinSet::new(), stop: Arc::default(), booked: Arc::default() };
         for node in nodes {
@@ -81,7 +81,7 @@ impl Bookings {
                 let request = PostRequest { id: id.clone(), account: ACCOUNT.to_owned(), amount: 1 };
                 while let Err(status) = post(request.clone()).await {
                     booked.lock().unwrap_or_else(PoisonError::into_inner).failed.push(status);
-                    // Whoever could answer may be gone.
+                    // The host may be down, so back off before retrying.
                     sleep(Duration::from_millis(20)).await;
                 }
                 booked.lock().unwrap_or_else(PoisonError::into_inner).acknowledged.push(id);
@@ -101,15 +101,15 @@ impl Bookings {
 
     async fn stop(mut self) -> BookingLog {
         *self.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        while let Some(ended) = within("each caller to have its answer", self.tasks.join_next()).await {
-            ended.expect("a caller gave up");
+        while let Some(ended) = within("all callers to finish", self.tasks.join_next()).await {
+            ended.expect("callers should not panic");
         }
         std::mem::take(&mut *self.booked.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl BookingLog {
-    /// All that was acknowledged is there, once; and nothing else.
+    /// Asserts that the ledger contains every acknowledged entry exactly once, and nothing else.
     async fn assert_kept(&self, cluster: &TestCluster) {
         let handle: LedgerHandle = cluster.handle(&cluster.node_names()[0]);
         let entries = handle.entries(EntriesRequest { account: ACCOUNT.into() }).await.unwrap();
@@ -124,8 +124,8 @@ impl BookingLog {
         let turnover: TurnoverHandle = cluster.handle(&cluster.node_names()[0]);
         let credits =
             async || turnover.get(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().get_ref().credits;
-        // An event whose publisher has crashed right after the commit is found only by the next survey.
-        until("the event of each entry", async || match credits().await {
+        // If the publisher crashed right after committing, its event is only picked up by the next outbox scan.
+        until("an event for every entry", async || match credits().await {
             all if all >= acknowledged.len() as u64 => Ok(()),
             some => Err(format!("{some} of {}", acknowledged.len())),
         })
@@ -175,10 +175,10 @@ fn fence(epoch: u64) -> Fence {
     Fence::detached("ledger", "blue", epoch).unwrap()
 }
 
-/// Returns the ledger's store without a node, which would have created the table of fences.
-async fn ledger_store(database: &Postgres) -> Store {
+/// Opens the ledger's store without a node. The fence table, which a node would normally create, is created here.
+async fn ledger_store(database: &Postgres) -> LedgerStore {
     database.sql(&format!("SET ROLE shop; {}", Dialect::Postgres.table())).await;
-    Store::new(&database.url(), Topic::detached()).unwrap()
+    LedgerStore::new(&database.url(), Topic::detached()).unwrap()
 }
 
 #[tokio::test]
@@ -192,7 +192,7 @@ async fn ledger_books_an_id_once_and_only_for_its_owner() {
     for (id, balance) in [("1", 10), ("2", 20), ("1", 10)] {
         assert_eq!(store.post(&fence(4), &entry(id, 10)).await.unwrap(), balance);
     }
-    assert!(matches!(store.post(&fence(4), &entry("1", 11)).await, Err(StoreError::Taken)));
+    assert!(matches!(store.post(&fence(4), &entry("1", 11)).await, Err(StoreError::DuplicateId)));
     assert!(matches!(store.post(&fence(4), &entry("3", i64::MAX)).await, Err(StoreError::Overflow)));
 
     store.raise(&fence(5)).await.unwrap();
@@ -203,21 +203,22 @@ async fn ledger_books_an_id_once_and_only_for_its_owner() {
     assert_eq!(store.ids(ACCOUNT).await.unwrap(), ["1", "2", "5"]);
 }
 
-/// Several owners race, and each believes that it is the only one.
+/// Several owners write concurrently, each assuming that it is the only one.
 #[tokio::test]
 async fn racing_ledger_owners_lose_no_acknowledged_entry() {
     const OWNERS: u64 = 6;
     let Some(database) = Postgres::start().await else { return };
     let store = ledger_store(&database).await;
     let own = async |epoch: u64| {
-        // Each owner starts once its predecessor is writing. A raise ends the session of an earlier owner, so any error stops one.
+        // Each owner starts once its predecessor is writing. Raising the fence terminates the previous owner's session,
+        // so an owner stops on any error.
         let before = format!("{}-", epoch - 1);
-        until("an entry of the previous owner", async || {
+        until("an entry from the previous owner", async || {
             let ids = store.ids(ACCOUNT).await.unwrap_or_default();
             if epoch == 1 || ids.iter().any(|id| id.starts_with(&before)) { Ok(()) } else { Err(format!("{ids:?}")) }
         })
         .await;
-        let own_store = Store::new(&database.url(), Topic::detached()).unwrap();
+        let own_store = LedgerStore::new(&database.url(), Topic::detached()).unwrap();
         own_store.raise(&fence(epoch)).await.unwrap();
         let mut acknowledged = Vec::new();
         while epoch < OWNERS || acknowledged.len() < 5 {
@@ -230,11 +231,11 @@ async fn racing_ledger_owners_lose_no_acknowledged_entry() {
         acknowledged
     };
     let acknowledged = within("all owners", join_all((1..=OWNERS).map(own))).await;
-    assert_eq!(acknowledged[OWNERS as usize - 1].len(), 5, "nobody stops the last owner");
+    assert_eq!(acknowledged[OWNERS as usize - 1].len(), 5, "the last owner should never be fenced");
     let booked = store.ids(ACCOUNT).await.unwrap();
-    assert!(booked.is_sorted_by_key(|id| id.as_bytes()[0]), "an owner booked after a later one: {booked:?}");
+    assert!(booked.is_sorted_by_key(|id| id.as_bytes()[0]), "an owner wrote after its successor: {booked:?}");
     for id in acknowledged.concat() {
-        assert!(booked.contains(&id), "{id} is lost");
+        assert!(booked.contains(&id), "{id} was lost");
     }
     assert_eq!(store.balance(ACCOUNT).await.unwrap(), booked.len() as i64);
 }
@@ -258,7 +259,7 @@ async fn a_hold_is_released_after_a_crash_unless_it_was_captured() {
     assert_eq!(hold("tea", 30, 1).await.unwrap().into_inner(), Balance { free: 370, held: 30 });
     cluster.kill("n1");
     cluster.restart("n1").await;
-    outpost_testkit::until("the release", async || {
+    outpost_testkit::until("the hold to be released", async || {
         let balance =
             cluster.handle::<WalletHandle>("n1").get(GetRequest { owner: owner() }).await.unwrap().into_inner();
         if balance == (Balance { free: 400, held: 0 }) { Ok(()) } else { Err(format!("{balance:?}")) }

@@ -1,4 +1,4 @@
-//! Modules outside the program: moves out and back in, health, credentials, and what callers see.
+//! Tests for external modules: moving out and back in, health checks, credentials and call semantics.
 
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use outpost::{App, Budget, Module};
 use outpost_proto::admin::v1::{Document, MoveRequest, PlanRequest};
 use outpost_testkit::{Setup, TestCluster, until, view::module, within};
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     authority::{self, Authority},
     cluster::nodes,
     deliveries::{
@@ -17,9 +17,9 @@ use outpost_tests::{
     failure,
     load::Load,
     nameserver::{self, NameServer},
-    outside::Outside,
+    outside::ExternalServer,
     ports, relay, scrape, store,
-    stranger::{GRPC, Stranger, envelope},
+    stranger::{GRPC, H2Client, envelope},
     v1::{Ask, Deed, KindsHandle, RelayHandle, kinds_server::KindsServer},
 };
 use prost::Message as _;
@@ -32,7 +32,7 @@ use tonic_health::ServingStatus;
 
 use crate::versions::why;
 
-/// Returns a program that has no code for `kinds`.
+/// Returns a program in which `kinds` is external.
 pub(crate) fn without_code() -> App {
     let app = App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds").public());
     app.add(Module::new("relay", relay).public().stateless())
@@ -56,28 +56,29 @@ pub(crate) async fn explains(cluster: &TestCluster, name: &str, text: &str) {
     until(&format!("`outpost module describe` to say `{text}`"), says).await;
 }
 
-async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state: bool) -> Result<(), Status> {
+async fn move_out(cluster: &TestCluster, module: &str, address: &str, discard_state: bool) -> Result<(), Status> {
     let module = module.to_owned();
     let node = "external".to_owned();
     let address = address.to_owned();
     cluster
         .any_admin()
-        .r#move(MoveRequest { module, node, address, discard_state: lose_state, ..MoveRequest::default() })
+        .r#move(MoveRequest { module, node, address, discard_state, ..MoveRequest::default() })
         .await
         .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn module_leaves_the_program_and_returns_without_a_failed_call() {
-    let outside = Outside::start();
-    let cluster = nodes(3).set("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
+    let outside = ExternalServer::start();
+    let cluster =
+        nodes(3).set("external.kinds.address", &outside.url()).start(|| app(ScriptedService::default())).await;
     let load = Load::start(&cluster, &cluster.node_names());
     for node in ["n2", "n3", "n1"] {
         load.more(50).await;
         let before = outside.calls().len();
         cluster.move_module("kinds", "external").await;
         load.more(100).await;
-        assert!(outside.calls().len() > before, "the server outside gets the calls");
+        assert!(outside.calls().len() > before, "the external server should receive calls");
         cluster.move_module("kinds", node).await;
         assert_eq!(cluster.host_of("kinds").await, node);
     }
@@ -88,8 +89,8 @@ async fn module_leaves_the_program_and_returns_without_a_failed_call() {
 }
 
 #[tokio::test]
-async fn calls_mean_the_same_outside_the_program() {
-    let outside = Outside::start();
+async fn external_calls_behave_like_local_calls() {
+    let outside = ExternalServer::start();
     let cluster = calling(&outside.url()).set("metrics.listen", "127.0.0.1:0").start(without_code).await;
     let kinds: KindsHandle = cluster.handle("n1");
     let relay: RelayHandle = cluster.handle("n1");
@@ -120,7 +121,7 @@ async fn calls_mean_the_same_outside_the_program() {
 
 #[tokio::test]
 async fn policy_and_budget_guard_an_external_module() {
-    let outside = Outside::start();
+    let outside = ExternalServer::start();
     let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "kinds.modules = []").unwrap();
     let setup = calling(&outside.url()).set("auth.policy", policy.path().to_str().unwrap());
@@ -145,10 +146,11 @@ async fn policy_and_budget_guard_an_external_module() {
 }
 
 #[tokio::test]
-async fn each_server_of_a_name_gets_calls_unless_it_is_ejected() {
+async fn calls_are_balanced_across_healthy_servers() {
     let names = NameServer::on_free_port().await;
     let port = ports::reserve().port();
-    let start = |last| Outside::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
+    let start =
+        |last| ExternalServer::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
     let [first, second] = [1, 2].map(start);
     names.publish([first.address.ip(), second.address.ip()]);
     names.publish_service(port);
@@ -157,7 +159,7 @@ async fn each_server_of_a_name_gets_calls_unless_it_is_ejected() {
         format!("srv+http://{}/_grpc._tcp.{}.", names.address, nameserver::NAME),
     ] {
         let cluster = calling(&address).start(without_code).await;
-        explains(&cluster, "kinds", "it reaches 2 of 2 servers").await;
+        explains(&cluster, "kinds", "2 of 2 servers reachable").await;
         assert_eq!(shares(&cluster, [&first, &second]).await, [5, 5], "{address}");
     }
 
@@ -169,14 +171,14 @@ async fn each_server_of_a_name_gets_calls_unless_it_is_ejected() {
     drop(second);
     explains(&cluster, "kinds", "refused").await;
     let second = start(2);
-    explains(&cluster, "kinds", "it reaches 2 of 2 servers").await;
+    explains(&cluster, "kinds", "2 of 2 servers reachable").await;
     drop(first);
-    explains(&cluster, "kinds", "it reaches 1 of 2 servers").await;
+    explains(&cluster, "kinds", "1 of 2 servers reachable").await;
     assert_eq!(shares(&cluster, [&second]).await, [10]);
 }
 
-/// Makes ten calls, and returns how many each server got.
-async fn shares<const N: usize>(cluster: &TestCluster, servers: [&Outside; N]) -> [usize; N] {
+/// Makes ten calls and returns how many each server received.
+async fn shares<const N: usize>(cluster: &TestCluster, servers: [&ExternalServer; N]) -> [usize; N] {
     let before = servers.map(|server| server.calls().len());
     for _ in 0..10 {
         cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap();
@@ -185,10 +187,10 @@ async fn shares<const N: usize>(cluster: &TestCluster, servers: [&Outside; N]) -
 }
 
 #[tokio::test]
-async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
+async fn only_idempotent_call_is_retried_after_server_loss() {
     let ledger = Arc::new(Ledger::default());
     let address = ports::reserve();
-    let outside = Outside::at(address, Server::builder(), &ledger);
+    let outside = ExternalServer::at(address, Server::builder(), &ledger);
     let program = || App::new("work", "1").add(Module::external::<DeliveriesHandle>("work").public());
     let cluster = nodes(1).set("external.work.address", &outside.url()).start(program).await;
     let handle: DeliveriesHandle = cluster.handle("n1");
@@ -198,7 +200,7 @@ async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
         ledger.started("again", 1).await;
         drop(outside);
         ledger.let_go();
-        Outside::at(address, Server::builder(), &ledger)
+        ExternalServer::at(address, Server::builder(), &ledger)
     };
     let (once, again, _successor) = tokio::join!(handle.once(held("once")), handle.idempotent(held("again")), crash);
     assert_eq!(verdict(&once.unwrap_err()), (Code::Unavailable, "connection-lost", "unknown"));
@@ -206,20 +208,20 @@ async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
 }
 
 #[tokio::test]
-async fn node_shows_its_certificate_and_the_current_token() {
+async fn node_presents_certificate_and_current_token() {
     let authority = Authority::new();
     let tls = ServerTlsConfig::new().identity(authority.server_files().identity());
     let server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(authority.pem()))).unwrap();
-    let outside = Outside::at(ports::reserve(), server, &Arc::default());
+    let outside = ExternalServer::at(ports::reserve(), server, &Arc::default());
     let setup = calling(&format!("https://localhost:{}", outside.address.port())).set("cluster.max_call_wait", "100ms");
 
-    // The system's authorities do not know this server.
+    // The server's certificate is not signed by any of the system's CAs.
     let cluster = setup.clone().start(without_code).await;
-    explains(&cluster, "kinds", "see the settings `ca`").await;
+    explains(&cluster, "kinds", "check the `ca` and `server_name` settings").await;
     let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
     assert_eq!(verdict(&status), (Code::Unavailable, "no-host", "not-executed"));
-    // Any client may get this text, so it has neither the server's address nor the transport's error.
-    assert_eq!(status.message(), "module `kinds` is unavailable; `outpost status` shows why");
+    // This message can reach any client, so it must not include the server address or the transport error.
+    assert_eq!(status.message(), "module `kinds` is unavailable; run `outpost status` for details");
 
     let own = authority.issue_files(&authority::node("n1"), authority::Kind::Good);
     let token = authority.write("token", "one\n");
@@ -240,7 +242,7 @@ async fn node_shows_its_certificate_and_the_current_token() {
     until("the new token", async || Some(shown().await).filter(|it| it != "Bearer two").map_or(Ok(()), Err)).await;
 }
 
-/// Returns the descriptors of a version of `Kinds` in which `Ask.text` is a number.
+/// Returns descriptors for a version of `Kinds` in which `Ask.text` is a number.
 fn with_changed_field() -> &'static [u8] {
     let mut set =
         FileDescriptorSet::decode(&include_bytes!(concat!(env!("OUT_DIR"), "/kinds.v1.descriptors.bin"))[..]).unwrap();
@@ -250,33 +252,33 @@ fn with_changed_field() -> &'static [u8] {
 }
 
 #[tokio::test]
-async fn move_out_is_refused_if_the_server_is_absent_or_differs() {
+async fn move_to_missing_or_incompatible_server_is_rejected() {
     let changed = || {
-        Module::new("kinds", async || Ok::<_, Status>(KindsServer::new(Obedient::default())))
+        Module::new("kinds", async || Ok::<_, Status>(KindsServer::new(ScriptedService::default())))
             .public()
             .descriptors(with_changed_field())
     };
     let other = nodes(1).start(move || App::new("other", "1").add(changed())).await;
     let ledger = Arc::new(Ledger::default());
     let unrelated = nodes(1).start_each(move |node| deliveries::app(node, &ledger)).await;
-    let cluster = nodes(1).start(|| app(Obedient::default())).await;
+    let cluster = nodes(1).start(|| app(ScriptedService::default())).await;
     for (address, problem) in [
-        (String::new(), "give one with --address"),
-        ("pay:443".to_owned(), "is not an address"),
+        (String::new(), "specify one with --address"),
+        ("pay:443".to_owned(), "invalid address `pay:443`"),
         (format!("http://{}", ports::reserve()), "refused"),
-        (format!("http://{}", other.node("n1").ingress_address()), "differs from the program's"),
-        (format!("http://{}", unrelated.node("n1").ingress_address()), "it lacks kinds.v1.Kinds"),
+        (format!("http://{}", other.node("n1").ingress_address()), "is incompatible with this program"),
+        (format!("http://{}", unrelated.node("n1").ingress_address()), "server is missing kinds.v1.Kinds"),
     ] {
-        let status = within("the refusal", move_out(&cluster, "kinds", &address, false)).await.unwrap_err();
+        let status = within("the move to be rejected", move_out(&cluster, "kinds", &address, false)).await.unwrap_err();
         assert!(status.code() == Code::FailedPrecondition && status.message().contains(problem), "{address}: {status}");
     }
-    assert_eq!(cluster.view_at("n1").await.placement, 0, "nothing has changed");
+    assert_eq!(cluster.view_at("n1").await.placement, 0, "the placement should be unchanged");
 }
 
-/// INV-11.
+/// Checks INV-11.
 #[tokio::test]
-async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
-    let outside = Outside::start();
+async fn stateful_module_becomes_external_only_with_discard_state() {
+    let outside = ExternalServer::start();
     let cluster = nodes(1).start_each(store::app::<store::Whole>).await;
     let status = move_out(&cluster, "store", &outside.url(), false).await.unwrap_err();
     assert!(status.message().contains("--discard-state"), "{status}");
@@ -286,39 +288,39 @@ async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
     let document =
         Document { text: format!("{document}\ndiscard_state = true"), format: "toml".into(), name: String::new() };
     let plan = cluster.any_admin().plan(PlanRequest { document: Some(document) }).await.unwrap().into_inner().changes;
-    assert_eq!((&plan[0].to, &*plan[0].reason), (&vec![outside.url()], "it is external now, and its state is lost"));
+    assert_eq!((&plan[0].to, &*plan[0].reason), (&vec![outside.url()], "kind changed to external; state is discarded"));
 
     move_out(&cluster, "store", &outside.url(), true).await.unwrap();
     let lost =
         cluster.wait_until("the loss", |view| module(view, "store")?.state_loss.clone().ok_or_else(String::new)).await;
-    assert_eq!(lost.text, "what it had in memory on n1 is lost");
+    assert_eq!(lost.text, "in-memory state on n1 was lost");
 }
 
 #[tokio::test]
-async fn only_an_operator_of_all_modules_chooses_an_address() {
+async fn scoped_operator_cannot_choose_external_address() {
     let authority = Arc::new(Authority::new());
-    let outside = Outside::start();
+    let outside = ExternalServer::start();
     let rights = authority.write("operators.toml", "[tests]\nscope = 'operate'\nmodules = ['kinds']");
     let setup = outpost_tests::cluster::secured_nodes(1, &authority).set("admin.operators", rights.to_str().unwrap());
-    let cluster = setup.set("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
+    let cluster = setup.set("external.kinds.address", &outside.url()).start(|| app(ScriptedService::default())).await;
     let status = move_out(&cluster, "kinds", "https://elsewhere.example", false).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     cluster.move_module("kinds", "external").await;
 }
 
-/// INV-4.
+/// Checks INV-4.
 #[tokio::test]
-async fn address_that_leads_back_to_the_cluster_ends_the_call() {
+async fn external_routing_loop_fails_the_call() {
     let own = ports::reserve();
     let cluster = calling(&format!("http://{own}")).set("ingress.listen", &own.to_string()).start(without_code).await;
     let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
-    assert!(status.code() == Code::FailedPrecondition && status.message().contains("leads back"), "{status}");
+    assert!(status.code() == Code::FailedPrecondition && status.message().contains("points back"), "{status}");
 }
 
 #[tokio::test]
 async fn pool_is_a_pool_again_after_its_return() {
-    let outside = Outside::start();
-    let cluster = calling(&outside.url()).start(|| app(Obedient::default())).await;
+    let outside = ExternalServer::start();
+    let cluster = calling(&outside.url()).start(|| app(ScriptedService::default())).await;
     cluster.apply("[module.kinds]\nkind = 'pool'").await;
     cluster.move_module("kinds", "external").await;
     cluster.start_move("kinds", "n1").await.unwrap();
@@ -328,12 +330,12 @@ async fn pool_is_a_pool_again_after_its_return() {
         .await;
 }
 
-/// INV-14.
+/// Checks INV-14.
 #[tokio::test]
-async fn only_the_methods_of_the_descriptors_leave_the_program() {
-    let outside = Outside::start();
+async fn unknown_methods_are_not_sent_to_external_server() {
+    let outside = ExternalServer::start();
     let cluster = calling(&outside.url()).start(without_code).await;
-    let stranger = Stranger::connect(cluster.node("n1").ingress_address()).await;
+    let stranger = H2Client::connect(cluster.node("n1").ingress_address()).await;
     let call = async |method| stranger.call(&format!("POST /kinds.v1.Kinds/{method}"), &[GRPC], envelope(0, b"")).await;
     assert_eq!(call("Other").await.verdict(), "12 unknown-method");
     assert_eq!(outside.calls().len(), 0);
@@ -341,8 +343,8 @@ async fn only_the_methods_of_the_descriptors_leave_the_program() {
 }
 
 #[tokio::test]
-async fn an_answer_of_an_external_server_has_a_limit() {
-    let outside = Outside::start();
+async fn external_response_size_is_limited() {
+    let outside = ExternalServer::start();
     let cluster = calling(&outside.url()).set("external.kinds.max_message_size", "1KiB").start(without_code).await;
     let kinds: KindsHandle = cluster.handle("n1");
     let sized = |bytes| Ask { payload: vec![0; bytes], count: 3, ..Ask::default() };
@@ -354,12 +356,12 @@ async fn an_answer_of_an_external_server_has_a_limit() {
 }
 
 #[tokio::test]
-async fn calls_beyond_the_streams_of_a_connection_get_another_one() {
-    let outside = Outside::at(ports::reserve(), Server::builder().max_concurrent_streams(3), &Arc::default());
+async fn stream_limit_opens_additional_connection() {
+    let outside = ExternalServer::at(ports::reserve(), Server::builder().max_concurrent_streams(3), &Arc::default());
     let cluster = calling(&outside.url()).start(without_code).await;
     let kinds: KindsHandle = cluster.handle("n1");
     let streams = futures_util::future::try_join_all((0..10).map(|_| kinds.server_stream(ask(Deed::Hang))));
     let _open = within("ten streams", streams).await.unwrap();
     outside.kinds.seen.running(10).await;
-    within("a call beside them", kinds.unary(Ask::default())).await.unwrap();
+    within("a concurrent call", kinds.unary(Ask::default())).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Calls wait while another node takes their module over.
+//! Tests that calls wait for a failover to complete.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use outpost_tests::{
 };
 use tonic::Request;
 
-/// An owner that also leads needs an election and a take-over.
+/// This is the slowest case, because losing an owner that is also the leader requires an election before the failover.
 #[tokio::test]
 #[ignore = "slow"]
-async fn call_outlasts_a_take_over_with_default_settings() {
+async fn call_survives_failover_with_default_settings() {
     let mut fleet = Fleet::started(env!("CARGO_BIN_EXE_node"), 3, &[]).await;
     let leader = fleet.index(&fleet.settled(0, 3, START).await.leader);
     let caller = (leader + 1) % 3;
@@ -22,7 +22,8 @@ async fn call_outlasts_a_take_over_with_default_settings() {
         request.set_timeout(Duration::from_secs(18));
         KindsClient::new(fleet.node(caller).channel()).unary(request).await
     };
-    // The first call may find the connection before its end is noticed. Such a call may have run.
+    // The first call may be sent before the broken connection is detected. Its outcome is unknown, so the node does not
+    // retry it.
     match call().await {
         Err(status) if crate::external::verdict(&status).1 == "connection-lost" => call().await,
         response => response,

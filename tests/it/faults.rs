@@ -1,6 +1,6 @@
-//! What a cluster of processes does when some of them end, stop or can't hear each other.
+//! Tests how a cluster of real processes handles crashes, pauses and network partitions.
 
-#![allow(clippy::print_stdout, reason = "tests say how long things took")]
+#![allow(clippy::print_stdout, reason = "these tests print timings")]
 
 use std::{
     collections::BTreeSet, net::UdpSocket, os::unix::process::ExitStatusExt as _, path::PathBuf, time::Duration,
@@ -20,17 +20,18 @@ use tokio::{
 
 const FLEET: &str = env!("CARGO_BIN_EXE_node");
 
-/// Half of what it is by default: the tests are as long as it is.
+/// Half the default lease duration, since the lease dominates the run time of these tests.
 const LEASE: Duration = Duration::from_secs(4);
 const SHORT_LEASE: &str = "cluster.lease_duration=4s";
-/// How much longer than a lease it may take until others serve what a lost node hosted.
+/// Time allowed for a failover to complete after the lease has expired.
 const FAILOVER: Duration = Duration::from_secs(6);
 const ELECTION: Duration = Duration::from_secs(10);
-/// Those who vote are looked at every few seconds, and a node has to be ready for 10 before it may.
+/// Time allowed for the voter set to change. It is reviewed every few seconds, and a node must have been ready for 10
+/// seconds to be promoted.
 const NEW_VOTERS: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Clients of both services at each of these nodes, named by node and service.
+/// Starts a client for both services on each of the given nodes. Clients are named after their node and service.
 fn load(fleet: &Fleet, at: &[usize], limit: Duration) -> Load {
     let mut load = Load::default();
     for node in at.iter().map(|index| fleet.node(*index)) {
@@ -40,7 +41,7 @@ fn load(fleet: &Fleet, at: &[usize], limit: Duration) -> Load {
     load
 }
 
-/// The calls of the clients of one service.
+/// Returns the calls that were made to `service`.
 fn of(calls: &[Call], service: &str) -> Vec<Call> {
     calls.iter().filter(|call| call.client.ends_with(service)).cloned().collect()
 }
@@ -50,8 +51,8 @@ async fn leader(fleet: &Fleet, at: usize) -> usize {
     fleet.index(&view.leader)
 }
 
-/// Moves `kinds` to a node, unless it is there.
-async fn bring_kinds_to(fleet: &Fleet, at: usize, to: usize) {
+/// Moves `kinds` to node `to`, unless it is already there.
+async fn move_kinds_to(fleet: &Fleet, at: usize, to: usize) {
     let view = fleet.until(at, "kinds to be served", START, |view| owner(view, "kinds").is_some()).await;
     if owner(&view, "kinds") != Some(&fleet.node(to).name) {
         fleet.move_module(at, "kinds", to).await;
@@ -66,7 +67,7 @@ fn generation(view: &Cluster, name: &str) -> u64 {
     node(view, name).map_or(0, |node| node.generation)
 }
 
-// Nodes that end without a word
+// Crashes
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
@@ -101,7 +102,7 @@ async fn survive(who: Victim) {
         Victim::Plain => (3, leads),
     };
     let name = fleet.node(lost).name.clone();
-    bring_kinds_to(&fleet, at, lost).await;
+    move_kinds_to(&fleet, at, lost).await;
     let before = fleet.settled(at, 4, START).await;
     let lost_pid = fleet.node(lost).pid();
     let raft_id = fleet.node(lost).raft_id();
@@ -125,12 +126,12 @@ async fn survive(who: Victim) {
     let calls = load.finish().await;
     for client in others.iter().map(|other| format!("{} everywhere", fleet.node(*other).name)) {
         let silence = longest_silence(&calls, &client);
-        assert!(silence < SECOND, "{client}: no answer for {silence:?}; {:#?}", failures(&of(&calls, "everywhere")));
+        assert!(silence < SECOND, "{client}: no response for {silence:?}; {:#?}", failures(&of(&calls, "everywhere")));
     }
     let owners = owners(&of(&calls, "kinds"));
-    assert!(owners.len() == 2 && owners[0] == lost_pid, "{lost_pid} first, then one other, not {owners:?}");
+    assert!(owners.len() == 2 && owners[0] == lost_pid, "expected {lost_pid} and one successor, got {owners:?}");
 
-    // It comes back as who it was.
+    // With its data directory intact, the node rejoins under the same identity.
     fleet.start(lost);
     let back = fleet.settled(at, 4, START).await;
     assert_eq!(fleet.node(lost).raft_id(), raft_id);
@@ -139,7 +140,7 @@ async fn survive(who: Victim) {
     let own = fleet.settled(lost, 4, START).await;
     assert_eq!((own.id, own.seen_by), (before.id.clone(), name.clone()));
 
-    // Without its data, it is somebody new.
+    // Without its data directory, the node joins as a new member.
     fleet.kill(lost).await;
     fleet.wipe(lost);
     fleet.start(lost);
@@ -147,13 +148,13 @@ async fn survive(who: Victim) {
     assert_ne!(fleet.node(lost).raft_id(), raft_id);
     let began = Instant::now();
     let settled = fleet
-        .until(at, "three voters, the old id not among them", NEW_VOTERS, |view| {
+        .until(at, "three voters without the old ID", NEW_VOTERS, |view| {
             view.voters.len() == 3 && !voter_ids(view).contains(&raft_id)
         })
         .await;
-    println!("{who:?}: the old id votes no more after {:?}", began.elapsed());
+    println!("{who:?}: old voter removed after {:?}", began.elapsed());
     assert_eq!(settled.id, before.id);
-    fleet.one_leader_a_term();
+    fleet.assert_one_leader_per_term();
 }
 
 #[tokio::test]
@@ -190,19 +191,19 @@ async fn cluster_keeps_its_placement_after_all_nodes_are_killed() {
         load.finish().await
     };
     assert_eq!(failures(&calls), [""; 0]);
-    fleet.one_leader_a_term();
+    fleet.assert_one_leader_per_term();
 }
 
-// Nodes that pause
+// Pauses
 
 #[tokio::test]
-async fn owner_frozen_past_its_lease_answers_no_call() {
+async fn owner_frozen_past_its_lease_serves_no_calls() {
     frozen(false).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn leading_owner_frozen_past_its_lease_answers_no_call() {
+async fn leader_frozen_past_its_lease_serves_no_calls() {
     frozen(true).await;
 }
 
@@ -211,7 +212,7 @@ async fn frozen(leads: bool) {
     let leading = leader(&fleet, 0).await;
     let lost = if leads { leading } else { (leading + 1) % 3 };
     let at = (lost + 1) % 3;
-    bring_kinds_to(&fleet, at, lost).await;
+    move_kinds_to(&fleet, at, lost).await;
     let name = fleet.node(lost).name.clone();
     let mut calls = {
         let load = load(&fleet, &[0, 1, 2], Duration::from_secs(5));
@@ -224,12 +225,12 @@ async fn frozen(leads: bool) {
     for channel in &connected {
         tell_process(channel.clone(), Service::Kinds, Duration::from_secs(5)).await.unwrap();
     }
-    // Nothing is inside a module when it freezes, as a call that was admitted before may end after.
+    // Freeze the node while it is idle, because a call admitted before the freeze is allowed to complete after it.
     fleet.freeze(lost);
     let began = Instant::now();
     let others: Vec<usize> = (0..3).filter(|index| *index != lost).collect();
     let mut load = load(&fleet, &others, Duration::from_secs(20));
-    // These wait in the sockets of the frozen process.
+    // These calls queue up in the frozen process's socket buffers.
     for (number, channel) in connected.into_iter().enumerate() {
         load.add(&format!("{name} {number} kinds"), channel, Service::Kinds, Duration::from_secs(60));
     }
@@ -238,33 +239,33 @@ async fn frozen(leads: bool) {
             owner(view, "kinds").is_some_and(|owner| owner != name)
         })
         .await;
-    println!("taken over after {:?}", began.elapsed());
-    assert!(began.elapsed() >= LEASE * 5 / 8, "before the lease could end");
+    println!("failed over after {:?}", began.elapsed());
+    assert!(began.elapsed() >= LEASE * 5 / 8, "failed over before the lease could have expired");
     sleep(SECOND).await;
     fleet.thaw(lost);
     fleet.settled(lost, 3, START).await;
-    // The node that woke passes calls on.
+    // The resumed node should forward calls to the new owner.
     load.more(50).await;
     calls.extend(load.finish().await);
 
     let kinds = of(&calls, "kinds");
     let owners = owners(&kinds);
-    assert!(owners.len() == 2 && owners[0] == fleet.node(lost).pid(), "one owner after the other: {owners:?}");
+    assert!(owners.len() == 2 && owners[0] == fleet.node(lost).pid(), "expected two consecutive owners: {owners:?}");
     let silence =
         others.iter().map(|other| longest_silence(&calls, &format!("{} everywhere", fleet.node(*other).name)));
     assert!(silence.max() < Some(SECOND), "{:#?}", failures(&of(&calls, "everywhere")));
-    fleet.one_leader_a_term();
+    fleet.assert_one_leader_per_term();
 }
 
-/// Unlike above, the process is busy when it freezes: calls that it has read wait in its queues, before the task that
-/// notices the end of the lease.
+/// Here the process is frozen while busy, so calls that it has already read are queued ahead of the task that detects
+/// lease expiry.
 #[tokio::test]
 #[ignore = "slow"]
-async fn owner_frozen_under_load_answers_no_later_call() {
+async fn owner_frozen_under_load_serves_no_later_calls() {
     let fleet = Fleet::started(FLEET, 3, &[SHORT_LEASE]).await;
     let lost = (leader(&fleet, 0).await + 1) % 3;
     let at = (lost + 1) % 3;
-    bring_kinds_to(&fleet, at, lost).await;
+    move_kinds_to(&fleet, at, lost).await;
     let name = fleet.node(lost).name.clone();
     let pid = fleet.node(lost).pid();
     let mut load = Load::default();
@@ -282,10 +283,10 @@ async fn owner_frozen_under_load_answers_no_later_call() {
     fleet.thaw(lost);
     fleet.settled(lost, 3, START).await;
     let calls = load.finish().await;
-    // Calls from before may have been inside the module already.
+    // Calls sent before the freeze may already have been admitted.
     let later =
         calls.iter().filter(|call| call.sent > frozen && call.response.as_ref().is_ok_and(|(by, _)| *by == pid));
-    assert_eq!(later.count(), 0, "calls sent after the freeze, and answered by the owner of before");
+    assert_eq!(later.count(), 0, "the old owner served calls that were sent after the freeze");
 }
 
 #[tokio::test]
@@ -294,7 +295,7 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
     let mut fleet =
         Fleet::started(FLEET, 3, &[SHORT_LEASE, "node.worker_threads=1", "supervision.stuck_threshold=2s"]).await;
     let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
-    let stuck = fleet.index(owner(&view, "kinds").expect("it is served"));
+    let stuck = fleet.index(owner(&view, "kinds").expect("`kinds` should have an owner"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
     let mut calls = JoinSet::new();
     calls.spawn(async move { client.unary(Ask { deed: Deed::Block.into(), ..Ask::default() }).await });
@@ -309,10 +310,10 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn node_with_a_stuck_module_ends_with_code_6_though_the_thread_never_returns() {
+async fn node_with_stuck_module_exits_with_6() {
     let mut fleet = Fleet::started(FLEET, 3, &["node.worker_threads=2", "supervision.stuck_threshold=2s"]).await;
     let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
-    let stuck = fleet.index(owner(&view, "kinds").expect("it is served"));
+    let stuck = fleet.index(owner(&view, "kinds").expect("`kinds` should have an owner"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
     let _call =
         JoinSet::from_iter([async move { client.unary(Ask { deed: Deed::Block.into(), ..Ask::default() }).await }]);
@@ -321,10 +322,10 @@ async fn node_with_a_stuck_module_ends_with_code_6_though_the_thread_never_retur
     KindsClient::new(fleet.node((stuck + 1) % 3).channel()).unary(Ask::default()).await.unwrap();
 }
 
-// Names and places that are taken
+// Conflicting names, directories and ports
 
 #[tokio::test]
-async fn older_process_of_the_same_node_name_ends() {
+async fn older_process_with_same_node_name_exits() {
     let mut fleet = Fleet::of(FLEET, 4, &[SHORT_LEASE]);
     fleet.node_mut(3).name = "node-2".to_owned();
     for index in 0..3 {
@@ -339,10 +340,10 @@ async fn older_process_of_the_same_node_name_ends() {
     let after = fleet.settled(3, 3, START).await;
     assert_eq!((&after.id, after.seen_by.as_str()), (&before.id, "node-2"));
     assert!(generation(&after, "node-2") > generation(&before, "node-2"));
-    fleet.one_leader_a_term();
+    fleet.assert_one_leader_per_term();
 }
 
-/// The seed's machine stays dead: those that are left know each other from before.
+/// The seed node never comes back, so the remaining nodes have to use the peer addresses they saved earlier.
 #[tokio::test]
 #[ignore = "slow"]
 async fn majority_restarts_without_its_seed_after_power_failure() {
@@ -354,7 +355,7 @@ async fn majority_restarts_without_its_seed_after_power_failure() {
     fleet.start_all().await;
     for index in 1..3 {
         let known = fleet.node(index).data_dir.join("members.json");
-        until("the others to be written down", async || {
+        until("the peer addresses to be saved", async || {
             let text = std::fs::read_to_string(&known).unwrap_or_default();
             if text.matches("node-").count() == 2 { Ok(()) } else { Err(text) }
         })
@@ -368,7 +369,7 @@ async fn majority_restarts_without_its_seed_after_power_failure() {
     fleet.settled(1, 2, START).await;
 }
 
-/// It had no disk, or an empty one, and founds another cluster. Those that it left behind have nothing in memory, and join that one.
+/// The only voter loses its log and creates a new cluster. The remaining nodes hold no state, so they join it.
 #[tokio::test]
 #[ignore = "slow"]
 async fn nodes_join_new_cluster_of_sole_voter_without_disk() {
@@ -381,7 +382,8 @@ async fn nodes_join_new_cluster_of_sole_voter_with_wiped_disk() {
     only_voter_forgets(true).await;
 }
 
-/// With a disk, it has the others as its seeds.
+/// Restarts the only voter without its log. If `disk` is set, the voter has a data directory and uses the other nodes
+/// as seeds.
 async fn only_voter_forgets(disk: bool) {
     let voters = if disk { r#"cluster.initial_voters=["node-1"]"# } else { "cluster.initial_voters=[]" };
     let mut fleet = Fleet::of(FLEET, 3, &[SHORT_LEASE, voters, "cluster.max_voters=1"]);
@@ -400,8 +402,8 @@ async fn only_voter_forgets(disk: bool) {
         fleet.wipe(0);
     }
     fleet.start(0);
-    // It is dead for a minute before anybody gives it up.
-    fleet.logs(1, "most voters are back without it (node-1)", START * 4).await;
+    // The other nodes wait a minute before declaring the old voter lost.
+    fleet.logs(1, "majority of the voters (node-1) restarted without their data", START * 4).await;
     for index in 0..3 {
         let after = fleet.settled(index, 3, START * 2).await;
         assert_ne!(after.id, before.id);
@@ -426,8 +428,8 @@ async fn copied_data_directory_is_refused_and_original_serves() {
         fleet.start(1);
         let status = fleet.ended(1, START).await;
         assert!(!status.success(), "{}", fleet.node(1).log());
-        fleet.logs(1, &format!("data directory of node `{name}` is a copy of"), SECOND).await;
-        // The fleet would take the copy for a restart of the original.
+        fleet.logs(1, &format!("data directory of node `{name}` is a copy"), SECOND).await;
+        // Rename the copy so that the fleet does not mistake it for a restart of the original.
         fleet.node_mut(1).name = "copy".to_owned();
         let after = fleet.settled(0, 1, SECOND).await;
         assert_eq!((after.id, &after.nodes[0].address), (before.id, &original.address));
@@ -457,7 +459,7 @@ async fn taken_gossip_port_is_reported() {
     fleet.start(0);
     let status = fleet.ended(0, START).await;
     assert_eq!(status.code(), Some(3), "{}", fleet.node(0).log());
-    let line = fleet.logs(0, "by UDP", SECOND).await;
+    let line = fleet.logs(0, "failed to bind gossip UDP socket", SECOND).await;
     assert!(line.contains(&address.to_string()) && line.contains("`cluster.listen`"), "{line}");
 }
 
@@ -465,13 +467,13 @@ async fn taken_gossip_port_is_reported() {
 async fn node_reports_missing_seeds_and_joins_once_they_start() {
     let mut fleet = Fleet::of(FLEET, 2, &[]);
     fleet.start(1);
-    let line = fleet.logs(1, "no cluster yet", START).await;
-    assert!(line.contains("waiting for a cluster to join") && line.contains("0 nodes have answered"), "{line}");
+    let line = fleet.logs(1, "still waiting to join the cluster", START).await;
+    assert!(line.contains("waiting for a cluster to join") && line.contains("0 nodes responded"), "{line}");
     fleet.start(0);
     fleet.settled(1, 2, START).await;
 }
 
-// Nodes that are told to stop
+// Graceful shutdown
 
 #[tokio::test]
 async fn terminated_node_fails_no_call() {
@@ -479,7 +481,7 @@ async fn terminated_node_fails_no_call() {
     let leads = leader(&fleet, 0).await;
     for (round, goes) in [(leads + 1) % 3, leads].into_iter().enumerate() {
         let at = (goes + 2) % 3;
-        bring_kinds_to(&fleet, at, goes).await;
+        move_kinds_to(&fleet, at, goes).await;
         let name = fleet.node(goes).name.clone();
         let pid = fleet.node(goes).pid();
         let load = load(&fleet, &[0, 1, 2], Duration::from_secs(10));
@@ -487,11 +489,11 @@ async fn terminated_node_fails_no_call() {
         fleet.terminate(goes);
         let told = Instant::now();
         let status = fleet.ended(goes, START).await;
-        println!("round {round}: it ended after {:?}", told.elapsed());
+        println!("round {round}: exited after {:?}", told.elapsed());
         assert_eq!(status.code(), Some(0), "{}", fleet.node(goes).log());
         for other in (0..3).filter(|index| *index != goes) {
             fleet
-                .until(other, "the others to know that it left", SECOND, |view| {
+                .until(other, "peers to see that the node has left", SECOND, |view| {
                     node(view, &name).is_some_and(|node| node.state == "left")
                 })
                 .await;
@@ -502,9 +504,10 @@ async fn terminated_node_fails_no_call() {
         let (mut own, others): (Vec<Call>, Vec<Call>) =
             calls.into_iter().partition(|call| call.client.starts_with(&name));
         assert_eq!(failures(&others), [""; 0], "round {round}");
-        // Until it listens no more.
+        // Connection errors are expected once the node has closed its listener.
         own.retain(|call| !call.response.as_ref().is_err_and(|status| status.message() == "tcp connect error"));
-        // tonic does not repeat the call that a client sends just when it is told to go: one at the most, as it is told once.
+        // tonic does not retry a call that races with GOAWAY. Each client receives one GOAWAY, so at most one call can
+        // fail this way.
         for client in ["kinds", "everywhere"] {
             let failed = of(&own, client).into_iter().filter(|call| call.response.is_err());
             assert!(failed.count() <= 1, "round {round}: {:?}", failures(&own));
@@ -516,10 +519,10 @@ async fn terminated_node_fails_no_call() {
         fleet.start(goes);
         fleet.settled(at, 3, START).await;
     }
-    fleet.one_leader_a_term();
+    fleet.assert_one_leader_per_term();
 }
 
-// Networks that fail
+// Network failures
 
 #[cfg(target_os = "linux")]
 mod networks {
@@ -536,7 +539,7 @@ mod networks {
         let lost = leader(&fleet, 0).await;
         let at = (lost + 1) % 3;
         let pid = fleet.node(lost).pid();
-        bring_kinds_to(&fleet, at, lost).await;
+        move_kinds_to(&fleet, at, lost).await;
         let load = load(&fleet, &[0, 1, 2], Duration::from_secs(2));
         load.more(50).await;
 
@@ -553,11 +556,11 @@ mod networks {
         let calls = load.finish().await;
         let kinds = of(&calls, "kinds");
         let by_it = kinds.iter().filter(|call| matches!(call.response, Ok((responded, _)) if responded == pid));
-        let last = by_it.map(|call| call.ended).max().expect("it was the owner");
-        assert!(last < cut + LEASE, "the minority answered {:?} after the cut", last - cut);
-        println!("the minority served until {:?} after the cut", last.saturating_duration_since(cut));
+        let last = by_it.map(|call| call.ended).max().expect("the isolated node should have served calls");
+        assert!(last < cut + LEASE, "the minority responded {:?} after the partition", last - cut);
+        println!("the minority served until {:?} after the partition", last.saturating_duration_since(cut));
         let owners = owners(&kinds);
-        assert!(owners.len() == 2 && owners[0] == pid, "one owner after the other: {owners:?}");
+        assert!(owners.len() == 2 && owners[0] == pid, "expected two consecutive owners: {owners:?}");
         for index in 0..3 {
             let silence = longest_silence(&calls, &format!("{} everywhere", fleet.node(index).name));
             assert!(silence < SECOND, "{index}: {silence:?}; {:#?}", failures(&of(&calls, "everywhere")));
@@ -566,13 +569,13 @@ mod networks {
         network.heal();
         let healed = Instant::now();
         agree(&fleet, ELECTION).await;
-        println!("all agree {:?} after the network is whole", healed.elapsed());
-        fleet.one_leader_a_term();
+        println!("converged {:?} after the partition healed", healed.elapsed());
+        fleet.assert_one_leader_per_term();
     }
 
     #[tokio::test]
     #[ignore = "slow"]
-    async fn calls_and_moves_go_on_without_gossip() {
+    async fn calls_and_moves_continue_without_gossip() {
         let Some(network) = Network::of(3) else { return };
         let mut fleet = network.fleet(FLEET, &[SHORT_LEASE]);
         fleet.start_all().await;
@@ -580,7 +583,7 @@ mod networks {
         load.more(50).await;
         network.mute_gossip();
         for round in 0..4 {
-            // Until long after every node has counted the others as dead.
+            // Keep going until well after every node has marked its peers as dead.
             sleep(Duration::from_secs(5)).await;
             let to = round % 3;
             let took = fleet.move_module(to, "kinds", to).await;
@@ -590,13 +593,13 @@ mod networks {
         assert_eq!(failures(&calls), [""; 0]);
         network.heal();
         agree(&fleet, START).await;
-        fleet.one_leader_a_term();
+        fleet.assert_one_leader_per_term();
     }
 
-    /// A node that serves nothing calls a module on both of the others. One of those can't be connected to any more.
+    /// A module is replicated on two nodes and called from the third. One replica then stops accepting TCP connections.
     #[tokio::test]
     #[ignore = "slow"]
-    async fn a_host_that_only_gossip_reaches_gets_no_calls() {
+    async fn host_reachable_only_by_gossip_receives_no_calls() {
         let Some(network) = Network::of(3) else { return };
         let mut fleet = network.fleet(FLEET, &[]);
         fleet.start_all().await;
@@ -619,33 +622,37 @@ mod networks {
             load.add(&client, fleet.node(caller).channel(), Service::Everywhere, Duration::from_secs(20));
         }
         let is_by_it = |call: &&Call| matches!(call.response, Ok((by, _)) if by == pid);
-        load.until("it to be called", |calls| calls.iter().filter(is_by_it).count() > 100).await;
+        load.until("the replica to receive calls", |calls| calls.iter().filter(is_by_it).count() > 100).await;
 
         for other in (0..3).filter(|other| *other != lost) {
             network.cut_streams(lost, other);
         }
         let cut = Instant::now();
         sleep(SECOND * 7).await;
-        let view = fleet.until(caller, "a look at the nodes", SECOND, |_| true).await;
-        assert_eq!(node(&view, &name).map(|node| node.state.as_str()), Some("no-lease"), "gossip sees it alive");
+        let view = fleet.until(caller, "the cluster status", SECOND, |_| true).await;
+        assert_eq!(
+            node(&view, &name).map(|node| node.state.as_str()),
+            Some("no-lease"),
+            "gossip should see it as alive"
+        );
         let calls = load.finish().await;
         let lost: Vec<Call> = calls.iter().filter(|call| call.response.is_err()).cloned().collect();
         let last = lost.iter().map(|call| call.sent.saturating_duration_since(cut)).max().unwrap_or_default();
         let longest = lost.iter().map(|call| call.ended - call.sent).max().unwrap_or_default();
         println!("{} calls were lost, the last {last:.1?} after the cut; they took {longest:.1?}", lost.len());
         assert!(last < SECOND, "{:#?}", failures(&lost));
-        // To connect again is tried with a call that was not sent yet.
+        // Reconnection attempts use a call that has not been sent yet, which delays that call.
         let late = calls.iter().filter(|call| call.response.is_ok() && call.ended - call.sent > SECOND);
         let late: Vec<Duration> = late.map(|call| call.sent.saturating_duration_since(cut)).collect();
-        println!("{} came late, sent {late:.1?} after the cut", late.len());
+        println!("{} calls were delayed, sent {late:.1?} after the partition", late.len());
         assert!(late.len() < 5, "{late:?}");
-        fleet.one_leader_a_term();
+        fleet.assert_one_leader_per_term();
     }
 
-    /// What these nodes say of themselves takes more than a packet.
+    /// The labels make each node's gossip state larger than one packet.
     #[tokio::test]
     #[ignore = "slow"]
-    async fn sealed_gossip_works_where_ip_fragments_are_dropped() {
+    async fn encrypted_gossip_works_without_ip_fragments() {
         let labels = (0..20).map(|label| {
             let text: String = (0..250).map(|_| rand::random_range('a'..='z')).collect();
             format!("l{label} = \"{text}\"")
@@ -675,22 +682,23 @@ mod networks {
             for index in 0..3 {
                 fleet.settled(index, 3, START).await;
             }
-            println!("sealed: {sealed}; the nodes have met after {:.1?}", began.elapsed());
+            println!("encrypted: {sealed}; cluster formed after {:.1?}", began.elapsed());
         }
     }
 
-    /// All nodes see the same.
+    /// Waits until all nodes have the same view of the cluster.
     async fn agree(fleet: &Fleet, limit: Duration) {
         let began = Instant::now();
         let left = || limit.saturating_sub(began.elapsed());
-        // A node that is back hears of the leader by a heartbeat, which comes before the entries that it has missed.
+        // A reconnected node learns the leader from a heartbeat before it receives the entries that it missed, so wait
+        // for the log to catch up as well.
         let mut newest = 0;
         for index in 0..fleet.nodes().len() {
-            newest = newest.max(fleet.until(index, "its view", left(), |_| true).await.index);
+            newest = newest.max(fleet.until(index, "the cluster status", left(), |_| true).await.index);
         }
         let mut views = Vec::new();
         for index in 0..fleet.nodes().len() {
-            fleet.until(index, "the entries that others have", left(), |view| view.index >= newest).await;
+            fleet.until(index, "the log to catch up", left(), |view| view.index >= newest).await;
             views.push(fleet.settled(index, fleet.nodes().len(), left()).await);
         }
         for view in &views {
@@ -703,7 +711,8 @@ mod networks {
     }
 }
 
-/// `tests/e2e/upgrade.sh` runs this, and names the program of the last release in `TEST_RELEASE`, if there is one.
+/// Rolling upgrade tests, run by `tests/e2e/upgrade.sh`. `TEST_RELEASE` points to the previous release's binary, if
+/// any.
 mod upgrade {
     use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
     use tokio_stream::StreamExt as _;
@@ -714,7 +723,7 @@ mod upgrade {
         std::env::var("TEST_RELEASE").unwrap_or_else(|_| FLEET.to_owned())
     }
 
-    /// Restarts a node with another program, while clients call the other nodes.
+    /// Restarts a node with a different binary while clients call the other nodes.
     async fn replace(fleet: &mut Fleet, index: usize, program: &str) -> Vec<Call> {
         let load = load(fleet, &[(index + 1) % 3, (index + 2) % 3], 10 * SECOND);
         fleet.terminate(index);
@@ -724,7 +733,7 @@ mod upgrade {
         for at in 0..3 {
             fleet.settled(at, 3, START).await;
         }
-        bring_kinds_to(fleet, index, index).await;
+        move_kinds_to(fleet, index, index).await;
         load.finish().await
     }
 
@@ -733,18 +742,18 @@ mod upgrade {
         fleet.admin(at).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.map(drop)
     }
 
-    /// Makes calls panic until `kinds` has restarted on a node, which writes notices and a new epoch into the log.
+    /// Triggers panics until `kinds` restarts on node `at`, which writes events and a new epoch to the placement log.
     async fn restart_kinds(fleet: &Fleet, at: usize) {
         let mut client = KindsClient::new(fleet.node(at).channel());
         until("a restart", async || {
             client.unary(Ask { deed: Deed::Panic.into(), ..Ask::default() }).await.unwrap_err();
-            fleet.node(at).log().contains("the module has restarted").then_some(()).ok_or_else(String::new)
+            fleet.node(at).log().contains("the module restarted").then_some(()).ok_or_else(String::new)
         })
         .await;
     }
 
     #[tokio::test]
-    #[ignore = "tests/e2e/upgrade.sh runs it"]
+    #[ignore = "run by tests/e2e/upgrade.sh"]
     async fn upgrade_and_rollback_fail_no_call() {
         const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
         let before = release();
@@ -755,7 +764,7 @@ mod upgrade {
             restart_kinds(&fleet, index).await;
         }
         apply(&fleet, 0, BUDGET).await.unwrap();
-        until("a notice in the log", async || {
+        until("the restart event", async || {
             let mut events = fleet.admin(0).events(EventsRequest::default()).await.unwrap().into_inner();
             events.any(|event| event.unwrap().kind == "module-restarted").await.then_some(()).ok_or_else(String::new)
         })
@@ -765,14 +774,14 @@ mod upgrade {
         }
         assert_eq!(failures(&calls), Vec::<String>::new());
         println!("{} calls, 0 failed", calls.len());
-        fleet.one_leader_a_term();
+        fleet.assert_one_leader_per_term();
     }
 
     #[tokio::test]
-    #[ignore = "tests/e2e/upgrade.sh runs it"]
+    #[ignore = "run by tests/e2e/upgrade.sh"]
     async fn cluster_of_two_versions_changes_kinds_and_fails_no_call() {
         const POOL: &str = "[module.kinds]\nkind = 'pool'\nmin = 2\nconcurrency = 8";
-        let outside = outpost_tests::outside::Outside::start();
+        let outside = outpost_tests::outside::ExternalServer::start();
         let external = format!("[module.kinds]\nkind = 'external'\naddress = '{}'", outside.url());
         let before = release();
         let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalance_moves=0"]).await;
@@ -786,6 +795,6 @@ mod upgrade {
         calls.extend(load.finish().await);
         assert_eq!(failures(&calls), Vec::<String>::new());
         println!("{} calls, 0 failed", calls.len());
-        fleet.one_leader_a_term();
+        fleet.assert_one_leader_per_term();
     }
 }

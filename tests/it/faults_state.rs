@@ -1,10 +1,11 @@
-//! What becomes of calls to a module with state when it moves, when nodes of the move end, stop, or can't hear each other.
+//! Tests calls to a stateful module while it moves and while nodes crash, pause or are partitioned.
 //!
-//! Clients at every node write down each call. Whatever happens: what was acknowledged is there (but for what the class of
-//! the state says of crashes), nothing is there twice, nothing that was said not to have run, there is one owner at a time,
-//! and registers are linearizable. `faults.sh` runs the longer ones, which are ignored here, and prints their figures.
+//! Clients on every node record each call. In every scenario, acknowledged writes must be present (except for the crash
+//! losses that the state class allows), no write is applied twice, calls reported as not executed have no effect, there
+//! is only one owner at a time, and registers are linearizable. `faults.sh` runs the longer tests, which are ignored by
+//! default, and prints their results.
 
-#![allow(clippy::print_stdout, reason = "tests say how long things took")]
+#![allow(clippy::print_stdout, reason = "tests print timings")]
 
 mod long;
 #[cfg(target_os = "linux")]
@@ -29,33 +30,33 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
 const MIB: u64 = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 const ELECTION: Duration = Duration::from_secs(10);
-/// The tests are as long as it is. By default it is 8 s.
+/// A short lease, because it determines how long these tests take. The default is 8 s.
 const LEASE: Duration = Duration::from_secs(2);
 const SHORT_LEASE: &str = "cluster.lease_duration=2s";
-/// How much longer than a lease it may take until others serve what a lost node hosted.
+/// Time allowed for a failover after the lease has expired.
 const FAILOVER: Duration = Duration::from_secs(6);
-/// How long it may take with the default lease, whatever else the node was.
-const PROMISED: Duration = Duration::from_secs(12);
-/// The limit of a call: longer than any take-over.
+/// Guaranteed failover time with the default lease, even if the failed node was also the leader.
+const MAX_FAILOVER: Duration = Duration::from_secs(12);
+/// Call timeout, which is longer than any failover.
 const LIMIT: Duration = Duration::from_secs(15);
-/// Modules go where the tests have them go.
-const STAY: &str = "cluster.max_rebalance_moves=0";
+/// Disables rebalancing, so that modules only move when a test moves them.
+const NO_REBALANCING: &str = "cluster.max_rebalance_moves=0";
 
-/// What becomes of the state.
+/// How the module's state is transferred or persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// It travels.
+    /// The state is transferred in one piece.
     Whole,
-    /// It travels, most of it before callers have to wait.
+    /// Most of the state is transferred before callers are paused.
     PreCopied,
-    /// It is written now and then.
+    /// The state is checkpointed periodically.
     Checkpointed,
-    /// All that is acknowledged is in a database.
+    /// Every acknowledged write is stored in a database.
     Durable,
 }
 
 impl Class {
-    /// In a crash of the owner.
+    /// Returns the data loss that is allowed when the owner crashes.
     fn losses(self) -> Losses {
         match self {
             Self::Whole | Self::PreCopied => Losses::WholeEpochs,
@@ -65,20 +66,20 @@ impl Class {
     }
 }
 
-/// Three nodes that serve a store.
+/// A cluster that runs the `store` module.
 #[derive(Debug)]
-struct Scene {
+struct Scenario {
     fleet: Fleet,
     class: Class,
     database: Option<Database>,
 }
 
-impl Scene {
+impl Scenario {
     async fn start(class: Class, settings: &[&str]) -> Self {
-        Self::of(Fleet::of(PROGRAM, 3, &[settings, &[STAY]].concat()), class, [127, 0, 0, 1].into()).await
+        Self::of(Fleet::of(PROGRAM, 3, &[settings, &[NO_REBALANCING]].concat()), class, [127, 0, 0, 1].into()).await
     }
 
-    /// The nodes of the fleet run, with their database at this address.
+    /// Starts the fleet's nodes. The database, if any, listens on `here`.
     async fn of(mut fleet: Fleet, class: Class, here: IpAddr) -> Self {
         let mut database = None;
         let told = match class {
@@ -101,17 +102,17 @@ impl Scene {
         StoreClient::new(self.fleet.node(at).channel()).max_decoding_message_size(usize::MAX)
     }
 
-    /// Its state is as large as this, beside what clients do.
+    /// Pads the module's state with `bytes` bytes.
     async fn fill(&self, bytes: u64) {
         self.client(0).fill(FillRequest { bytes }).await.unwrap();
     }
 
-    /// Two clients at each node.
+    /// Starts two clients on each node.
     fn callers(&self) -> Callers {
         self.callers_of("")
     }
 
-    /// The same, with entries and registers of their own.
+    /// Like `callers`, but uses `name` to keep the entries and registers separate.
     fn callers_of(&self, name: &str) -> Callers {
         let mut callers = Callers::new(name, LIMIT);
         for node in self.fleet.nodes() {
@@ -122,7 +123,7 @@ impl Scene {
         callers
     }
 
-    /// The epoch at which the store is served.
+    /// Returns the store's current epoch.
     async fn epoch(&self, at: usize) -> u64 {
         let (_, view) = self.home(at, START, |_| true).await;
         module(&view, "store").unwrap().epoch
@@ -132,7 +133,7 @@ impl Scene {
         timeout(LIMIT, self.client(at).list(ListRequest {})).await.unwrap().unwrap().into_inner()
     }
 
-    /// The leader, and two others: the first of them has the store.
+    /// Picks the leader and two followers, and moves the store to the first follower.
     async fn roles(&self) -> Roles {
         let count = self.fleet.nodes().len();
         let view = self.fleet.settled(0, count, START).await;
@@ -145,27 +146,27 @@ impl Scene {
         Roles { leader, source, target }
     }
 
-    /// Waits until a node sees the store served by a node that this holds for, and no move under way.
+    /// Waits until node `at` sees the store on an owner that satisfies `by`, with no move in progress.
     async fn home(&self, at: usize, limit: Duration, by: impl Fn(&str) -> bool) -> (usize, Cluster) {
         let settled = |view: &Cluster| {
             let owner = owner(view, "store").filter(|owner| by(owner));
             owner.is_some() && module(view, "store").is_some_and(|module| module.active_move.is_none())
         };
-        let view = self.fleet.until(at, "the store to be served, and no move", limit, settled).await;
+        let view = self.fleet.until(at, "the store to be serving with no move in progress", limit, settled).await;
         (self.fleet.index(owner(&view, "store").unwrap()), view)
     }
 
-    /// What holds whatever has happened.
+    /// Checks the invariants that must hold in every scenario.
     async fn check(&self, history: &History, losses: Losses) -> HistoryStats {
         let list = self.list(0).await;
         let stats = history.kept(&list, losses).unwrap_or_else(|wrong| panic!("{wrong}"));
         history.one_owner_at_a_time().unwrap_or_else(|wrong| panic!("{wrong}"));
         if losses == Losses::None {
-            let registers = history.registers_are_right().unwrap_or_else(|wrong| panic!("{wrong}"));
+            let registers = history.check_linearizable().unwrap_or_else(|wrong| panic!("{wrong}"));
             println!("{:?}: {registers} registers are linearizable", self.class);
         }
         println!("{:?}: {stats}; {:?}", self.class, history.reasons());
-        self.fleet.one_leader_a_term();
+        self.fleet.assert_one_leader_per_term();
         stats
     }
 }
@@ -181,31 +182,31 @@ struct Roles {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn moves_back_and_forth_fail_no_call() {
+async fn repeated_moves_fail_no_calls() {
     for class in [Class::PreCopied, Class::Checkpointed] {
         back_and_forth(class, 10).await;
     }
 }
 
 async fn back_and_forth(class: Class, moves: usize) {
-    let scene = Scene::start(class, &[]).await;
-    scene.fill(MIB).await;
-    let Roles { leader, source, target } = scene.roles().await;
-    let callers = scene.callers();
+    let scenario = Scenario::start(class, &[]).await;
+    scenario.fill(MIB).await;
+    let Roles { leader, source, target } = scenario.roles().await;
+    let callers = scenario.callers();
     callers.more(100, LIMIT).await;
     let mut moved = Vec::new();
     for round in 0..moves {
         moved.push(Instant::now());
-        scene.fleet.move_module(leader, "store", [target, source][round % 2]).await;
+        scenario.fleet.move_module(leader, "store", [target, source][round % 2]).await;
         callers.more(20, LIMIT).await;
     }
     let history = callers.finish().await;
     println!("{class:?}: {moves} moves: {}", history.stalls(&moved, SECOND / 2));
     assert_eq!(history.failures(), [""; 0]);
-    scene.check(&history, Losses::None).await;
+    scenario.check(&history, Losses::None).await;
 }
 
-// Nodes that end amid a move
+// Crashes during a move
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
@@ -219,130 +220,130 @@ const VICTIMS: [Victim; 3] = [Victim::Source, Victim::Target, Victim::Leader];
 #[tokio::test]
 #[ignore = "slow"]
 async fn durable_state_survives_any_crash_during_a_move() {
-    let scene = Scene::start(Class::Durable, &[SHORT_LEASE]).await;
-    deaths_amid_moves(scene, &VICTIMS, &[30, 120]).await;
+    let scenario = Scenario::start(Class::Durable, &[SHORT_LEASE]).await;
+    crashes_during_moves(scenario, &VICTIMS, &[30, 120]).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn ephemeral_state_is_whole_or_lost_after_crash_in_a_move() {
-    let scene = Scene::start(Class::PreCopied, &[SHORT_LEASE]).await;
-    deaths_amid_moves(scene, &VICTIMS, &[60]).await;
+    let scenario = Scenario::start(Class::PreCopied, &[SHORT_LEASE]).await;
+    crashes_during_moves(scenario, &VICTIMS, &[60]).await;
 }
 
-/// So many milliseconds after each move has begun.
-async fn deaths_amid_moves(mut scene: Scene, victims: &[Victim], delays: &[u64]) {
-    let callers = scene.callers();
+/// Kills each victim once for each delay, which is in milliseconds since the start of the move.
+async fn crashes_during_moves(mut scenario: Scenario, victims: &[Victim], delays: &[u64]) {
+    let callers = scenario.callers();
     let mut died = Vec::new();
     let mut again = Vec::new();
     let mut moved = 0;
     let mut losses = Losses::None;
     for (victim, delay) in victims.iter().flat_map(|victim| delays.iter().map(move |delay| (*victim, *delay))) {
-        let Roles { leader, source, target } = scene.roles().await;
-        scene.fill(8 * MIB).await;
+        let Roles { leader, source, target } = scenario.roles().await;
+        scenario.fill(8 * MIB).await;
         callers.more(50, LIMIT).await;
         let dies = match victim {
             Victim::Source => source,
             Victim::Target => target,
             Victim::Leader => leader,
         };
-        let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
+        let started = scenario.fleet.start_move(leader, "store", target).await.unwrap();
         sleep(Duration::from_millis(delay)).await;
-        scene.fleet.kill(dies).await;
+        scenario.fleet.kill(dies).await;
         let killed = Instant::now();
         died.push(killed);
         let at = if dies == leader { source } else { leader };
-        let name = scene.fleet.node(dies).name.clone();
-        let (home, _) = scene.home(at, PROMISED, |owner| owner != name).await;
+        let name = scenario.fleet.node(dies).name.clone();
+        let (home, _) = scenario.home(at, MAX_FAILOVER, |owner| owner != name).await;
         callers.more(50, LIMIT).await;
         again.push(killed.elapsed());
         moved += usize::from(home == target);
-        println!("{victim:?} {delay} ms after the move began: with {home}, served after {:?}", killed.elapsed());
-        // A target may have been the owner by then, or have had the word.
-        let events = scene.fleet.events(at, "store", started.index).await;
+        println!("killed {victim:?} {delay} ms into the move: node {home} serving after {:?}", killed.elapsed());
+        // The target may already have become the owner, or have been cleared to take over.
+        let events = scenario.fleet.events(at, "store", started.index).await;
         if victim == Victim::Source
             || victim == Victim::Target
                 && events.iter().any(|event| ["moved", "assigned"].contains(&event.kind.as_str()))
         {
-            losses = scene.class.losses();
+            losses = scenario.class.losses();
         }
-        scene.fleet.start(dies);
-        scene.fleet.settled(at, 3, START).await;
+        scenario.fleet.start(dies);
+        scenario.fleet.settled(at, 3, START).await;
     }
     let history = callers.finish().await;
-    println!("{moved} of {} moves came to their end; {}", died.len(), history.stalls(&died, SECOND));
-    scene.check(&history, losses).await;
-    assert!(again.iter().all(|after| *after < PROMISED), "{again:?}");
+    println!("{moved} of {} moves completed; {}", died.len(), history.stalls(&died, SECOND));
+    scenario.check(&history, losses).await;
+    assert!(again.iter().all(|after| *after < MAX_FAILOVER), "{again:?}");
 }
 
-// Operators who want different things
+// Conflicting operator commands
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn only_one_of_abort_and_handover_or_of_two_moves_wins() {
-    let scene = Scene::start(Class::Whole, &[]).await;
-    let Roles { leader, source, target } = scene.roles().await;
-    scene.fill(8 * MIB).await;
-    let callers = scene.callers();
+async fn conflicting_move_commands_have_one_winner() {
+    let scenario = Scenario::start(Class::Whole, &[]).await;
+    let Roles { leader, source, target } = scenario.roles().await;
+    scenario.fill(8 * MIB).await;
+    let callers = scenario.callers();
     let abort = |index: u64| {
-        let mut admin = scene.fleet.admin(source);
+        let mut admin = scenario.fleet.admin(source);
         let request = AbortMoveRequest { module: "store".into(), move_id: index, ..AbortMoveRequest::default() };
         async move { admin.abort_move(request).await }
     };
 
-    // Early enough for sure: the source gives no word while it runs a call.
-    let mut client = scene.client(source);
+    // This abort is always early enough, because the source does not hand over while a call is running.
+    let mut client = scenario.client(source);
     let mut long = JoinSet::new();
     long.spawn(async move { client.append(AppendRequest { id: "long".into(), take_ms: 2000 }).await });
     let end = Instant::now() + LIMIT;
-    while !scene.list(leader).await.ids.iter().any(|id| id == "long") {
-        assert!(Instant::now() < end, "the call did not begin");
+    while !scenario.list(leader).await.ids.iter().any(|id| id == "long") {
+        assert!(Instant::now() < end, "the call did not start");
     }
-    let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
+    let started = scenario.fleet.start_move(leader, "store", target).await.unwrap();
     abort(started.index).await.unwrap();
-    assert_eq!(scene.home(leader, START, |_| true).await.0, source);
+    assert_eq!(scenario.home(leader, START, |_| true).await.0, source);
     long.join_next().await.unwrap().unwrap().unwrap();
     let unknown = abort(started.index + 1_000_000).await.unwrap_err();
     assert_eq!(unknown.code(), Code::FailedPrecondition, "{unknown:?}");
 
-    // Too late for sure: the target serves.
-    let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
-    let name = scene.fleet.node(target).name.clone();
-    scene.home(leader, START, |owner| owner == name).await;
+    // This abort is always too late, because the target is already serving.
+    let started = scenario.fleet.start_move(leader, "store", target).await.unwrap();
+    let name = scenario.fleet.node(target).name.clone();
+    scenario.home(leader, START, |owner| owner == name).await;
     assert_eq!(abort(started.index).await.unwrap_err().code(), Code::FailedPrecondition);
-    scene.fleet.move_module(leader, "store", source).await;
+    scenario.fleet.move_module(leader, "store", source).await;
 
     let mut aborted = 0;
     let mut ended = 0;
     for delay in [0, 10, 25, 50, 100, 200, 400, 1000] {
-        let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
+        let started = scenario.fleet.start_move(leader, "store", target).await.unwrap();
         sleep(Duration::from_millis(delay)).await;
-        let given_up = abort(started.index).await;
-        let (home, _) = scene.home(leader, START, |_| true).await;
-        match given_up {
+        let abort_result = abort(started.index).await;
+        let (home, _) = scenario.home(leader, START, |_| true).await;
+        match abort_result {
             Ok(_) => {
-                assert_eq!(home, source, "{delay} ms: it was given up");
+                assert_eq!(home, source, "{delay} ms: the abort succeeded");
                 aborted += 1;
             }
             Err(status) => {
                 assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
-                assert_eq!(home, target, "{delay} ms: it could not be given up: {status:?}");
+                assert_eq!(home, target, "{delay} ms: the abort failed: {status:?}");
                 ended += 1;
-                scene.fleet.move_module(leader, "store", source).await;
+                scenario.fleet.move_module(leader, "store", source).await;
                 let late = abort(started.index).await.unwrap_err();
                 assert_eq!(late.code(), Code::FailedPrecondition, "{late:?}");
             }
         }
     }
-    println!("{aborted} moves were given up, {ended} were not");
+    println!("{aborted} moves were aborted, {ended} completed");
 
     for round in 0..6 {
-        let (home, view) = scene.home(leader, START, |_| true).await;
+        let (home, view) = scenario.home(leader, START, |_| true).await;
         let index = module(&view, "store").unwrap().index;
         let others: Vec<usize> = (0..3).filter(|other| *other != home).collect();
         let ask = |to: usize| {
-            let mut admin = scene.fleet.admin(to);
-            let node = scene.fleet.node(to).name.clone();
+            let mut admin = scenario.fleet.admin(to);
+            let node = scenario.fleet.node(to).name.clone();
             let request =
                 MoveRequest { module: "store".into(), node, check_index: Some(index), ..MoveRequest::default() };
             async move { admin.r#move(request).await }
@@ -351,46 +352,46 @@ async fn only_one_of_abort_and_handover_or_of_two_moves_wins() {
         let wins = match told {
             (Ok(_), Err(status)) => (others[0], status),
             (Err(status), Ok(_)) => (others[1], status),
-            both => panic!("round {round}: one of two is accepted, not {both:?}"),
+            both => panic!("round {round}: expected exactly one move to be accepted, got {both:?}"),
         };
         assert!(matches!(wins.1.code(), Code::FailedPrecondition | Code::Aborted), "{:?}", wins.1);
-        let name = scene.fleet.node(wins.0).name.clone();
-        scene.home(leader, START, |owner| owner == name).await;
+        let name = scenario.fleet.node(wins.0).name.clone();
+        scenario.home(leader, START, |owner| owner == name).await;
     }
     let history = callers.finish().await;
     assert_eq!(history.failures(), [""; 0]);
-    scene.check(&history, Losses::None).await;
+    scenario.check(&history, Losses::None).await;
 }
 
-// Calls that are long
+// Long-running calls
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn move_cuts_off_long_calls_and_streams_resume_without_gap() {
-    let scene =
-        Scene::start(Class::PreCopied, &["cluster.seal_timeout=500ms", "cluster.stream_grace_period=200ms"]).await;
-    scene.fill(MIB).await;
-    let Roles { leader, source, target } = scene.roles().await;
-    let callers = scene.callers();
+async fn move_cancels_long_calls_and_streams_resume() {
+    let scenario =
+        Scenario::start(Class::PreCopied, &["cluster.seal_timeout=500ms", "cluster.stream_grace_period=200ms"]).await;
+    scenario.fill(MIB).await;
+    let Roles { leader, source, target } = scenario.roles().await;
+    let callers = scenario.callers();
     let mut followers = JoinSet::new();
     let (told, until) = tokio::sync::watch::channel(u64::MAX);
     for at in 0..3 {
-        followers.spawn(follow(scene.client(at), until.clone()));
+        followers.spawn(follow(scenario.client(at), until.clone()));
     }
     for round in 0..4 {
         let mut long = JoinSet::new();
         for at in 0..3 {
-            let mut client = scene.client(at);
+            let mut client = scenario.client(at);
             let request = AppendRequest { id: format!("long {round} {at}"), take_ms: 20_000 };
             long.spawn(async move { client.append(request).await });
         }
         let end = Instant::now() + LIMIT;
-        while scene.list(leader).await.ids.iter().filter(|id| id.starts_with(&format!("long {round}"))).count() < 3 {
-            assert!(Instant::now() < end, "the calls did not begin");
+        while scenario.list(leader).await.ids.iter().filter(|id| id.starts_with(&format!("long {round}"))).count() < 3 {
+            assert!(Instant::now() < end, "the calls did not start");
         }
         let began = Instant::now();
-        scene.fleet.move_module(leader, "store", [target, source][round % 2]).await;
-        assert!(began.elapsed() < Duration::from_secs(10), "it waited {:?} for calls", began.elapsed());
+        scenario.fleet.move_module(leader, "store", [target, source][round % 2]).await;
+        assert!(began.elapsed() < Duration::from_secs(10), "the move waited {:?} for calls", began.elapsed());
         while let Some(ended) = timeout(LIMIT, long.join_next()).await.unwrap() {
             let status = ended.unwrap().unwrap_err();
             let told = |key: &str| status.metadata().get(key).unwrap().to_str().unwrap().to_owned();
@@ -403,18 +404,23 @@ async fn move_cuts_off_long_calls_and_streams_resume_without_gap() {
     }
     let history = callers.finish().await;
     assert_eq!(history.failures(), [""; 0]);
-    scene.check(&history, Losses::None).await;
-    let list = scene.list(0).await;
-    assert_eq!(list.ids.iter().filter(|id| id.starts_with("long")).count(), 12, "they had run");
+    scenario.check(&history, Losses::None).await;
+    let list = scenario.list(0).await;
+    assert_eq!(
+        list.ids.iter().filter(|id| id.starts_with("long")).count(),
+        12,
+        "the cancelled calls should have taken effect"
+    );
     told.send(list.ids.len() as u64).unwrap();
     while let Some(ended) = timeout(LIMIT, followers.join_next()).await.unwrap() {
         let (followed, resumed) = ended.unwrap();
         assert_eq!(followed, list.ids);
-        assert!(resumed >= 4, "the stream was not cut: {resumed}");
+        assert!(resumed >= 4, "every move should interrupt the stream: {resumed}");
     }
 }
 
-/// Follows the list up to an entry that is told, over all the ends of its stream, and gives it, and how many ends.
+/// Streams the list up to entry `until`, resuming after each interruption. Returns the entries and the number of
+/// interruptions.
 async fn follow(
     mut client: StoreClient<Channel>,
     mut until: tokio::sync::watch::Receiver<u64>,
@@ -432,12 +438,12 @@ async fn follow(
             match entry {
                 Ok(Some(entry)) => {
                     followed.push(entry.id);
-                    assert_eq!(entry.number, followed.len() as u64, "a gap");
+                    assert_eq!(entry.number, followed.len() as u64, "gap in the stream");
                     if entry.number >= *until.borrow() {
                         return (followed, resumed);
                     }
                 }
-                Ok(None) => panic!("the stream has an end of its own"),
+                Ok(None) => panic!("the stream ended unexpectedly"),
                 Err(status) => {
                     assert_eq!(status.code(), Code::Unavailable, "{status:?}");
                     assert!(status.metadata().contains_key("outpost-outcome"), "{status:?}");
@@ -450,66 +456,70 @@ async fn follow(
     (followed, resumed)
 }
 
-// Owners that end
+// Owner crashes
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn owner_crash_loses_only_changes_after_last_checkpoint() {
-    let scene = Scene::start(Class::Checkpointed, &[SHORT_LEASE]).await;
-    deaths(scene, LEASE, 3).await;
+    let scenario = Scenario::start(Class::Checkpointed, &[SHORT_LEASE]).await;
+    owner_crashes(scenario, LEASE, 3).await;
 }
 
-async fn deaths(mut scene: Scene, lease: Duration, kills: usize) {
-    scene.fill(MIB).await;
+async fn owner_crashes(mut scenario: Scenario, lease: Duration, kills: usize) {
+    scenario.fill(MIB).await;
     let mut of_followers = Vec::new();
     let mut of_leaders = Vec::new();
     let mut all = Vec::new();
     for round in 0..kills {
-        let Roles { leader, source, target } = scene.roles().await;
-        // It may be the leader as well, at times: then one has to be elected before.
+        let Roles { leader, source, target } = scenario.roles().await;
+        // In every third round the owner is also the leader, so the failover has to wait for an election.
         let (dies, limit) = if round % 3 == 2 { (leader, lease + ELECTION) } else { (source, lease + FAILOVER) };
-        let limit = limit.min(PROMISED);
+        let limit = limit.min(MAX_FAILOVER);
         if dies == leader {
-            scene.fleet.move_module(source, "store", leader).await;
+            scenario.fleet.move_module(source, "store", leader).await;
         }
-        let callers = scene.callers_of(&format!("round {round}, "));
+        let callers = scenario.callers_of(&format!("round {round}, "));
         callers.more(200, LIMIT).await;
-        // What is in no checkpoint is a little of it, as it is checkpointed all the time.
+        // Checkpoints are written continuously, so only a small part of the state is at risk.
         sleep(SECOND).await;
-        let name = scene.fleet.node(dies).name.clone();
-        scene.fleet.kill(dies).await;
+        let name = scenario.fleet.node(dies).name.clone();
+        scenario.fleet.kill(dies).await;
         let killed = Instant::now();
-        scene.home(target, limit, |owner| owner != name).await;
+        scenario.home(target, limit, |owner| owner != name).await;
         callers.more(100, LIMIT).await;
-        scene.fleet.start(dies);
-        scene.fleet.settled(target, 3, START).await;
+        scenario.fleet.start(dies);
+        scenario.fleet.settled(target, 3, START).await;
         let history = callers.finish().await;
-        let after = history.served_again(killed).expect("somebody serves");
+        let after = history.served_again(killed).expect("another node should take over");
         assert!(after < limit, "served after {after:?}");
-        println!("the owner died{}: served again after {after:?}", if dies == leader { ", and led" } else { "" });
+        println!("owner{} crashed: serving again after {after:?}", if dies == leader { " and leader" } else { "" });
         let times = if dies == leader { &mut of_leaders } else { &mut of_followers };
         times.push(after);
-        let list = scene.list(target).await;
-        for lost in history.lost(&list).iter().filter(|_| scene.class == Class::Checkpointed) {
-            // Every 200 ms, and it takes as long as the machine takes.
-            assert!(lost.ended + SECOND * 2 > killed, "it was lost, of before: {}", history.tell(lost));
+        let list = scenario.list(target).await;
+        for lost in history.lost(&list).iter().filter(|_| scenario.class == Class::Checkpointed) {
+            // The checkpoint interval is 200 ms, but writing a checkpoint can be slow on a loaded machine.
+            assert!(
+                lost.ended + SECOND * 2 > killed,
+                "lost a write from long before the crash: {}",
+                history.tell(lost)
+            );
         }
         println!("{}", history.stalls(&[killed], SECOND));
-        all.push(scene.check(&history, scene.class.losses()).await);
+        all.push(scenario.check(&history, scenario.class.losses()).await);
     }
     for (role, mut times) in [("followers", of_followers), ("leaders", of_leaders)] {
         times.sort_unstable();
         let median = times[times.len() / 2];
         let longest = times[times.len() - 1];
         println!(
-            "{:?}: {} deaths of {role}: served again after p50 {median:?}, at most {longest:?}",
-            scene.class,
+            "{:?}: {} crashes of {role}: serving again after p50 {median:?}, max {longest:?}",
+            scenario.class,
             times.len()
         );
     }
 }
 
-// Owners that pause
+// Owner pauses
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -518,48 +528,48 @@ async fn owner_frozen_past_its_lease_acknowledges_nothing() {
 }
 
 async fn frozen(settings: &[&str], lease: Duration) {
-    let scene = Scene::start(Class::Durable, settings).await;
-    let Roles { leader, source, .. } = scene.roles().await;
-    let name = scene.fleet.node(source).name.clone();
-    let mut callers = scene.callers();
+    let scenario = Scenario::start(Class::Durable, settings).await;
+    let Roles { leader, source, .. } = scenario.roles().await;
+    let name = scenario.fleet.node(source).name.clone();
+    let mut callers = scenario.callers();
     for number in 0..20 {
-        callers.add(&format!("{name} direct {number}"), scene.fleet.node(source).channel());
+        callers.add(&format!("{name} direct {number}"), scenario.fleet.node(source).channel());
     }
     callers.more(500, LIMIT).await;
-    let (_, before) = scene.home(leader, START, |_| true).await;
-    scene.fleet.freeze(source);
+    let (_, before) = scenario.home(leader, START, |_| true).await;
+    scenario.fleet.freeze(source);
     sleep(lease / 4).await;
-    scene.fleet.thaw(source);
+    scenario.fleet.thaw(source);
     callers.more(500, LIMIT).await;
-    let (home, view) = scene.home(leader, START, |_| true).await;
+    let (home, view) = scenario.home(leader, START, |_| true).await;
     let epoch = |view: &Cluster| module(view, "store").unwrap().epoch;
-    assert_eq!((home, epoch(&view)), (source, epoch(&before)), "a short pause costs no ownership");
+    assert_eq!((home, epoch(&view)), (source, epoch(&before)), "a short pause must not cause a failover");
 
-    // They are inside when it freezes, and end when it wakes.
+    // These calls are in flight when the owner freezes, and complete when it resumes.
     let mut inside = JoinSet::new();
     for at in 0..3 {
-        let mut client = scene.client(at);
+        let mut client = scenario.client(at);
         let request = AppendRequest { id: format!("inside {at}"), take_ms: 1500 };
         inside.spawn(async move { client.append(request).await });
     }
     let end = Instant::now() + LIMIT;
-    while scene.list(leader).await.ids.iter().filter(|id| id.starts_with("inside")).count() < 3 {
-        assert!(Instant::now() < end, "the calls did not begin");
+    while scenario.list(leader).await.ids.iter().filter(|id| id.starts_with("inside")).count() < 3 {
+        assert!(Instant::now() < end, "the calls did not start");
     }
-    scene.fleet.freeze(source);
+    scenario.fleet.freeze(source);
     let froze = Instant::now();
-    let (_, after) = scene.home(leader, lease + FAILOVER + ELECTION, |owner| owner != name).await;
-    println!("taken over after {:?}", froze.elapsed());
-    assert!(froze.elapsed() >= lease * 5 / 8, "before the lease could end");
+    let (_, after) = scenario.home(leader, lease + FAILOVER + ELECTION, |owner| owner != name).await;
+    println!("failed over after {:?}", froze.elapsed());
+    assert!(froze.elapsed() >= lease * 5 / 8, "failed over before the lease could have expired");
     callers.more(200, LIMIT).await;
-    scene.fleet.thaw(source);
+    scenario.fleet.thaw(source);
     let woke = Instant::now();
-    scene.fleet.settled(leader, 3, START).await;
+    scenario.fleet.settled(leader, 3, START).await;
     callers.more(500, LIMIT).await;
     let history = callers.finish().await;
     while let Some(ended) = timeout(LIMIT, inside.join_next()).await.unwrap() {
         let status = ended.unwrap().unwrap_err();
-        println!("a call that was inside: {status}");
+        println!("in-flight call: {status}");
         assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown", "{status:?}");
     }
     let late = history
@@ -568,11 +578,11 @@ async fn frozen(settings: &[&str], lease: Duration) {
         .filter(|call| call.ended > woke && call.served().is_some_and(|served| served.epoch < epoch(&after)));
     let late: Vec<String> = late.map(|call| history.tell(call)).collect();
     assert_eq!(late, [""; 0], "acknowledged by an owner that was replaced");
-    let bitten = history.calls().iter().filter(|call| {
+    let fenced_calls = history.calls().iter().filter(|call| {
         call.ended > woke && matches!(&call.outcome, Outcome::Unknown(why) if why.starts_with("lease-lost") || why.starts_with("fenced"))
     });
-    println!("{} calls were not acknowledged, as the lease was lost", bitten.count() + 3);
-    println!("writes that the database refused: {:?}", scene.database.as_ref().map(Database::refused));
+    println!("{} calls were not acknowledged because the lease was lost", fenced_calls.count() + 3);
+    println!("writes rejected by the database: {:?}", scenario.database.as_ref().map(Database::refused));
     println!("served after {:?}; {}", history.served_again(froze), history.stalls(&[froze], SECOND));
-    scene.check(&history, Losses::None).await;
+    scenario.check(&history, Losses::None).await;
 }

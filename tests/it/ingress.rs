@@ -1,4 +1,4 @@
-//! The listener for clients: what it serves, and what no client can do to it.
+//! Tests the protocols that the ingress serves and its protection against misbehaving clients.
 
 mod aborts;
 mod fairness;
@@ -23,17 +23,17 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StopReport};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    CallCounters, Obedient, app,
+    CallCounters, ScriptedService, app,
     clients::was_not_read,
     cluster::nodes,
     deliveries::{
         self,
         v1::{Done, Work},
     },
-    frames::{self, ACK, END_HEADERS, END_STREAM, PREFACE, Raw, frame, grpc_headers, kind},
+    frames::{self, ACK, END_HEADERS, END_STREAM, PREFACE, RawConnection, frame, grpc_headers, kind},
     proxy::Proxy,
     scrape,
-    stranger::{GRPC, Stranger, compressed, envelope},
+    stranger::{GRPC, H2Client, compressed, envelope},
     v1::{
         Answer, Ask, Deed, KindsHandle, kinds_client::KindsClient, kinds_server::KindsServer, relay_client::RelayClient,
     },
@@ -57,7 +57,7 @@ use tonic_reflection::pb::{v1 as reflection, v1alpha as reflection_alpha};
 const UNARY: &str = "POST /kinds.v1.Kinds/Unary";
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// A node, and what its service sees.
+/// A running node and the call counters of its service.
 struct Fixture {
     node: Node,
     seen: Arc<CallCounters>,
@@ -65,7 +65,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new(settings: &[(&str, &str)]) -> Self {
-        let obedient = Obedient::default();
+        let obedient = ScriptedService::default();
         let seen = Arc::clone(&obedient.seen);
         Self { node: app(obedient).start(&sources(settings)).await.unwrap(), seen }
     }
@@ -74,7 +74,7 @@ impl Fixture {
         self.node.ingress_address()
     }
 
-    /// A stock client with a connection of its own.
+    /// Returns a standard tonic client with its own connection.
     fn client(&self) -> KindsClient<Channel> {
         KindsClient::new(channel(self.address()))
     }
@@ -96,15 +96,15 @@ fn sized(bytes: usize) -> Ask {
     Ask { payload: vec![0; bytes], ..ask(Deed::Unspecified) }
 }
 
-/// Reads what comes until the other side closes.
+/// Reads until the peer closes the connection.
 async fn closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // A reset closes too.
+    // A reset also counts as a close.
     let _ = within("the node to close a connection", stream.read_to_end(&mut bytes)).await;
     bytes
 }
 
-/// A call that goes on until its sender is dropped, and gives an answer for each ask.
+/// Opens a bidirectional stream that returns one response per request until the sender is dropped.
 async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Streaming<Answer>) {
     let (tx, rx) = mpsc::channel(1);
     let mut responses = client.bidi(ReceiverStream::new(rx)).await.unwrap().into_inner();
@@ -118,13 +118,13 @@ async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Str
 #[tokio::test]
 async fn connection_without_a_timely_preface_is_closed() {
     let fixture = Fixture::new(&[("ingress.preface_timeout", "200ms")]).await;
-    let (mut honest, _) = Raw::connect(fixture.address()).await.unwrap();
-    for said in [&b""[..], &PREFACE[..12], b"POST /kinds.v1."] {
+    let (mut good_client, _) = RawConnection::connect(fixture.address()).await.unwrap();
+    for prefix in [&b""[..], &PREFACE[..12], b"POST /kinds.v1."] {
         let mut stream = TcpStream::connect(fixture.address()).await.unwrap();
-        stream.write_all(said).await.unwrap();
+        stream.write_all(prefix).await.unwrap();
         closed(&mut stream).await;
-        // More than the timeout has passed for this one too, but it had said its preface.
-        within("an answer to a ping", honest.ping()).await.expect("an idle connection stays");
+        // This connection is also older than the timeout, but it has sent its preface.
+        within("a ping response", good_client.ping()).await.expect("an idle connection should stay open");
     }
 }
 
@@ -134,13 +134,15 @@ async fn connection_over_the_limit_is_closed_while_all_others_are_busy() {
     let first = open_call(&mut fixture.client()).await;
     let (sender, mut responses) = open_call(&mut fixture.client()).await;
     let mut third = TcpStream::connect(fixture.address()).await.unwrap();
-    assert_eq!(closed(&mut third).await, b"", "not served");
+    assert_eq!(closed(&mut third).await, b"", "the connection should be closed without a response");
 
     drop(first);
-    until("room for a connection", async || Raw::connect(fixture.address()).await.map_err(|error| error.to_string()))
-        .await;
+    until("a free connection slot", async || {
+        RawConnection::connect(fixture.address()).await.map_err(|error| error.to_string())
+    })
+    .await;
     sender.send(ask(Deed::Unspecified)).await.unwrap();
-    responses.message().await.expect("a busy connection is not touched");
+    responses.message().await.expect("a busy connection should stay open");
 }
 
 /// INV-14.
@@ -148,7 +150,7 @@ async fn connection_over_the_limit_is_closed_while_all_others_are_busy() {
 async fn half_sent_requests_do_not_hold_all_connections() {
     let fixture = Fixture::new(&[("ingress.max_connections", "3"), ("ingress.message_timeout", "1h")]).await;
     let (sender, mut responses) = open_call(&mut fixture.client()).await;
-    let stranger = Stranger::connect(fixture.address()).await;
+    let stranger = H2Client::connect(fixture.address()).await;
     let _started = [stranger.begin(UNARY, &[GRPC]).await, stranger.begin("POST /kinds.v1.Kinds/Bidi", &[GRPC]).await];
     let mut plain = TcpStream::connect(fixture.address()).await.unwrap();
     let head = format!("{UNARY} HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{{");
@@ -157,36 +159,36 @@ async fn half_sent_requests_do_not_hold_all_connections() {
     for _ in 0..2 {
         let endless = || Ask { count: 1, ..ask(Deed::Hang) };
         let call = async || fixture.client().server_stream(endless()).await.map_err(|status| status.to_string());
-        newcomers.push(until("a newcomer to be served", call).await);
+        newcomers.push(until("a new client to be served", call).await);
     }
     within("the node to close a displaced connection", stranger.connection).await.unwrap();
     closed(&mut plain).await;
     sender.send(ask(Deed::Unspecified)).await.unwrap();
-    responses.message().await.expect("a busy connection is not touched");
+    responses.message().await.expect("a busy connection should stay open");
 }
 
 #[tokio::test]
-async fn connection_without_ping_answers_is_closed() {
+async fn keepalive_timeout_closes_connection() {
     let settings = [("ingress.keepalive_interval", "100ms"), ("ingress.keepalive_timeout", "100ms")];
     let fixture = Fixture::new(&settings).await;
-    let (mut silent, _) = Raw::connect(fixture.address()).await.unwrap();
-    let (mut honest, _) = Raw::connect(fixture.address()).await.unwrap();
+    let (mut silent, _) = RawConnection::connect(fixture.address()).await.unwrap();
+    let (mut good_client, _) = RawConnection::connect(fixture.address()).await.unwrap();
     let responding = async {
         loop {
-            let ping = honest.find(|frame| frame.kind == kind::PING && frame.flags == 0).await.expect("open");
-            honest.send(&frame(kind::PING, ACK, 0, &ping.payload)).await.expect("open");
+            let ping = good_client.find(|frame| frame.kind == kind::PING && frame.flags == 0).await.expect("open");
+            good_client.send(&frame(kind::PING, ACK, 0, &ping.payload)).await.expect("open");
         }
     };
     tokio::select! {
         () = responding => {}
         _ = within("the node to close a dead connection", silent.closed()) => {}
     }
-    honest.ping().await.expect("who answers pings stays");
+    good_client.ping().await.expect("a client that responds to pings should stay connected");
 }
 
 // TLS
 
-/// A certificate for `localhost` in a directory that goes with it.
+/// A certificate for `localhost` in a directory that is removed on drop.
 struct CertificateFiles {
     directory: PathBuf,
     certificate: String,
@@ -233,24 +235,24 @@ impl Drop for CertificateFiles {
 async fn tls_clients_are_served_and_unfinished_handshakes_closed() {
     let certified = CertificateFiles::new("tls");
     let sources = certified.sources().set("ingress.handshake_timeout", "200ms").set("ingress.preface_timeout", "60s");
-    let node = app(Obedient::default()).start(&sources).await.unwrap();
+    let node = app(ScriptedService::default()).start(&sources).await.unwrap();
     let mut client = KindsClient::new(certified.channel(node.ingress_address()));
     client.unary(ask(Deed::Unspecified)).await.expect("a call over TLS");
     assert!(node.describe().node.unwrap().tls);
 
-    // Nothing; and the beginning of a record of 256 bytes that never comes.
-    for said in [&b""[..], &[22, 3, 1, 1, 0, 1]] {
+    // Send either nothing, or the start of a 256-byte TLS record that is never completed.
+    for prefix in [&b""[..], &[22, 3, 1, 1, 0, 1]] {
         let mut stream = TcpStream::connect(node.ingress_address()).await.unwrap();
-        stream.write_all(said).await.unwrap();
+        stream.write_all(prefix).await.unwrap();
         closed(&mut stream).await;
     }
-    client.unary(ask(Deed::Unspecified)).await.expect("the honest connection is still there");
+    client.unary(ask(Deed::Unspecified)).await.expect("the well-behaved connection should stay open");
 }
 
 #[tokio::test]
 async fn plaintext_client_is_refused_by_tls_ingress() {
     let certified = CertificateFiles::new("plain");
-    let node = app(Obedient::default()).start(&certified.sources()).await.unwrap();
+    let node = app(ScriptedService::default()).start(&certified.sources()).await.unwrap();
     let status = KindsClient::new(channel(node.ingress_address())).unary(ask(Deed::Unspecified)).await.unwrap_err();
     assert_ne!(status.code(), Code::Ok, "{status:?}");
 }
@@ -262,7 +264,7 @@ async fn unusable_tls_certificate_or_key_is_named() {
     let start = async |certificate: PathBuf, key: PathBuf| {
         let [certificate, key] = [certificate, key].map(|path| path.display().to_string());
         let sources = sources(&[("ingress.tls.certificate", &certificate), ("ingress.tls.key", &key)]);
-        let error = app(Obedient::default()).start(&sources).await.unwrap_err();
+        let error = app(ScriptedService::default()).start(&sources).await.unwrap_err();
         assert!(matches!(error, StartError::Trust(_)), "{error:?}");
         error.to_string()
     };
@@ -271,7 +273,7 @@ async fn unusable_tls_certificate_or_key_is_named() {
     assert!(text.contains("`ingress.tls.certificate`") && text.contains(absent.to_str().unwrap()), "{text}");
     let text = start(certified.certificate(), absent.clone()).await;
     assert!(text.contains("`ingress.tls.key`") && text.contains(absent.to_str().unwrap()), "{text}");
-    // Files that are there, but the wrong way round.
+    // Both files exist, but they are swapped.
     let text = start(certified.key(), certified.certificate()).await;
     assert!(text.contains("`ingress.tls.certificate`"), "{text}");
     let text = start(certified.certificate(), other.key()).await;
@@ -286,22 +288,22 @@ async fn concurrent_streams_are_limited_and_limit_is_announced() {
     const MAX_CONCURRENT_STREAMS: u16 = 3;
     const REFUSED_STREAM: u32 = 7;
     let fixture = Fixture::new(&[("ingress.max_concurrent_streams", "2")]).await;
-    let (mut raw, settings) = Raw::connect(fixture.address()).await.unwrap();
+    let (mut raw, settings) = RawConnection::connect(fixture.address()).await.unwrap();
     assert_eq!(settings.setting(MAX_CONCURRENT_STREAMS), Some(2), "{settings:?}");
 
     for stream in [1, 3, 5] {
         let headers = grpc_headers("/kinds.v1.Kinds/ClientStream");
         raw.send(&frame(kind::HEADERS, END_HEADERS, stream, &headers)).await.unwrap();
     }
-    let refused = within("a refusal", raw.find(|frame| frame.kind == kind::RST_STREAM)).await.unwrap();
+    let refused = within("a rejection", raw.find(|frame| frame.kind == kind::RST_STREAM)).await.unwrap();
     assert_eq!((refused.stream, refused.error_code()), (5, Some(REFUSED_STREAM)));
     fixture.seen.running(2).await;
     raw.send(&frame(kind::DATA, END_STREAM, 1, &[])).await.unwrap();
-    within("an answer", raw.find(|frame| frame.stream == 1 && frame.flags & END_STREAM != 0)).await.unwrap();
+    within("a response", raw.find(|frame| frame.stream == 1 && frame.flags & END_STREAM != 0)).await.unwrap();
     raw.send(&frame(kind::HEADERS, END_HEADERS, 7, &grpc_headers("/kinds.v1.Kinds/ClientStream"))).await.unwrap();
     fixture.seen.running(2).await;
 
-    // A stock client waits for its turn by itself, once it knows the limit.
+    // A standard client queues its calls once it has received the limit.
     let mut client = fixture.client();
     client.unary(ask(Deed::Unspecified)).await.unwrap();
     let mut calls = JoinSet::new();
@@ -315,7 +317,7 @@ async fn concurrent_streams_are_limited_and_limit_is_announced() {
 }
 
 #[tokio::test]
-async fn oversized_headers_are_refused_and_other_calls_go_on() {
+async fn oversized_headers_fail_only_their_call() {
     let fixture = Fixture::new(&[]).await;
     let mut client = fixture.client();
     let (tx, mut responses) = open_call(&mut client).await;
@@ -326,12 +328,12 @@ async fn oversized_headers_are_refused_and_other_calls_go_on() {
     };
     client.unary(with_header(15 << 10)).await.expect("below the limit");
     for bytes in [16 << 10, 70_000, 200_000] {
-        let status = within("a refusal", client.unary(with_header(bytes))).await.unwrap_err();
+        let status = within("a rejection", client.unary(with_header(bytes))).await.unwrap_err();
         assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
         assert_eq!(status.metadata().get("outpost-reason").unwrap(), "headers-too-large", "{status:?}");
         assert!(status.message().contains("ingress.max_header_list_size"), "{status:?}");
         tx.send(ask(Deed::Unspecified)).await.unwrap();
-        let response = responses.message().await.expect("the connection's other call is unharmed");
+        let response = responses.message().await.expect("the other call on the connection should be unaffected");
         assert_eq!(response.unwrap().text, "hello");
     }
     fixture.seen.running(1).await;
@@ -341,35 +343,35 @@ async fn oversized_headers_are_refused_and_other_calls_go_on() {
     assert_eq!(web_code(&headers, &body), Some(Code::ResourceExhausted), "{status}");
 }
 
-/// Some proxies pass on a reset in place of the answer before it.
+/// Some proxies forward the reset and drop the response that preceded it.
 #[tokio::test]
-async fn answer_before_the_end_of_an_upload_is_not_followed_by_a_reset() {
+async fn early_response_does_not_reset_upload() {
     let fixture = Fixture::new(&[]).await;
-    let (mut raw, _) = Raw::connect(fixture.address()).await.unwrap();
+    let (mut raw, _) = RawConnection::connect(fixture.address()).await.unwrap();
     for (stream, path) in [(1, "/kinds.v1.Kinds/ClientStream"), (3, "/nowhere.v1.Nobody/Upload")] {
         raw.send(&frame(kind::HEADERS, END_HEADERS, stream, &grpc_headers(path))).await.unwrap();
         raw.send(&frame(kind::DATA, 0, stream, &framed(&ask(Deed::Refuse)))).await.unwrap();
-        within("a refusal", raw.find(|frame| frame.stream == stream && frame.flags & END_STREAM != 0)).await.unwrap();
+        within("a rejection", raw.find(|frame| frame.stream == stream && frame.flags & END_STREAM != 0)).await.unwrap();
         raw.send(&frame(kind::DATA, 0, stream, &framed(&sized(1000)))).await.unwrap();
         raw.send(&frame(kind::DATA, END_STREAM, stream, &[])).await.unwrap();
         raw.send(&frame(kind::PING, 0, 0, &[0; 8])).await.unwrap();
         let next = raw.find(|frame| frame.kind == kind::RST_STREAM || (frame.kind, frame.flags) == (kind::PING, ACK));
-        assert_eq!(within("the answer to the ping", next).await.unwrap().kind, kind::PING, "{path}");
+        assert_eq!(within("the ping response", next).await.unwrap().kind, kind::PING, "{path}");
     }
 }
 
 #[tokio::test]
-async fn client_that_never_ends_its_upload_is_reset_after_the_answer() {
+async fn endless_upload_is_reset_after_response() {
     let fixture = Fixture::new(&[]).await;
-    let (mut raw, _) = Raw::connect(fixture.address()).await.unwrap();
+    let (mut raw, _) = RawConnection::connect(fixture.address()).await.unwrap();
     raw.send(&frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/nowhere.v1.Nobody/Upload"))).await.unwrap();
     let reset = within("a reset", raw.find(|frame| frame.kind == kind::RST_STREAM)).await.unwrap();
     assert_eq!((reset.stream, reset.error_code()), (1, Some(0)), "the reason is NO_ERROR");
 }
 
-/// The client would send its next call on a connection that closes.
+/// Without `connection: close`, the client would send its next call on a connection that is closing.
 #[tokio::test]
-async fn answer_before_the_end_of_a_browsers_request_announces_the_close() {
+async fn early_http1_response_sets_connection_close() {
     let fixture = Fixture::new(&[]).await;
     let mut stream = TcpStream::connect(fixture.address()).await.unwrap();
     let head = "POST /nowhere.v1.Nobody/Upload HTTP/1.1\r\nhost: node\r\ncontent-type: application/grpc-web\r\n\
@@ -380,12 +382,12 @@ async fn answer_before_the_end_of_a_browsers_request_announces_the_close() {
     assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
 }
 
-/// nginx takes no headers of more than 4,000 bytes.
+/// nginx rejects response headers larger than 4,000 bytes.
 #[tokio::test]
-async fn long_errors_leave_as_trailers() {
+async fn long_errors_are_sent_as_trailers() {
     let fixture = Fixture::new(&[]).await;
     for (length, in_headers) in [(100, true), (5_000, false)] {
-        let (mut raw, _) = Raw::connect(fixture.address()).await.unwrap();
+        let (mut raw, _) = RawConnection::connect(fixture.address()).await.unwrap();
         let refuse = Ask { text: "x".repeat(length), ..ask(Deed::Refuse) };
         raw.send(&frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/Unary"))).await.unwrap();
         raw.send(&frame(kind::DATA, END_STREAM, 1, &framed(&refuse))).await.unwrap();
@@ -405,15 +407,15 @@ async fn long_errors_leave_as_trailers() {
 }
 
 #[tokio::test]
-async fn old_connections_end_after_their_calls_or_the_grace() {
+async fn max_connection_age_is_enforced() {
     let settings = [("ingress.max_connection_age", "100ms"), ("ingress.max_connection_age_grace", "500ms")];
     let fixture = Fixture::new(&settings).await;
-    let (mut raw, _) = Raw::connect(fixture.address()).await.unwrap();
-    within("news of the end", raw.find(|frame| frame.kind == kind::GOAWAY)).await.unwrap();
-    within("the end", async { while raw.next().await.is_ok() {} }).await;
+    let (mut raw, _) = RawConnection::connect(fixture.address()).await.unwrap();
+    within("a GOAWAY frame", raw.find(|frame| frame.kind == kind::GOAWAY)).await.unwrap();
+    within("the connection to close", async { while raw.next().await.is_ok() {} }).await;
 
     let (_asks, mut responses) = open_call(&mut fixture.client()).await;
-    let status = within("the end of the grace", responses.message()).await.unwrap_err();
+    let status = within("the grace period to expire", responses.message()).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status:?}");
     assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown", "{status:?}");
     fixture.client().unary(ask(Deed::Unspecified)).await.expect("the node serves new connections");
@@ -426,7 +428,7 @@ async fn message_size_limit_can_be_raised() {
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     let mut packing = fixture.client().send_compressed(CompressionEncoding::Gzip);
     let status = packing.unary(sized(5 << 20)).await.unwrap_err();
-    assert_eq!(status.code(), Code::ResourceExhausted, "unpacked it is as large: {status:?}");
+    assert_eq!(status.code(), Code::ResourceExhausted, "the limit applies after decompression: {status:?}");
 
     let fixture = Fixture::new(&[("ingress.max_message_size", "8MiB")]).await;
     let mut client = fixture.client().max_decoding_message_size(8 << 20);
@@ -446,9 +448,9 @@ async fn compressed_requests_are_read() {
 }
 
 #[tokio::test]
-async fn servers_own_rules_for_its_answers_hold() {
-    async fn start(rule: fn(KindsServer<Obedient>) -> KindsServer<Obedient>) -> Node {
-        let server = move || std::future::ready(Ok::<_, BoxError>(rule(KindsServer::new(Obedient::default()))));
+async fn server_encoding_options_are_respected() {
+    async fn start(rule: fn(KindsServer<ScriptedService>) -> KindsServer<ScriptedService>) -> Node {
+        let server = move || std::future::ready(Ok::<_, BoxError>(rule(KindsServer::new(ScriptedService::default()))));
         App::new("kinds", "1").add(Module::new("kinds", server).public()).start(&sources(&[])).await.unwrap()
     }
     let client = |node: &Node| KindsClient::new(channel(node.ingress_address()));
@@ -463,7 +465,7 @@ async fn servers_own_rules_for_its_answers_hold() {
     assert_eq!(client(&node).unary(sized(1000)).await.unwrap_err().code(), Code::OutOfRange);
 }
 
-// What is not a call
+// Invalid requests
 
 async fn call(address: SocketAddr, path: &'static str) -> Status {
     let mut grpc = tonic::client::Grpc::new(channel(address));
@@ -477,7 +479,7 @@ async fn unknown_service_or_method_is_unimplemented() {
     let fixture = Fixture::new(&[]).await;
     for (path, named) in [
         ("/nowhere.v1.Nobody/Unary", "`nowhere.v1.Nobody`"),
-        ("/kinds.v1.Kinds/Nothing", ""), // tonic's own answer
+        ("/kinds.v1.Kinds/Nothing", ""), // generated by tonic
         ("/kinds.v1.Kinds", "`/kinds.v1.Kinds`"),
         ("/kinds.v1.Kinds/", "`/kinds.v1.Kinds/`"),
         ("/kinds.v1.Kinds/Unary/more", "`/kinds.v1.Kinds/Unary/more`"),
@@ -490,7 +492,7 @@ async fn unknown_service_or_method_is_unimplemented() {
     }
 }
 
-/// A response with its body, by a plain HTTP client.
+/// Sends a request with a plain HTTP client and collects the response.
 async fn http(
     address: SocketAddr,
     version: http::Version,
@@ -533,7 +535,7 @@ async fn non_grpc_request_gets_http_status_415() {
         (Version::HTTP_11, http::Request::get("/")),
         (Version::HTTP_11, http::Request::options("/kinds.v1.Kinds/Unary")),
         (Version::HTTP_11, post("application/json")),
-        (Version::HTTP_11, post("application/grpc")), // no trailers there
+        (Version::HTTP_11, post("application/grpc")), // gRPC needs HTTP/2 trailers
         (Version::HTTP_11, post("application/grpc-web+json")),
         (Version::HTTP_2, post("application/grpc-web-text+json")),
     ] {
@@ -555,7 +557,7 @@ fn framed(message: &impl Message) -> Vec<u8> {
     envelope(0, &message.encode_to_vec())
 }
 
-/// Frames of a gRPC-Web body: their first byte, and what is in them.
+/// Splits a gRPC-Web body into the flags byte and payload of each frame.
 fn frames(mut body: &[u8]) -> Vec<(u8, Vec<u8>)> {
     let mut frames = Vec::new();
     while let [first, a, b, c, d, rest @ ..] = body {
@@ -563,11 +565,11 @@ fn frames(mut body: &[u8]) -> Vec<(u8, Vec<u8>)> {
         frames.push((*first, payload.to_vec()));
         body = rest;
     }
-    assert!(body.is_empty(), "half a frame is left: {body:?}");
+    assert!(body.is_empty(), "incomplete frame: {body:?}");
     frames
 }
 
-/// The message of an answer that is OK.
+/// Decodes the message of a successful gRPC-Web response.
 fn web_response<T: Message + Default>(body: &[u8]) -> T {
     let frames = frames(body);
     let [(0, message), (TRAILERS, trailers)] = frames.as_slice() else { panic!("{frames:?}") };
@@ -576,7 +578,7 @@ fn web_response<T: Message + Default>(body: &[u8]) -> T {
     T::decode(message.as_slice()).unwrap()
 }
 
-/// The gRPC code of an answer by gRPC-Web: in the headers, or in the trailers at the end of the body.
+/// Returns the status code of a gRPC-Web response, from either the headers or the trailers frame.
 fn web_code(headers: &HeaderMap, body: &[u8]) -> Option<Code> {
     let trailers = frames(body).into_iter().find(|(first, _)| *first == TRAILERS).map(|(_, text)| text);
     let trailers = String::from_utf8_lossy(&trailers.unwrap_or_default()).to_lowercase();
@@ -589,7 +591,7 @@ fn assert_web_response(body: &[u8]) {
     assert_eq!(web_response::<Answer>(body).text, "hello");
 }
 
-// The node's own services
+// Built-in services
 
 fn about(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.to_owned() }
@@ -613,17 +615,17 @@ async fn health_covers_every_service_and_reports_the_stop() {
     assert_eq!(unknown.message().await.unwrap().unwrap().status(), ServingStatus::ServiceUnknown);
     assert!(unknown.message().now_or_never().is_none(), "the stream stays open");
 
-    // A call keeps the node from ending before the watchers have heard.
+    // An open call keeps the node running until the watchers have been notified.
     let (tx, _responses) = open_call(&mut fixture.client()).await;
     let mut stopping = JoinSet::new();
     stopping.spawn(fixture.node.stop());
     for (service, watch) in &mut watches {
-        let reason = format!("news of `{service}`");
-        let news = within(&reason, watch.message()).await.unwrap().expect("the watch goes on");
+        let reason = format!("a status update for `{service}`");
+        let news = within(&reason, watch.message()).await.unwrap().expect("the watch should stay open");
         assert_eq!(news.status(), ServingStatus::NotServing, "{service}");
     }
     drop(tx);
-    // The watches are still open: they do not hold up the stop.
+    // The watches are still open, but they must not delay shutdown.
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
     assert_eq!(stopped, StopReport::default());
 }
@@ -640,13 +642,14 @@ async fn health_reports_the_stop_for_reflection_services() {
         let mut stopping = JoinSet::new();
         stopping.spawn(fixture.node.stop());
         assert_eq!(overall.message().await.unwrap().unwrap().status(), ServingStatus::NotServing);
-        // Without news, the stop's end is the next that the watch hears of.
-        let news = within("news", watch.message()).await.unwrap_or_else(|status| panic!("`{service}`: {status:?}"));
-        assert_eq!(news.expect("the watch goes on").status(), ServingStatus::NotServing, "{service}");
+        // Without a status update, the watch would only see the stream end at shutdown.
+        let news =
+            within("a status update", watch.message()).await.unwrap_or_else(|status| panic!("`{service}`: {status:?}"));
+        assert_eq!(news.expect("the watch should stay open").status(), ServingStatus::NotServing, "{service}");
     }
 }
 
-/// Asks over one version of the protocol: the services, and for each the number of files that describe it.
+/// Lists the services and their descriptor files using the given version of the reflection protocol.
 macro_rules! reflect {
     ($module:ident, $address:expr) => {{
         use $module::{server_reflection_request::MessageRequest, server_reflection_response::MessageResponse};
@@ -654,7 +657,7 @@ macro_rules! reflect {
         let mut ask = async |request| {
             let request = $module::ServerReflectionRequest { host: String::new(), message_request: Some(request) };
             let mut responses = client.server_reflection_info(tokio_stream::once(request)).await?.into_inner();
-            Ok::<_, Status>(responses.message().await?.expect("an answer").message_response.expect("a response"))
+            Ok::<_, Status>(responses.message().await?.expect("a message").message_response.expect("a response"))
         };
         match ask(MessageRequest::ListServices(String::new())).await {
             Err(status) => Err(status),
@@ -675,7 +678,7 @@ macro_rules! reflect {
     }};
 }
 
-/// Services, each with the files that describe it.
+/// Service names with their encoded descriptor files.
 type ServiceFiles = Vec<(String, Vec<Vec<u8>>)>;
 
 fn assert_reflected(services: ServiceFiles, own: &str) {
@@ -714,14 +717,14 @@ async fn reflection_can_be_turned_off() {
     assert_eq!(status.code(), Code::NotFound);
 }
 
-// What a module learns of its caller
+// Caller information
 
 #[tokio::test]
 async fn module_sees_the_address_of_an_external_caller() {
     let certified = CertificateFiles::new("caller");
     for tls in [false, true] {
         let sources = if tls { certified.sources() } else { ConfigSources::on_free_ports() };
-        let node = app(Obedient::default()).start(&sources).await.unwrap();
+        let node = app(ScriptedService::default()).start(&sources).await.unwrap();
         let who = || Ask { deed: Deed::TellCaller.into(), ..Ask::default() };
         let outside = match tls {
             true => certified.channel(node.ingress_address()),
@@ -730,7 +733,7 @@ async fn module_sees_the_address_of_an_external_caller() {
         let heard = async |response: Result<Response<Answer>, Status>| response.unwrap().into_inner().text;
         assert_eq!(heard(KindsClient::new(outside.clone()).unary(who()).await).await, "127.0.0.1");
         let relayed = heard(RelayClient::new(outside).unary(who()).await).await;
-        assert_eq!(relayed, "none", "the module that asked on behalf of somebody is in this process");
+        assert_eq!(relayed, "none", "the immediate caller is a module in this process");
         assert_eq!(heard(KindsClient::new(node.channel()).unary(who()).await).await, "none");
         let handle: KindsHandle = node.handle().unwrap();
         assert_eq!(heard(handle.unary(who()).await).await, "none");

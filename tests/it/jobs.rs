@@ -1,4 +1,4 @@
-//! Jobs by a calendar: `Context::cron`.
+//! Tests for scheduled jobs (`Context::cron`).
 
 use std::{
     sync::{
@@ -22,10 +22,10 @@ const DAY: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Default)]
 struct Runs {
     started: watch::Sender<usize>,
-    /// Whether a run that begins never ends.
+    /// Whether new runs hang forever.
     hangs: AtomicBool,
     panics: AtomicBool,
-    /// The hours by which the job is later in the nodes that start from now on.
+    /// Number of hours by which the schedule is shifted on nodes that start afterwards.
     shift: AtomicU64,
     timeout: Option<Duration>,
 }
@@ -47,13 +47,13 @@ impl Runs {
     }
 }
 
-/// Starts a daily job, which is first due in about twelve hours.
+/// Starts a cluster with a daily job that is first due in about twelve hours.
 async fn start(setup: Setup, register: fn(Module) -> Module) -> (TestCluster, Arc<Runs>) {
     start_with(Runs::default(), setup, register).await
 }
 
 async fn start_with(runs: Runs, setup: Setup, register: fn(Module) -> Module) -> (TestCluster, Arc<Runs>) {
-    #[expect(clippy::disallowed_methods, reason = "the nodes have the real clock")]
+    #[expect(clippy::disallowed_methods, reason = "the nodes use the system clock")]
     let hour = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3600;
     let runs = Arc::new(runs);
     let shared = Arc::clone(&runs);
@@ -101,7 +101,7 @@ async fn last_run_is_remembered_through_moves_and_restarts() {
         cluster.restart("n1").await;
         cluster.advance(DAY / 2).await;
     }
-    assert_eq!(runs.count(), 2, "restarts neither starve nor repeat the job");
+    assert_eq!(runs.count(), 2, "restarts should not skip or repeat runs");
     let before = task(&cluster).await;
     cluster.add("n2").await;
     cluster.move_module("office", "n2").await;
@@ -112,7 +112,7 @@ async fn last_run_is_remembered_through_moves_and_restarts() {
 }
 
 #[tokio::test]
-async fn run_that_a_crash_cuts_short_begins_again() {
+async fn run_interrupted_by_crash_is_restarted() {
     let (mut cluster, runs) = start(nodes(2), |it| it).await;
     cluster.move_module("office", "n2").await;
     runs.hangs.store(true, SeqCst);
@@ -130,12 +130,12 @@ async fn run_that_a_crash_cuts_short_begins_again() {
 async fn failing_job_is_retried_and_shown_until_a_later_run_succeeds() {
     let (cluster, runs) = start(nodes(1).set("delivery.max_attempts", "2"), |it| it).await;
     let unknown = run_now(&cluster, "repot").await.unwrap_err();
-    assert!(unknown.message().contains("it has no job `repot`; its jobs: report"), "{unknown}");
+    assert!(unknown.message().contains("job `repot` not found (available jobs: report)"), "{unknown}");
     runs.panics.store(true, SeqCst);
     cluster.advance(DAY).await;
     cluster.advance(HOUR).await;
     assert_eq!(runs.count(), 2);
-    shown_for(&cluster, "office", "are late").await;
+    shown_for(&cluster, "office", "are delayed").await;
     shown_for(&cluster, "office", "out of paper").await;
 
     runs.panics.store(false, SeqCst);
@@ -155,7 +155,7 @@ async fn changed_expression_counts_from_the_deploy() {
     cluster.advance(HOUR * 13).await;
     cluster.advance(HOUR * 8).await;
     assert_eq!(runs.count(), 1);
-    // The new time lies between the last run and the deploy.
+    // The new schedule has an occurrence between the last run and the deploy, which must not trigger a catch-up run.
     runs.shift.store(6, SeqCst);
     cluster.stop("n1").await;
     cluster.restart("n1").await;
@@ -178,7 +178,7 @@ async fn run_that_hangs_times_out_and_the_job_continues() {
 }
 
 #[tokio::test]
-async fn moves_and_stops_cost_a_long_run_no_attempt() {
+async fn moves_and_shutdowns_do_not_count_as_attempts() {
     let setup = nodes(2).set("delivery.max_attempts", "1").set("cluster.seal_timeout", "200ms");
     let (mut cluster, runs) = start(setup, |it| it).await;
     cluster.move_module("office", "n2").await;
@@ -200,7 +200,7 @@ fn ticks(fleet: &Fleet, index: usize) -> usize {
     fleet.node(index).log().matches("the job ticks").count()
 }
 
-/// Waits until one of some nodes has logged more than `count` ticks, and returns that node.
+/// Waits until one of `nodes` has logged more than `count` ticks, and returns its index.
 async fn ticking(fleet: &Fleet, nodes: &[usize], count: usize) -> usize {
     until("a node that runs the job", async || {
         nodes.iter().copied().find(|index| ticks(fleet, *index) > count).ok_or_else(String::new)
@@ -225,12 +225,12 @@ async fn paused_node_does_not_continue_a_run_that_another_has_taken_over() {
     fleet.thaw(paused);
     fleet.settled(paused, 3, START).await;
     ticking(&fleet, &[successor], ticks(&fleet, successor) + 50).await;
-    // The pause may have begun between the check of the lease and a tick.
+    // Allow one extra tick, because the node may have been frozen just after checking its lease.
     assert!(ticks(&fleet, paused) <= before + 1, "the job ran on two nodes at once");
 }
 
 #[tokio::test]
-async fn two_jobs_of_one_name_fail_the_start() {
+async fn duplicate_job_name_fails_startup() {
     let new = async |ctx: Context| {
         for expression in ["@daily", "@hourly"] {
             ctx.cron("report", Cron::new(expression, "UTC")?, async || Ok(()));
@@ -241,5 +241,5 @@ async fn two_jobs_of_one_name_fail_the_start() {
         .add(Module::worker("office", new))
         .start(&outpost::ConfigSources::on_free_ports())
         .await;
-    assert!(started.unwrap_err().to_string().contains("there are two jobs `report`"));
+    assert!(started.unwrap_err().to_string().contains("duplicate job name `report`"));
 }

@@ -1,4 +1,4 @@
-//! A call that ends the process that runs it ends two hosts at most.
+//! Tests that a poison call, which crashes the process that runs it, takes down at most two hosts.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tonic::Code;
 
 use crate::external::verdict;
 
-/// Starts a node that leads and calls, and three hosts with these rules.
+/// Starts one node that acts as leader and caller, and three hosts that use the given placement rules.
 async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let shared = Arc::clone(&ledger);
@@ -26,7 +26,7 @@ async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {
     (cluster, ledger)
 }
 
-/// Kills each node at which the call begins to run.
+/// Simulates a poison call by killing each node on which the call starts running.
 async fn call_ends_two_hosts(rules: &str, hosts: usize) {
     let (mut cluster, ledger) = start(rules, hosts).await;
     let handle: DeliveriesHandle = cluster.handle("n1");
@@ -39,8 +39,8 @@ async fn call_ends_two_hosts(rules: &str, hosts: usize) {
         ledger.started("poison", 3).await;
     };
     let status = tokio::select! {
-        response = within("the end of the call", call) => response.unwrap_err(),
-        () = kills => panic!("the call has reached a third host"),
+        response = within("the call to fail", call) => response.unwrap_err(),
+        () = kills => panic!("the call reached a third host"),
     };
     assert_eq!(verdict(&status), (Code::Internal, "poison-call", "unknown"), "{status}");
     let method = "/delivery.v1.Deliveries/Idempotent";
@@ -53,16 +53,16 @@ async fn call_ends_two_hosts(rules: &str, hosts: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn call_that_has_lost_two_hosts_of_a_pool_spares_the_third() {
+async fn poison_call_stops_after_two_pool_hosts() {
     call_ends_two_hosts("kind = 'pool'\nmin = 3", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn call_that_has_lost_two_replicas_spares_the_third() {
+async fn poison_call_stops_after_two_replicas() {
     call_ends_two_hosts("kind = 'replicated'\nreplicas = 3", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn call_that_has_lost_two_owners_spares_the_third() {
+async fn poison_call_stops_after_two_owners() {
     call_ends_two_hosts("", 1).await;
 }

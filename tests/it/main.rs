@@ -1,6 +1,6 @@
-//! Scenarios that span crates, in one program: each program that holds a whole node takes long to build.
+//! Integration tests. They share one binary because every binary that links a full node is slow to build.
 
-#![expect(clippy::unwrap_used, reason = "the helpers are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod broadcast;
 mod callers;

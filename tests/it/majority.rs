@@ -1,4 +1,4 @@
-//! Voters that stop leave a majority behind, and a node that lacks one says so.
+//! Tests that stopping voters preserves the quorum, and that a node reports a missing quorum.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
 
-/// The pause is the fault: it uses up the half of `node.stop_timeout` in which modules move.
+/// The injected pause consumes the half of `node.stop_timeout` that is reserved for moving modules.
 #[tokio::test]
 #[ignore = "slow"]
-async fn two_of_three_voters_that_stop_through_a_pause_leave_a_majority() {
+async fn stopping_two_voters_during_pause_preserves_quorum() {
     let mut fleet = Fleet::of(PROGRAM, 3, &["node.stop_timeout=16s"]);
     for index in 0..3 {
         fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=whole", "TEST_SHARDED=1"].map(str::to_owned));
@@ -24,13 +24,13 @@ async fn two_of_three_voters_that_stop_through_a_pause_leave_a_majority() {
     let leader = fleet.index(&fleet.settled(0, 3, START).await.leader);
     let ending = [leader, (leader + 1) % 3];
     let stays = (leader + 2) % 3;
-    // The node that stays is frozen first, so that the voters can't change before the pause.
+    // Freeze the remaining node first so that the voter set cannot change before the pause.
     fleet.freeze(stays);
     for index in ending {
         fleet.terminate(index);
     }
     for index in ending {
-        fleet.until(index, "the stop to begin", START, |view| view.nodes[index].state == "draining").await;
+        fleet.until(index, "shutdown to start", START, |view| view.nodes[index].state == "draining").await;
     }
     for index in ending {
         fleet.freeze(index);
@@ -69,7 +69,8 @@ async fn disks_can_be_replaced_as_fast_as_nodes_are_ready() {
     assert_eq!(fleet.settled(0, 3, START).await.id, before.id);
 }
 
-/// The operator does not wait for readiness. The second node must stay until the new member of the first one votes.
+/// The operator does not wait for readiness between nodes, so the second node has to delay its shutdown until the first
+/// one is a voter again.
 #[tokio::test]
 #[ignore = "slow"]
 async fn voter_that_stops_does_not_count_on_a_wiped_one() {
@@ -90,13 +91,13 @@ async fn voter_that_stops_does_not_count_on_a_wiped_one() {
 }
 
 #[tokio::test]
-async fn node_that_starts_without_its_majority_names_who_is_missing() {
+async fn node_without_quorum_lists_missing_voters() {
     let mut fleet = Fleet::started(PROGRAM, 3, &[]).await;
     for index in 0..3 {
         fleet.kill(index).await;
     }
     fleet.start(0);
-    let remedy = "missing: node-2, node-3. Start at least 1 of these with its data directory";
+    let remedy = "(missing: node-2, node-3); start at least 1 of the missing voters with their original data";
     fleet.until(0, "the missing voters", START, |view| view.problems.iter().any(|it| it.contains(remedy))).await;
     fleet.logs(0, remedy, START).await;
     fleet.start(1);

@@ -1,11 +1,11 @@
-//! What Prometheus sees of nodes: that it is what has happened, and what the page on it says.
+//! Tests that Prometheus metrics are accurate and match their documentation.
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StateClass};
 use outpost_proto::keys::metadata::CALL_ID;
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     authority::{Authority, Kind, wall},
     cluster::{self, TestCluster, nodes},
     keyed::{
@@ -26,16 +26,16 @@ fn ask(deed: Deed) -> Ask {
     Ask { deed: deed.into(), ..Ask::default() }
 }
 
-/// The settings of a node that can be scraped.
+/// Returns settings that enable the metrics listener.
 fn sources() -> ConfigSources {
     ConfigSources::on_free_ports().set("metrics.listen", "127.0.0.1:0")
 }
 
 async fn alone() -> Node {
-    app(Obedient::default()).start(&sources()).await.unwrap()
+    app(ScriptedService::default()).start(&sources()).await.unwrap()
 }
 
-/// Sees to it that a node hosts a module.
+/// Moves `module` to `node`, unless it is already there.
 async fn put(cluster: &TestCluster, module: &str, node: &str) {
     if cluster.host_of(module).await != node {
         cluster.move_module(module, node).await;
@@ -43,24 +43,24 @@ async fn put(cluster: &TestCluster, module: &str, node: &str) {
     }
 }
 
-/// Nodes, of which `n1` hosts `kinds` and `n2` `relay`.
+/// Starts a cluster with `kinds` on `n1` and `relay` on `n2`.
 async fn apart() -> TestCluster {
-    let cluster = nodes(2).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
+    let cluster = nodes(2).set("metrics.listen", "127.0.0.1:0").start(|| app(ScriptedService::default())).await;
     put(&cluster, "kinds", "n1").await;
     put(&cluster, "relay", "n2").await;
     cluster
 }
 
-// ---- The format, and the page ----
+// ---- Format and documentation ----
 
-/// The metrics in the tables of docs/metrics.md, and the type of each.
+/// Returns the name and type of each metric listed in `docs/metrics.md`.
 fn documented() -> BTreeMap<String, String> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md")).unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `outpost_")?.split_once("` | "));
     rows.map(|(name, rest)| (format!("outpost_{name}"), rest.split(' ').next().unwrap().to_owned())).collect()
 }
 
-/// A cluster that has all there is: certificates, keys, a state that has moved, calls that went between nodes and failed.
+/// Exercises every feature that has metrics, so that all metric families appear in the scrape output.
 #[tokio::test(flavor = "multi_thread")]
 async fn exposed_metrics_match_their_documentation() {
     let authority = Arc::new(Authority::new());
@@ -121,9 +121,9 @@ async fn exposed_metrics_match_their_documentation() {
     exposed.extend(
         [&n1, &n2].iter().flat_map(|page| &page.families).map(|(name, kind)| (name.clone(), (*kind).to_owned())),
     );
-    assert_eq!(exposed, documented(), "left is what nodes tell, right is docs/metrics.md");
+    assert_eq!(exposed, documented(), "exposed metrics (left) should match docs/metrics.md (right)");
 
-    // Nothing that a caller has said, and nothing that has no bound.
+    // Label values must be bounded and must not come from callers.
     for page in [&n1, &n2] {
         assert_eq!(
             page.labels("module"),
@@ -144,8 +144,8 @@ async fn exposed_metrics_match_their_documentation() {
     assert!(n1.sum("outpost_gossip_received_datagrams_total", &[]) > 0.0);
 }
 
-async fn kinds() -> Result<KindsServer<Obedient>, BoxError> {
-    Ok(KindsServer::new(Obedient::default()))
+async fn kinds() -> Result<KindsServer<ScriptedService>, BoxError> {
+    Ok(KindsServer::new(ScriptedService::default()))
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn scrape_without_openmetrics_gets_prometheus_text_format() {
     let (head, page) = get(at, "/metrics", "*/*").await.unwrap();
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
     assert!(page.contains("# TYPE outpost_module_calls_total counter\n") && !page.contains("# EOF"), "{page}");
-    // The judge of Prometheus itself, where it is there.
+    // Also validate the output with promtool, if it is installed.
     if let Ok(mut promtool) = std::process::Command::new("promtool")
         .args(["check", "metrics"])
         .stdin(std::process::Stdio::piped())
@@ -173,14 +173,14 @@ async fn scrape_without_openmetrics_gets_prometheus_text_format() {
 
 #[tokio::test]
 async fn metrics_port_is_opt_in_and_loopback_unless_allowed() {
-    let node = app(Obedient::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
+    let node = app(ScriptedService::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
     assert_eq!(node.metrics_address(), None);
     let open = ConfigSources::on_free_ports().set("metrics.listen", "0.0.0.0:0");
-    let error = app(Obedient::default()).start(&open).await.unwrap_err();
+    let error = app(ScriptedService::default()).start(&open).await.unwrap_err();
     assert!(matches!(error, StartError::Config(_)), "{error:?}");
     assert!(error.to_string().contains("metrics.allow_plaintext = true"), "{error}");
     let named = open.set("metrics.allow_plaintext", "true");
-    let node = app(Obedient::default()).start(&named).await.unwrap();
+    let node = app(ScriptedService::default()).start(&named).await.unwrap();
     assert!(node.metrics_address().is_some());
 }
 
@@ -188,11 +188,11 @@ async fn metrics_port_is_opt_in_and_loopback_unless_allowed() {
 async fn metrics_are_served_before_the_node_has_joined() {
     let at = ports::reserve();
     let waiting = ConfigSources::on_free_ports().set("metrics.listen", &at.to_string());
-    // Two of the three are never there.
+    // The other two voters never start, so the node cannot join.
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
     tokio::select! {
-        started = app(Obedient::default()).start(&waiting) => panic!("it has no cluster: {started:?}"),
-        () = outpost_testkit::until("an answer", async || match get(at, "/metrics", "*/*").await {
+        started = app(ScriptedService::default()).start(&waiting) => panic!("startup should block without a quorum: {started:?}"),
+        () = outpost_testkit::until("a response", async || match get(at, "/metrics", "*/*").await {
             Ok((_, page)) if page.contains("outpost_build_info{application=\"kinds\",version=\"1.0.0\"") => {
                 assert!(page.contains("\noutpost_joined 0\n"), "{page}");
                 Ok(())
@@ -217,25 +217,25 @@ async fn calls_are_counted_by_origin_and_errors_by_code() {
     client.unary(ask(Deed::Fail)).await.unwrap_err();
     client.unary(ask(Deed::Panic)).await.unwrap_err();
     handle.unary(ask(Deed::Panic)).await.unwrap_err();
-    // By way of another module.
+    // A call through another module.
     RelayClient::new(cluster::connection(node.ingress_address())).unary(ask(Deed::Fail)).await.unwrap_err();
-    // By the channel, and so through the codec.
+    // A call over the channel, which goes through the codec.
     KindsClient::new(node.channel()).unary(ask(Deed::Fail)).await.unwrap_err();
-    // One that is late.
+    // A call that exceeds its deadline.
     let mut late = Request::new(ask(Deed::Hang));
     late.set_timeout(Duration::from_millis(50));
     assert_eq!(handle.unary(late).await.unwrap_err().code(), Code::DeadlineExceeded);
-    // And two that are given up, once they are inside.
+    // Two calls that are cancelled while running.
     let kinds = [("module", "kinds")];
     let inside = || until(&node, "outpost_module_calls_in_flight", &kinds, |inside| inside == 1.0);
     let outside = || until(&node, "outpost_module_calls_in_flight", &kinds, |inside| inside == 0.0);
     tokio::select! {
-        response = client.unary(ask(Deed::Hang)) => panic!("it hangs: {response:?}"),
+        response = client.unary(ask(Deed::Hang)) => panic!("the call should hang: {response:?}"),
         () = inside() => {}
     }
     outside().await;
     tokio::select! {
-        response = handle.unary(ask(Deed::Hang)) => panic!("it hangs: {response:?}"),
+        response = handle.unary(ask(Deed::Hang)) => panic!("the call should hang: {response:?}"),
         () = inside() => {}
     }
     outside().await;
@@ -258,21 +258,21 @@ async fn calls_are_counted_by_origin_and_errors_by_code() {
     assert_eq!(ingress("relay", "ABORTED"), 1.0);
     assert_eq!(ingress("kinds", "CANCELLED"), 1.0);
     assert_eq!(page.sum("outpost_ingress_call_duration_seconds_count", &kinds), 6.0);
-    assert_eq!(page.get("outpost_remote_calls_total", &[]), None, "all was here");
+    assert_eq!(page.get("outpost_remote_calls_total", &[]), None, "all calls should be local");
     assert_eq!((page.sum("outpost_module_calls_in_flight", &[]), page.sum("outpost_joined", &[])), (0.0, 1.0));
 }
 
-/// A handle can't call it directly, and so finds that out inside its gate.
+/// A handle cannot call an intercepted service directly, but only discovers this after passing the admission gate.
 #[tokio::test]
 async fn intercepted_calls_are_counted_once() {
-    let kinds = || async { Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), Ok)) };
+    let kinds = || async { Ok::<_, BoxError>(KindsServer::with_interceptor(ScriptedService::default(), Ok)) };
     let node = App::new("kinds", "1").add(Module::new("kinds", kinds).public()).start(&sources()).await.unwrap();
     let handle: KindsHandle = node.handle().unwrap();
     handle.unary(ask(Deed::Unspecified)).await.unwrap();
     handle.unary(ask(Deed::Fail)).await.unwrap_err();
     let mut stream = handle.server_stream(Ask { count: 2, ..Ask::default() }).await.unwrap().into_inner();
     while stream.message().await.unwrap().is_some() {}
-    // And one that is refused before it goes anywhere.
+    // A call that is rejected before it reaches the module.
     let mut client = KindsClient::new(cluster::connection(node.ingress_address()));
     let mut malformed = Request::new(ask(Deed::Unspecified));
     malformed.metadata_mut().insert(CALL_ID, "two words".parse().unwrap());
@@ -286,7 +286,7 @@ async fn intercepted_calls_are_counted_once() {
     let errors = |code| page.sum("outpost_module_call_errors_total", &[("module", "kinds"), ("code", code)]);
     assert_eq!((errors("ABORTED"), errors("INVALID_ARGUMENT")), (1.0, 0.0));
     assert_eq!(page.sum("outpost_ingress_calls_total", &[("module", "kinds"), ("code", "INVALID_ARGUMENT")]), 1.0);
-    assert_eq!(page.get("outpost_remote_calls_total", &[]), None, "nothing was sent anywhere");
+    assert_eq!(page.get("outpost_remote_calls_total", &[]), None, "all calls should be local");
 }
 
 #[tokio::test]
@@ -311,7 +311,7 @@ async fn stream_is_counted_once_with_its_final_status() {
     let errors = |code| page.sum("outpost_module_call_errors_total", &[("module", "kinds"), ("code", code)]);
     assert_eq!((errors("ABORTED"), errors("CANCELLED")), (2.0, 1.0));
     assert_eq!(page.sum("outpost_ingress_calls_total", &[("code", "ABORTED")]), 1.0);
-    assert_eq!(page.get("outpost_ingress_call_duration_seconds_count", &[]), None, "it is not unary");
+    assert_eq!(page.get("outpost_ingress_call_duration_seconds_count", &[]), None, "only unary calls should be timed");
 }
 
 #[tokio::test]
@@ -326,7 +326,7 @@ async fn remote_call_is_counted_at_both_nodes() {
     }
     handle.unary(ask(Deed::Fail)).await.unwrap_err();
     client.unary(ask(Deed::Fail)).await.unwrap_err();
-    // There, and back.
+    // This call goes from n1 to `relay` on n2, and then back to `kinds` on n1.
     elsewhere.unary(ask(Deed::Unspecified)).await.unwrap();
 
     let kinds = [("module", "kinds")];
@@ -355,7 +355,7 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
     fs::write(&policy, "[relay]\nclients = [\"anyone\"]\nmodules = []\n[kinds]\nclients = []\nmodules = []\n").unwrap();
     for (mode, refused, audited) in [("enforce", 1.0, 0.0), ("audit", 0.0, 1.0)] {
         let sources = sources().set("auth.policy", policy.to_str().unwrap()).set("auth.mode", mode);
-        let node = app(Obedient::default()).start(&sources).await.unwrap();
+        let node = app(ScriptedService::default()).start(&sources).await.unwrap();
         let channel = cluster::connection(node.ingress_address());
         let responses = [
             KindsClient::new(channel.clone()).unary(ask(Deed::Unspecified)).await.map(drop),
@@ -377,7 +377,8 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
 
 #[tokio::test]
 async fn metrics_show_leader_voters_and_live_nodes() {
-    let mut cluster = nodes(3).voters(3).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
+    let mut cluster =
+        nodes(3).voters(3).set("metrics.listen", "127.0.0.1:0").start(|| app(ScriptedService::default())).await;
     let view = cluster.view_at("n1").await;
     for name in cluster.node_names() {
         let node = cluster.node(&name);
@@ -408,7 +409,7 @@ async fn metrics_show_leader_voters_and_live_nodes() {
         for name in &left {
             leaders += scrape(cluster.node(name)).await.sum("outpost_placement_leader", &[]);
         }
-        if leaders == 1.0 { Ok(()) } else { Err(format!("{leaders} lead")) }
+        if leaders == 1.0 { Ok(()) } else { Err(format!("{leaders} leaders")) }
     })
     .await;
 }
@@ -432,7 +433,7 @@ async fn move_is_counted_once_and_instance_metric_follows() {
     until(cluster.node(&to), "outpost_module_instance", &serving, |serving| serving == 1.0).await;
     until(cluster.node(&to), "outpost_module_epoch", &[("module", "store")], |now| now == epoch as f64).await;
     until(cluster.node(&from), "outpost_move_pause_duration_seconds_count", &[], |pauses| pauses == 1.0).await;
-    // A page may be a second old.
+    // Scrape output is cached for up to a second.
     outpost_testkit::until("the instance to be gone", async || {
         let there = scrape(cluster.node(&from)).await.get("outpost_module_instance", &serving);
         there.map_or(Ok(()), |there| Err(format!("{there}")))
@@ -447,7 +448,7 @@ async fn move_is_counted_once_and_instance_metric_follows() {
         .await;
     }
     assert_eq!(changes("move_aborted").await, 0.0);
-    // Calls go on being counted where they were.
+    // Calls are now counted on the new host.
     cluster.handle::<store::v1::StoreHandle>(&from).get(store::v1::GetRequest::default()).await.unwrap();
     until(cluster.node(&to), "outpost_module_calls_total", &[("module", "store"), ("from", "node")], |calls| {
         calls == 1.0
@@ -461,7 +462,7 @@ async fn expiry_metric_follows_a_replaced_certificate() {
     let authority = Arc::new(Authority::new());
     let cluster = cluster::secured_nodes(1, &authority)
         .set("metrics.listen", "127.0.0.1:0")
-        .start(|| app(Obedient::default()))
+        .start(|| app(ScriptedService::default()))
         .await;
     let node = cluster.node("n1");
     let expiry = "outpost_certificate_expiry_timestamp_seconds";
@@ -471,12 +472,12 @@ async fn expiry_metric_follows_a_replaced_certificate() {
     outpost_tests::authority::replace(&dir.join("n1.pem"), &certificate);
     outpost_tests::authority::replace(&dir.join("n1.key"), &key);
     until(node, expiry, &[], |now| now > before + 8.0 * 86400.0).await;
-    // And one that is none is told.
-    outpost_tests::authority::replace(&dir.join("n1.pem"), "no certificate");
+    // An invalid certificate file is reported too.
+    outpost_tests::authority::replace(&dir.join("n1.pem"), "not a certificate");
     until(node, "outpost_trust_invalid_files", &[], |unusable| unusable == 1.0).await;
 }
 
-/// A program without modules has no lines for any.
+/// A program without modules exposes no per-module series.
 #[tokio::test]
 async fn a_node_without_modules_has_metrics_too() {
     let node = App::new("empty", "1").start(&sources()).await.unwrap();

@@ -1,4 +1,5 @@
-//! A host that passes its health check, and fails its calls at once, must not get most of them.
+//! Tests outlier detection. A host that passes health checks but fails calls quickly must not attract most of the
+//! traffic.
 
 use std::{
     net::Ipv4Addr,
@@ -9,12 +10,12 @@ use std::{
 use futures_util::{StreamExt as _, stream};
 use outpost_testkit::{TestCluster, view::module};
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     cluster::nodes,
     nameserver::{self, NameServer},
-    outside::Outside,
+    outside::ExternalServer,
     ports,
-    stranger::{GRPC, Stranger, envelope},
+    stranger::{GRPC, H2Client, envelope},
     v1::{Ask, Deed, KindsHandle},
 };
 use tokio::time::timeout;
@@ -22,16 +23,18 @@ use tonic::transport::Server;
 
 use crate::external::explains;
 
-/// Makes 100 calls from a node, four at a time. The first five at the sick host fail, and those that are under way then.
+/// Makes 100 calls, four at a time, and asserts that `host` is ejected.
+///
+/// The first five calls to the failing host are expected to fail, along with any that are in flight at that point.
 async fn assert_avoided(cluster: &TestCluster, from: &str, host: &str) {
     let kinds: KindsHandle = cluster.handle(from);
     let calls = stream::iter(0..100).map(|_| kinds.unary(Ask::default())).buffer_unordered(4);
     let failed = calls.filter(|response| std::future::ready(response.is_err())).count().await;
-    // A slow machine may outlast the first ejection.
-    assert!((5..=16).contains(&failed), "{failed} calls from {from} have failed");
+    // On a slow machine, the first ejection can expire before all calls are done.
+    assert!((5..=16).contains(&failed), "{failed} calls from {from} failed");
     let shows = |view: &_| {
         let troubles = format!("{:?}", module(view, "kinds")?);
-        if troubles.contains(&format!("avoids {host}")) { Ok(()) } else { Err(troubles) }
+        if troubles.contains(&format!("ejected {host}")) { Ok(()) } else { Err(troubles) }
     };
     cluster.wait_until("the status to show the ejection", shows).await;
 }
@@ -40,22 +43,23 @@ async fn assert_avoided(cluster: &TestCluster, from: &str, host: &str) {
 async fn an_external_server_is_ejected() {
     let names = NameServer::on_free_port().await;
     let port = ports::reserve().port();
-    let start = |last| Outside::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
+    let start =
+        |last| ExternalServer::at((Ipv4Addr::new(127, 0, 0, last), port).into(), Server::builder(), &Arc::default());
     let servers = [1, 2, 3].map(start);
     servers[1].kinds.is_sick.store(true, Ordering::SeqCst);
     names.publish(servers.iter().map(|server| server.address.ip()));
     let address = format!("dns+http://{}/{}.:{port}", names.address, nameserver::NAME);
-    let cluster = nodes(1).set("external.kinds.address", &address).start(|| app(Obedient::default())).await;
+    let cluster = nodes(1).set("external.kinds.address", &address).start(|| app(ScriptedService::default())).await;
     cluster.move_module("kinds", "external").await;
-    explains(&cluster, "kinds", "it reaches 3 of 3 servers").await;
-    assert_avoided(&cluster, "n1", &format!("the server {}", servers[1].address)).await;
+    explains(&cluster, "kinds", "3 of 3 servers reachable").await;
+    assert_avoided(&cluster, "n1", &format!("server {}", servers[1].address)).await;
 }
 
 #[tokio::test]
 async fn a_replica_and_a_host_of_a_pool_are_ejected() {
     for kind in ["kind = 'replicated'\nreplicas = 2", "kind = 'pool'\nmin = 2"] {
         let program = |node: &str| {
-            let kinds = Obedient::default();
+            let kinds = ScriptedService::default();
             kinds.is_sick.store(node == "n2", Ordering::SeqCst);
             app(kinds)
         };
@@ -63,7 +67,7 @@ async fn a_replica_and_a_host_of_a_pool_are_ejected() {
         let cluster = setup.start_each(program).await;
         cluster.apply(&format!("[module.kinds]\n{kind}\nrequire = {{ works = 'yes' }}")).await;
         let on_both = |view: &_| {
-            let hosts = outpost_testkit::view::serves(view, "kinds", 2)?;
+            let hosts = outpost_testkit::view::serving_hosts(view, "kinds", 2)?;
             if hosts == ["n2", "n3"] { Ok(()) } else { Err(hosts.join(", ")) }
         };
         cluster.wait_until_at("n1", "both hosts", on_both).await;
@@ -72,17 +76,20 @@ async fn a_replica_and_a_host_of_a_pool_are_ejected() {
 }
 
 #[tokio::test]
-async fn a_client_ejects_no_host_by_requests_that_do_not_decode() {
-    let cluster = nodes(2).start(|| app(Obedient::default())).await;
+async fn malformed_requests_do_not_eject_hosts() {
+    let cluster = nodes(2).start(|| app(ScriptedService::default())).await;
     cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 2").await;
     cluster.hosts_of("kinds", 2).await;
-    let stranger = Stranger::connect(cluster.node("n1").ingress_address()).await;
+    let stranger = H2Client::connect(cluster.node("n1").ingress_address()).await;
     for _ in 0..20 {
         assert_eq!(stranger.call("POST /kinds.v1.Kinds/Unary", &[GRPC], envelope(0, &[0xff])).await.verdict(), "13");
     }
-    // Each host has one seat, so the second stream needs the other host.
+    // Each host runs one call at a time, so the second stream only starts if neither host was ejected.
     let kinds: KindsHandle = cluster.handle("n1");
     let endless = || kinds.server_stream(Ask { deed: Deed::Hang.into(), ..Ask::default() });
     let _first = endless().await.unwrap();
-    timeout(Duration::from_secs(4), endless()).await.expect("the shortest ejection lasts 5 s").unwrap();
+    timeout(Duration::from_secs(4), endless())
+        .await
+        .expect("no host should be ejected (ejections last at least 5s)")
+        .unwrap();
 }

@@ -1,6 +1,6 @@
-//! INV-5, "same meaning everywhere": one scenario, run over every way that a call can take.
+//! Runs the same scenarios over every call path to check that they all behave identically (INV-5).
 //!
-//! What differs by design is tested at the end, and told in `docs/calls.md`.
+//! Intentional differences are tested at the end of this file and documented in `docs/calls.md`.
 
 mod observed;
 mod web;
@@ -10,7 +10,7 @@ use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 use futures_util::{FutureExt as _, StreamExt as _};
 use outpost::{App, BoxError, Budget, ConfigSources, Handle as _, Module, Node};
 use outpost_tests::{
-    CallCounters, Marker, Obedient, app,
+    CallCounters, Marker, ScriptedService, app,
     cluster::{Setup, TestCluster, nodes},
     failure, relay, scrape,
     v1::{
@@ -24,34 +24,34 @@ use tonic::{Code, IntoRequest as _, Request, Response, Status, metadata::Metadat
 type Answers = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
 type Asks = Pin<Box<dyn Stream<Item = Ask> + Send>>;
 
-/// A way to the service.
+/// The path that a call takes to reach the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Layout {
-    /// A handle on a module in this process: the trait's method is called.
+    /// A handle to a local module, which calls the trait method directly.
     Direct,
-    /// The same, but the module's server has an interceptor, so that a handle may not go around it.
+    /// A handle to a local module whose server has an interceptor, which rules out a direct call.
     Intercepted,
     /// A handle over the node's in-process channel.
     HandleOverChannel,
-    /// A stock tonic client over the node's in-process channel.
+    /// A tonic client over the node's in-process channel.
     ClientOverChannel,
     /// A handle over a socket to the ingress.
     HandleOverSocket,
-    /// A stock tonic client over a socket to the ingress.
+    /// A tonic client over a socket to the ingress.
     ClientOverSocket,
-    /// A handle on a node that does not host the module. The module that calls it in turn is on that node too.
+    /// A handle on a node that does not host the module. The relay module runs on the calling node.
     HandleToOtherNode,
-    /// A stock tonic client over the in-process channel of a node that does not host the module.
+    /// A tonic client over the in-process channel of a node that does not host the module.
     ChannelToOtherNode,
-    /// A stock tonic client over a socket to the ingress of a node that does not host the module.
+    /// A tonic client connected to the ingress of a node that does not host the module.
     ClientToOtherNode,
-    /// A handle on a module in this process that has threads of its own and a limit of calls.
+    /// A handle to a local module with dedicated threads and a concurrency limit.
     HandleToOwnThreads,
-    /// A stock tonic client over a socket, whose unary method has proved quick. It runs in the task of the connection.
+    /// A tonic client over a socket, calling a unary method that runs inline in the connection's task.
     ClientOfInlineMethod,
-    /// As `HandleToOtherNode`, but each unary request is too large for the lane of small calls.
+    /// Like `HandleToOtherNode`, but with unary requests that are large enough to use the bulk lane.
     HandleOverBulkLane,
-    /// A handle on an external module. Its server is the ingress of another cluster.
+    /// A handle to an external module that is served by another cluster's ingress.
     HandleToExternal,
 }
 
@@ -72,12 +72,12 @@ impl Layout {
         Self::HandleToExternal,
     ];
 
-    /// Whether a tonic channel of the caller's own enforces the deadline too.
+    /// Returns `true` if the caller uses a tonic channel, which also enforces the deadline.
     fn has_tonic_channel(self) -> bool {
         matches!(self, Self::ClientOverSocket | Self::ClientToOtherNode | Self::ClientOfInlineMethod)
     }
 
-    /// Whether the module is on another node than the caller.
+    /// Returns `true` if the module and the caller are on different nodes.
     fn is_apart(self) -> bool {
         matches!(
             self,
@@ -85,19 +85,19 @@ impl Layout {
         )
     }
 
-    /// Whether unary calls run in the task of their connection.
+    /// Returns `true` if unary calls run in their connection's task.
     fn runs_inline(self) -> bool {
         matches!(self, Self::ClientOfInlineMethod | Self::HandleToOtherNode)
     }
 }
 
-/// The bytes that make a call too large for the lane of small calls.
+/// Number of bytes added to a request to force it onto the bulk lane.
 const PADDING: usize = 64 << 10;
 
 #[derive(Clone)]
 enum Kinds {
     Handle(KindsHandle),
-    /// A handle whose unary requests get [`PADDING`].
+    /// A handle that adds [`PADDING`] to unary requests.
     Padded(KindsHandle),
     OverChannel(KindsClient<outpost::Channel>),
     OverSocket(KindsClient<transport::Channel>),
@@ -168,12 +168,12 @@ impl Relay {
 struct Fixture {
     layout: Layout,
     cluster: TestCluster,
-    /// The cluster to which the module is external.
-    _stranger: Option<TestCluster>,
+    /// The calling cluster, if the module is external.
+    _calling_cluster: Option<TestCluster>,
     kinds: Kinds,
     relay: Relay,
-    obedient: Obedient,
-    /// The calls that have opened the path.
+    obedient: ScriptedService,
+    /// Number of warm-up calls made while setting up the path.
     trials: usize,
 }
 
@@ -187,20 +187,21 @@ impl Fixture {
         nodes: impl Fn(usize) -> Setup,
         change: impl Fn(App) -> App + Send + Sync + 'static,
     ) -> Self {
-        let obedient = Obedient::default();
+        let obedient = ScriptedService::default();
         let kinds = obedient.clone();
         let program = move || match layout {
             Layout::Intercepted => intercepted(kinds.clone()),
             Layout::HandleToOwnThreads => on_own_threads(kinds.clone()),
             _ => app(kinds.clone()),
         };
-        // The speed of the machine must not choose the path.
+        // Use extreme thresholds so that the path does not depend on the speed of the machine.
         let inline_threshold = if layout.runs_inline() { "1h" } else { "0s" };
         let setup = nodes(if layout.is_apart() { 2 } else { 1 }).set("supervision.inline_threshold", inline_threshold);
         let setup =
             if layout == Layout::HandleOverBulkLane { setup.set("metrics.listen", "127.0.0.1:0") } else { setup };
         let cluster = setup.start(move || change(program())).await;
-        let stranger = if layout == Layout::HandleToExternal { Some(stranger_of(&cluster).await) } else { None };
+        let stranger =
+            if layout == Layout::HandleToExternal { Some(calling_cluster_for(&cluster).await) } else { None };
         let node = stranger.as_ref().unwrap_or(&cluster).node(if layout.is_apart() { "n2" } else { "n1" });
         if matches!(layout, Layout::HandleToOtherNode | Layout::HandleOverBulkLane) {
             cluster.move_module("relay", "n2").await;
@@ -241,7 +242,7 @@ impl Fixture {
             _ if layout.runs_inline() => warm_up_inline(&kinds, &obedient.seen).await,
             _ => 0,
         };
-        Self { layout, cluster, _stranger: stranger, kinds, relay, obedient, trials }
+        Self { layout, cluster, _calling_cluster: stranger, kinds, relay, obedient, trials }
     }
 
     fn seen(&self) -> &CallCounters {
@@ -249,7 +250,7 @@ impl Fixture {
     }
 }
 
-/// Calls until two calls in a row have run in the same task, and returns the number of calls.
+/// Makes calls until two consecutive ones run in the same task, and returns the number of calls made.
 async fn warm_up_inline(kinds: &Kinds, seen: &CallCounters) -> usize {
     for calls in 1..100 {
         let before = seen.last_task();
@@ -258,23 +259,23 @@ async fn warm_up_inline(kinds: &Kinds, seen: &CallCounters) -> usize {
             return calls;
         }
     }
-    panic!("each call has had a task of its own");
+    panic!("no call ran inline");
 }
 
-/// Makes the call that asks for the bulk lane, and waits for the lane. Returns the number of calls.
+/// Makes a call that triggers the bulk connection and waits for it to open. Returns the number of calls made.
 async fn open_bulk_lane(kinds: &Kinds, node: &Node) -> usize {
     kinds.unary(ask(Deed::Unspecified).into_request()).await.unwrap();
     scrape::until(node, "outpost_link_up", &[("connection", "bulk")], |up| up == 1.0).await;
     1
 }
 
-/// Starts a cluster whose module `kinds` is that of another one.
-async fn stranger_of(cluster: &TestCluster) -> TestCluster {
+/// Starts a cluster that uses `cluster` as the external server for `kinds`.
+async fn calling_cluster_for(cluster: &TestCluster) -> TestCluster {
     let address = format!("http://{}", cluster.node("n1").ingress_address());
     crate::external::calling(&address).start(crate::external::without_code).await
 }
 
-fn intercepted(kinds: Obedient) -> App {
+fn intercepted(kinds: ScriptedService) -> App {
     let kinds = move || {
         let kinds = kinds.clone();
         async move { Ok::<_, BoxError>(KindsServer::with_interceptor(kinds, Ok)) }
@@ -284,7 +285,7 @@ fn intercepted(kinds: Obedient) -> App {
         .add(Module::new("relay", relay).public().stateless())
 }
 
-fn on_own_threads(kinds: Obedient) -> App {
+fn on_own_threads(kinds: ScriptedService) -> App {
     let kinds = move || std::future::ready(Ok::<_, BoxError>(KindsServer::new(kinds.clone())));
     let modules = [Module::new("kinds", kinds).public(), Module::new("relay", relay).public()];
     modules.into_iter().fold(App::new("kinds", "1.0.0"), |app, it| {
@@ -300,7 +301,7 @@ fn asks(asks: impl IntoIterator<Item = Ask, IntoIter: Send + 'static>) -> Asks {
     Box::pin(tokio_stream::iter(asks))
 }
 
-/// Runs a part of the scenario over every layout.
+/// Runs a scenario once for each layout.
 async fn everywhere(part: impl AsyncFn(&Fixture)) {
     for layout in Layout::ALL {
         let fixture = Fixture::new(layout).await;
@@ -308,10 +309,10 @@ async fn everywhere(part: impl AsyncFn(&Fixture)) {
         match tokio::time::timeout(Duration::from_secs(40), done).await {
             Ok(Ok(())) => {}
             Ok(Err(panic)) => {
-                eprintln!("... over {layout:?}");
+                eprintln!("failed with layout {layout:?}");
                 std::panic::resume_unwind(panic)
             }
-            Err(_) => panic!("over {layout:?}: the scenario hangs"),
+            Err(_) => panic!("scenario timed out with layout {layout:?}"),
         }
     }
 }
@@ -336,7 +337,7 @@ async fn messages_arrive_whole() {
 }
 
 #[tokio::test]
-async fn both_sides_of_a_stream_talk_in_turn() {
+async fn bidi_stream_alternates_messages() {
     everywhere(async |fixture| {
         let (tx, rx) = tokio::sync::mpsc::channel(1);
         let asks: Asks = Box::pin(ReceiverStream::new(rx));
@@ -361,8 +362,8 @@ async fn metadata_is_transmitted_and_extensions_are_not() {
         request.metadata_mut().append("echo-twice", MetadataValue::from_static("b"));
         request.metadata_mut().insert_bin("echo-bin", MetadataValue::from_bytes(&[0, 255, 10]));
         let response = fixture.kinds.unary(request).await.unwrap();
-        assert_eq!(response.get_ref().text, "hello", "no extension of the caller's arrives");
-        assert!(response.extensions().get::<Marker>().is_none(), "no extension of the module's arrives");
+        assert_eq!(response.get_ref().text, "hello", "request extensions should be dropped");
+        assert!(response.extensions().get::<Marker>().is_none(), "response extensions should be dropped");
         let metadata = response.metadata();
         assert_eq!(metadata.get("echo-once").unwrap(), "1");
         assert_eq!(metadata.get_all("echo-twice").iter().collect::<Vec<_>>(), ["a", "b"]);
@@ -383,7 +384,7 @@ fn assert_failure(status: &Status) {
     assert_eq!(status.details(), wanted.details());
     assert_eq!(status.metadata().get("why").unwrap(), "because");
     assert_eq!(status.metadata().get_bin("proof-bin"), wanted.metadata().get_bin("proof-bin"));
-    assert!(std::error::Error::source(status).is_none(), "an error's cause stays with the module");
+    assert!(std::error::Error::source(status).is_none(), "the error source should not reach the caller");
 }
 
 #[tokio::test]
@@ -397,12 +398,12 @@ async fn a_status_arrives_with_its_details_and_metadata() {
         assert!(responses.next().await.unwrap().is_ok());
         assert!(responses.next().await.unwrap().is_ok());
         assert_failure(&responses.next().await.unwrap().unwrap_err());
-        assert!(responses.next().await.is_none(), "an error is the end");
+        assert!(responses.next().await.is_none(), "the stream should end after an error");
 
         let both = asks([ask(Deed::Fail), ask(Deed::Unspecified)]);
         let mut responses = kinds.bidi(Request::new(both)).await.unwrap().into_inner();
         assert_failure(&responses.next().await.unwrap().unwrap_err());
-        assert!(responses.next().await.is_none(), "an error is the end");
+        assert!(responses.next().await.is_none(), "the stream should end after an error");
     })
     .await;
 }
@@ -422,7 +423,7 @@ async fn a_long_error_arrives_whole() {
     .await;
 }
 
-/// The message itself is not compressed, so that a node could pass it on as it is.
+/// The message is not actually compressed, so a node that ignored the header could forward it successfully.
 #[tokio::test]
 async fn unknown_encoding_is_refused_wherever_the_module_is() {
     for layout in [Layout::ClientOverSocket, Layout::ClientToOtherNode] {
@@ -434,7 +435,7 @@ async fn unknown_encoding_is_refused_wherever_the_module_is() {
     }
 }
 
-/// tonic's server tells a module that a cancelled stream of requests has come to its end.
+/// A plain tonic server reports a cancelled request stream as a normal end of stream.
 #[tokio::test]
 async fn cancelled_upload_does_not_look_complete() {
     everywhere(async |fixture| {
@@ -483,18 +484,18 @@ async fn panic_ends_one_call_and_hides_its_text() {
         let responses: Vec<_> = responses.collect().await;
         let (last, before) = responses.split_last().unwrap();
         assert_hidden(last.as_ref().unwrap_err());
-        // On a wire, answers that wait for more to share a frame with are lost in the panic.
+        // On the wire, responses that were buffered for the same frame are lost when the stream panics.
         assert!(before.iter().all(Result::is_ok) && before.len() <= 2, "{before:?}");
-        // A caller in this process survives the panic of a module that it calls.
+        // An in-process caller survives a panic in the module that it calls.
         assert_hidden(&fixture.relay.unary(ask(Deed::Panic).into_request()).await.unwrap_err());
 
-        assert!(kinds.unary(ask(Deed::Unspecified).into_request()).await.is_ok(), "the module serves on");
+        assert!(kinds.unary(ask(Deed::Unspecified).into_request()).await.is_ok(), "the module should keep serving");
         fixture.seen().running(0).await;
         let modules: Vec<_> =
             fixture.cluster.node_names().iter().flat_map(|n| fixture.cluster.node(n).describe().modules).collect();
         let panics =
             |name| modules.iter().filter(|module| module.name == name).map(|module| module.panics).sum::<u64>();
-        assert_eq!((panics("kinds"), panics("relay")), (4, 0), "each is counted once, where it happened");
+        assert_eq!((panics("kinds"), panics("relay")), (4, 0), "each panic should be counted once, for `kinds`");
     })
     .await;
 }
@@ -510,7 +511,7 @@ async fn deadline_ends_the_call_for_caller_and_module() {
     everywhere(async |fixture| {
         let kinds = &fixture.kinds;
         let short = Duration::from_millis(50);
-        // A tonic channel enforces the deadline itself as well, and who is first is chance. It says CANCELLED.
+        // A tonic channel also enforces the deadline, and returns `CANCELLED` if its timer fires first.
         let assert_late = |status: &Status| match status.code() {
             Code::DeadlineExceeded => {}
             Code::Cancelled if fixture.layout.has_tonic_channel() => {}
@@ -543,11 +544,12 @@ async fn a_stream_that_never_pauses_ends_at_its_deadline() {
         let mut responses = loop {
             match fixture.kinds.server_stream(within(endless.clone(), limit)).await {
                 Ok(responses) => break responses.into_inner(),
-                // All nodes share this thread, and the stream keeps it busy. So the deadline may pass before the headers arrive.
+                // All nodes share this thread and the stream keeps it busy, so the deadline can pass before the headers
+                // arrive.
                 Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled) => limit *= 2,
                 Err(status) => panic!("{status:?}"),
             }
-            assert!(limit <= Duration::from_secs(4), "the stream holds its own headers back");
+            assert!(limit <= Duration::from_secs(4), "the stream is starving its own headers");
         };
         let status = loop {
             if let Err(status) = responses.next().await.unwrap() {
@@ -570,12 +572,12 @@ async fn deadline_is_forwarded_to_inner_calls() {
                 true => fixture.kinds.unary(request).await.unwrap().into_inner().number,
                 false => fixture.relay.unary(request).await.unwrap().into_inner().number,
             };
-            assert_eq!(told(Request::new(tell())).await, -1, "no deadline, none is made up");
+            assert_eq!(told(Request::new(tell())).await, -1, "there should be no default deadline");
             let left = told(within(tell(), Duration::from_secs(60))).await;
             assert!((1..=60_000).contains(&left), "{left} ms left of 60 s");
             let mut nonsense = Request::new(tell());
             nonsense.metadata_mut().insert("grpc-timeout", MetadataValue::from_static("soon"));
-            assert_eq!(told(nonsense).await, -1, "what does not parse is no deadline");
+            assert_eq!(told(nonsense).await, -1, "an invalid timeout should be ignored");
         }
         let request = within(ask(Deed::Hang), Duration::from_millis(50));
         fixture.relay.unary(request).await.unwrap_err();
@@ -603,7 +605,7 @@ async fn dropping_a_call_ends_it_in_the_module() {
         drop(responses);
         seen.running(0).await;
 
-        // A stock client of hyper's sends on while its stream of requests is open, whoever still listens.
+        // A hyper client keeps the call alive while its request stream is open, even if the response was dropped.
         if !fixture.layout.has_tonic_channel() {
             let open = || -> Asks { Box::pin(tokio_stream::pending()) };
             let responses = kinds.bidi(Request::new(open())).await.unwrap().into_inner();
@@ -618,13 +620,13 @@ async fn dropping_a_call_ends_it_in_the_module() {
 
 async fn dropped_while_running(call: impl Future<Output = Result<Response<Answer>, Status>>, seen: &CallCounters) {
     tokio::select! {
-        ended = call => panic!("a call that hangs has ended: {ended:?}"),
+        ended = call => panic!("the call should hang, but returned: {ended:?}"),
         () = seen.running(1) => {}
     }
     seen.running(0).await;
 }
 
-/// By design: the limit on a message's size is a limit of decoding, and a direct call decodes nothing.
+/// This difference is intentional. The size limit applies when decoding, and direct calls are never decoded.
 #[tokio::test]
 async fn difference_message_size_limit_spares_direct_calls() {
     everywhere(async |fixture| {
@@ -640,7 +642,7 @@ async fn difference_message_size_limit_spares_direct_calls() {
     .await;
 }
 
-/// By design: a handle calls directly only what has nothing around it.
+/// A handle only makes direct calls if the service has no interceptors or layers.
 #[tokio::test]
 async fn an_interceptor_sees_every_call() {
     use std::sync::{Arc, atomic::AtomicUsize};
@@ -654,7 +656,7 @@ async fn an_interceptor_sees_every_call() {
                 counted.fetch_add(1, Ordering::SeqCst);
                 Ok::<Request<()>, Status>(request)
             };
-            Ok::<_, BoxError>(KindsServer::with_interceptor(Obedient::default(), count))
+            Ok::<_, BoxError>(KindsServer::with_interceptor(ScriptedService::default(), count))
         }
     };
     let node = App::new("kinds", "1")

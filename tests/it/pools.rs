@@ -1,11 +1,11 @@
-//! Pools: each call runs on a free host, waits, or is refused. The pool grows and shrinks with its calls.
+//! Tests for pools: dispatching to free hosts, queueing, rejection and autoscaling.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use outpost_testkit::{Setup, TestCluster, until};
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     cluster::nodes,
     deliveries::{
         self, Ledger,
@@ -19,7 +19,7 @@ use tonic::Code;
 
 use crate::external::{explains, verdict};
 
-/// Starts a pool of `Deliveries` with these rules. Each node but `n1` has a GPU.
+/// Starts `Deliveries` as a pool with the given rules. Every node except `n1` is labeled as having a GPU.
 async fn pool(setup: Setup, rules: &str) -> (TestCluster, DeliveriesHandle, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let shared = Arc::clone(&ledger);
@@ -35,7 +35,7 @@ fn held(text: &str) -> Work {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
+async fn full_pool_queues_then_rejects_calls() {
     let setup = nodes(3).set("metrics.listen", "127.0.0.1:0");
     let (cluster, handle, ledger) = pool(setup, "min = 2\nconcurrency = 2\nqueue = 1").await;
     cluster.hosts_of("deliveries", 2).await;
@@ -45,7 +45,7 @@ async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
         scrape::until(cluster.node("n1"), "outpost_pool_demand", &[], |calls| calls >= 5.0).await;
         let mut hosts = ledger.runs("job");
         hosts.sort();
-        assert_eq!(hosts, ["n2", "n2", "n3", "n3"], "the fifth call waits");
+        assert_eq!(hosts, ["n2", "n2", "n3", "n3"], "the fifth call should be queued");
         let status = handle.once(held("one too many")).await.unwrap_err();
         assert_eq!(verdict(&status), (Code::ResourceExhausted, "pool-full", "not-executed"), "{status}");
         ledger.let_go();
@@ -55,7 +55,7 @@ async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pool_without_a_fitting_node_says_what_it_lacks() {
+async fn pool_without_eligible_node_reports_requirement() {
     let (cluster, handle, _) = pool(nodes(1), "queue_timeout = '1s'").await;
     cluster.hosts_of("deliveries", 0).await;
     let (response, ()) = tokio::join!(handle.once(Work::default()), explains(&cluster, "deliveries", "gpu"));
@@ -64,7 +64,7 @@ async fn pool_without_a_fitting_node_says_what_it_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
+async fn pool_scales_from_zero_and_runs_hook() {
     let setup = nodes(1).set("pools.deliveries.command", r#"["sh", "-c", "echo {hosts} >> {dir}/wanted"]"#);
     let (mut cluster, handle, ledger) = pool(setup, "max = 2\nidle_timeout = '300ms'").await;
     cluster.hosts_of("deliveries", 0).await;
@@ -96,11 +96,11 @@ async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_hook_is_reported() {
     let (cluster, ..) = pool(nodes(1).set("pools.deliveries.command", r#"["false"]"#), "").await;
-    explains(&cluster, "deliveries", "the hook of [pools.deliveries] failed").await;
+    explains(&cluster, "deliveries", "scaling hook `[pools.deliveries]` failed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
+async fn only_idempotent_call_is_retried_after_host_loss() {
     let (mut cluster, handle, ledger) =
         pool(nodes(2).set("cluster.lease_duration", "3s"), "min = 1\nconcurrency = 2").await;
     assert_eq!(cluster.host_of("deliveries").await, "n2");
@@ -118,8 +118,8 @@ async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn end_of_a_caller_cancels_its_call_and_frees_its_seat() {
-    let kinds = Obedient::default();
+async fn lost_caller_cancels_call_and_frees_slot() {
+    let kinds = ScriptedService::default();
     let shared = kinds.clone();
     let mut cluster = nodes(3).set_on("n1", "node.labels.big", "yes").start(move || app(shared.clone())).await;
     cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 1\nmax = 1\nrequire = { big = 'yes' }").await;
@@ -144,7 +144,7 @@ async fn end_of_a_caller_cancels_its_call_and_frees_its_seat() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn module_becomes_a_pool_and_back_without_a_failed_call() {
-    let mut cluster = nodes(3).start(|| app(Obedient::default())).await;
+    let mut cluster = nodes(3).start(|| app(ScriptedService::default())).await;
     let load = Load::start(&cluster, &["n1".into(), "n2".into()]);
     load.more(50).await;
     cluster.apply("[module.kinds]\nkind = 'pool'\nmin = 3").await;
@@ -166,11 +166,11 @@ async fn nodes_label_their_hardware_and_wrong_rules_are_refused() {
     assert_eq!(labels["cpus"], std::thread::available_parallelism().unwrap().to_string());
     for (rules, remedy) in [
         ("kind = 'pool'", "register the module with `.stateless()`"),
-        ("kind = 'pool'\nmin = 3\nmax = 2", "at least `min`"),
-        ("require = { cpus = '>1' }", "the only comparison is `>=NUMBER`"),
-        ("kind = 'external'\npin = { node = 'n1', reason = 'x' }", "is on no node"),
-        ("idle_timeout = '1s'", "are for `kind = "),
-        ("kind = 'external'\ndiscard_state = true", "needs an `address`"),
+        ("kind = 'pool'\nmin = 3\nmax = 2", "cannot be less than `min`"),
+        ("require = { cpus = '>1' }", "unsupported comparison; expected `>=NUMBER`"),
+        ("kind = 'external'\npin = { node = 'n1', reason = 'x' }", "cannot be pinned"),
+        ("idle_timeout = '1s'", "are only valid with `kind = "),
+        ("kind = 'external'\ndiscard_state = true", "requires an `address`"),
     ] {
         let status = cluster.try_apply(&format!("[module.deliveries]\n{rules}")).await.unwrap_err();
         assert!(status.message().contains(remedy), "{status}");

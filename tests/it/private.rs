@@ -1,10 +1,10 @@
-//! A client reaches only the methods that the program has declared public (INV-16).
+//! Tests that clients can only call methods that the program has declared public (INV-16).
 
 use std::sync::Arc;
 
 use outpost::{App, BoxError, ConfigSources, Entities, Module};
 use outpost_tests::{
-    Obedient,
+    ScriptedService,
     cluster::{connection, nodes},
     post::{
         self,
@@ -22,7 +22,7 @@ use tonic_reflection::pb::v1::{
 };
 
 fn kinds() -> Module {
-    Module::new("kinds", async || Ok::<_, BoxError>(KindsServer::new(Obedient::default()))).stateless()
+    Module::new("kinds", async || Ok::<_, BoxError>(KindsServer::new(ScriptedService::default()))).stateless()
 }
 
 /// Returns a program in which the public module `relay` calls `kinds`.
@@ -38,7 +38,7 @@ fn assert_refused<T: std::fmt::Debug>(response: Result<T, Status>, text: &str) {
     assert!(status.message().contains(text), "{status:?}");
 }
 
-/// Returns the methods of a service, as server reflection describes them to a client.
+/// Returns the methods of `service` that are visible to clients through server reflection.
 async fn reflected(channel: Channel, service: &str) -> Result<Vec<String>, Status> {
     let message_request = Some(MessageRequest::FileContainingSymbol(service.to_owned()));
     let request = tokio_stream::once(ServerReflectionRequest { host: String::new(), message_request });
@@ -94,7 +94,8 @@ async fn policy_does_not_open_a_private_module() {
     assert_refused(KindsClient::new(connection(node.ingress_address())).unary(Ask::default()).await, "is private");
 }
 
-/// In a rollout, the host may be newer than the node that a client calls, and may have a new subscriber.
+/// During a rollout, the host may run a newer version with a subscriber method that the ingress node does not know
+/// about.
 #[tokio::test]
 async fn node_does_not_forward_a_method_that_it_does_not_know() {
     let node = app(kinds().public()).start(&ConfigSources::on_free_ports()).await.unwrap();
@@ -121,11 +122,15 @@ async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
     let journal = || Module::new("journal", async || Ok::<_, BoxError>(post::journal_server(&Arc::default())));
     let counter = Module::worker("counter", async |_: Entities<i64>| Ok::<_, BoxError>(()));
     let cases = [
-        (journal().public(), "`post.v1.Journal/OnNote` subscribes to `post.v1.Note`; replace `.public()` with"),
-        (journal().public_methods(["OnNote"]), "`OnNote` is internal, retired or a subscriber"),
-        (counter.public(), "could call the methods of their reminders"),
-        (journal().public_methods(["Hlod"]), "no method `Hlod`; its methods are post.v1.Journal/Hold, "),
-        (journal().public_methods(["Sink/Hold"]), "no method `Sink/Hold`"),
+        (
+            journal().public(),
+            "`post.v1.Journal/OnNote` subscribes to `post.v1.Note`, so clients could forge that event; replace \
+             `.public()` with",
+        ),
+        (journal().public_methods(["OnNote"]), "`OnNote` cannot be public because it is internal"),
+        (counter.public(), "could call methods that are meant for reminders"),
+        (journal().public_methods(["Hlod"]), "`Hlod` not found (available methods: post.v1.Journal/Hold, "),
+        (journal().public_methods(["Sink/Hold"]), "method `Sink/Hold` not found"),
     ];
     for (module, problem) in cases {
         let error = App::new("app", "1").add(module).start(&ConfigSources::on_free_ports()).await.unwrap_err();
@@ -134,7 +139,7 @@ async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
 }
 
 #[tokio::test]
-async fn stranger_cannot_refund_or_create_an_order_in_the_shop() {
+async fn client_cannot_call_private_shop_methods() {
     let cluster = nodes(1).set("store.url", "sqlite:{dir}/store.db").start(shop::app).await;
     assert_refused(PaymentClient::new(cluster.client("n1")).refund(RefundRequest::default()).await, "is private");
     assert_refused(OrdersClient::new(cluster.client("n1")).create(OrdersCreateRequest::default()).await, "is private");

@@ -1,4 +1,4 @@
-//! A program as a process: its verbs, its signals and its exit codes.
+//! Tests a program's commands, signal handling and exit codes by running it as a real process.
 
 use std::{
     ffi::OsStr,
@@ -24,7 +24,7 @@ use tonic::{Code, Streaming, transport::Channel};
 
 const KINDS: &str = env!("CARGO_BIN_EXE_node");
 
-/// The program, away from the settings of whoever runs the tests.
+/// Returns a command that runs the program with a clean environment.
 fn command(arguments: &[&str]) -> Command {
     under(Command::new(KINDS), arguments)
 }
@@ -35,7 +35,7 @@ fn under(mut command: Command, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs the program to its end.
+/// Runs the program to completion.
 async fn run(arguments: &[&str]) -> Output {
     within("the process to end", command(arguments).output()).await.unwrap()
 }
@@ -51,12 +51,12 @@ fn err(output: &Output) -> String {
 const ANY_PORT: [&str; 6] =
     ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"];
 
-/// The program as a server.
+/// A running instance of the program.
 struct Server {
     child: Child,
     address: String,
     log: Arc<Mutex<String>>,
-    /// Ended, nobody reads the program's log any more.
+    /// Task that reads stderr into `log`. Shutting it down closes the pipe.
     reading: JoinSet<()>,
 }
 
@@ -65,7 +65,7 @@ impl Server {
         Self::spawn(command(&[&ANY_PORT, settings].concat())).await
     }
 
-    /// Starts the program, and waits until it serves.
+    /// Spawns the program and waits until it is serving.
     async fn spawn(mut command: Command) -> Self {
         let mut child = command.stdout(Stdio::null()).spawn().unwrap();
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -90,12 +90,12 @@ impl Server {
         self.log.lock().unwrap().clone()
     }
 
-    /// Waits for a line with this in it.
+    /// Waits for a log line that contains `part` and returns it.
     async fn logs(&self, part: &str) -> String {
         self.logs_times(part, 1).await
     }
 
-    /// Waits for so many lines with this in them, and gives the last.
+    /// Waits until `times` log lines contain `part`, and returns the last of them.
     async fn logs_times(&self, part: &str, times: usize) -> String {
         until(&format!("{times} lines with `{part}`"), async || {
             let log = self.log();
@@ -111,7 +111,7 @@ impl Server {
     }
 
     async fn signal(&self, name: &str) {
-        let pid = self.child.id().expect("it runs").to_string();
+        let pid = self.child.id().expect("the process should be running").to_string();
         let sent = Command::new("kill").args(["-s", name, &pid]).status().await.unwrap();
         assert!(sent.success(), "kill -s {name} {pid}");
     }
@@ -126,7 +126,7 @@ fn ask(deed: Deed) -> Ask {
     Ask { text: "hello".to_owned(), deed: deed.into(), ..Ask::default() }
 }
 
-/// A call that goes on until its sender is dropped, and gives an answer for each ask.
+/// Opens a bidirectional stream that stays open until the returned sender is dropped.
 async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Streaming<Answer>) {
     let (tx, rx) = mpsc::channel(1);
     tx.send(ask(Deed::Unspecified)).await.unwrap();
@@ -135,26 +135,41 @@ async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Str
     (tx, responses)
 }
 
+// Logging
+
+#[tokio::test]
+async fn healthy_start_logs_at_most_ten_lines_and_no_warnings() {
+    let server = Server::start(&[]).await;
+    server.client().unary(ask(Deed::Unspecified)).await.unwrap();
+    // The log is read asynchronously, so use the shutdown line to know that we have seen everything before it.
+    server.signal("TERM").await;
+    let stopping = server.logs("stopping").await;
+    let log = server.log();
+    let startup: Vec<&str> = log.lines().take_while(|line| *line != stopping).collect();
+    assert!(startup.len() <= 10, "expected at most 10 lines, got {}:\n{log}", startup.len());
+    assert!(startup.iter().all(|line| line.contains(" INFO ")), "expected only INFO lines:\n{log}");
+}
+
 // Signals
 
 #[tokio::test]
-async fn a_signal_ends_the_program_after_its_calls() {
+async fn signal_drains_calls_before_exit() {
     for signal in ["TERM", "INT"] {
         let mut server = Server::start(&[]).await;
         let (tx, mut responses) = open_call(&mut server.client()).await;
         server.signal(signal).await;
         server.logs("stopping").await;
         tx.send(ask(Deed::Unspecified)).await.unwrap();
-        assert_eq!(responses.message().await.expect("the call goes on").unwrap().text, "hello");
-        assert_eq!(server.child.try_wait().unwrap(), None, "it waits for the call");
+        assert_eq!(responses.message().await.expect("the call should continue").unwrap().text, "hello");
+        assert_eq!(server.child.try_wait().unwrap(), None, "the process should wait for the call");
         drop(tx);
-        assert_eq!(responses.message().await.expect("the call ends well"), None);
+        assert_eq!(responses.message().await.expect("the call should complete"), None);
         assert_eq!(server.exit_code().await, Some(0), "{signal}: {}", server.log());
     }
 }
 
 #[tokio::test]
-async fn a_second_signal_ends_the_program_at_once() {
+async fn second_signal_exits_immediately() {
     for (first, second, code) in [("TERM", "TERM", 143), ("INT", "INT", 130), ("INT", "TERM", 143)] {
         let mut server = Server::start(&[]).await;
         let (_tx, mut responses) = open_call(&mut server.client()).await;
@@ -162,38 +177,38 @@ async fn a_second_signal_ends_the_program_at_once() {
         server.logs("stopping").await;
         server.signal(second).await;
         assert_eq!(server.exit_code().await, Some(code), "{first}, {second}: {}", server.log());
-        let line = server.logs("calls were cut off").await;
+        let line = server.logs("cancelling in-flight calls").await;
         assert!(line.contains("module=kinds calls=1"), "{line}");
-        responses.message().await.expect_err("the call was cut");
+        responses.message().await.expect_err("the call should be cancelled");
     }
 }
 
 #[tokio::test]
-async fn calls_that_do_not_end_are_cut_at_the_timeout() {
+async fn calls_are_cancelled_at_stop_timeout() {
     let mut server = Server::start(&["--set", "node.stop_timeout=200ms"]).await;
     let (_tx, _responses) = open_call(&mut server.client()).await;
     let _silent = TcpStream::connect(&server.address).await.unwrap();
     server.signal("TERM").await;
     assert_eq!(server.exit_code().await, Some(0), "{}", server.log());
-    let line = server.logs("calls were cut off").await;
+    let line = server.logs("cancelling in-flight calls").await;
     assert!(line.contains("module=kinds calls=1"), "{line}");
-    let line = server.logs("stopped at the deadline").await;
+    let line = server.logs("stopped forcibly").await;
     assert!(line.contains("calls_cancelled=1"), "{line}");
 }
 
-/// To end it would help nobody, and would lose what all of its modules have in memory.
+/// With no other node to fail over to, exiting would only lose the in-memory state of every module.
 #[tokio::test]
 async fn blocked_sole_node_keeps_running_and_names_the_module() {
     let server = Server::start(&["--set", "node.worker_threads=1", "--set", "supervision.stuck_threshold=1s"]).await;
     let mut client = server.client();
     let mut calls = JoinSet::new();
     calls.spawn(async move { client.unary(ask(Deed::Block)).await });
-    let line = server.logs("no other node could take over").await;
-    assert!(line.contains("/kinds.v1.Kinds/Unary has held its thread"), "{line}");
-    assert!(calls.try_join_next().is_none(), "the process is there");
+    let line = server.logs("no other node can take over").await;
+    assert!(line.contains("/kinds.v1.Kinds/Unary has blocked its thread"), "{line}");
+    assert!(calls.try_join_next().is_none(), "the process should still be running");
 }
 
-// Starts that fail
+// Startup failures
 
 #[tokio::test]
 async fn invalid_settings_are_named_and_exit_with_2() {
@@ -203,7 +218,7 @@ async fn invalid_settings_are_named_and_exit_with_2() {
         (&["--log", "shop=loud"], &["flag --log", "`log.filter"]),
         (&["--listen", "0.0.0.0:0"], &["flag --listen", "ingress.allow_plaintext"]),
         (&["--config", "absent.toml"], &["absent.toml"]),
-        (&["config", "--set", "modules.kinds.a=1"], &["`kinds` takes no configuration"]),
+        (&["config", "--set", "modules.kinds.a=1"], &["`kinds` does not take any configuration"]),
     ] {
         let output = run(arguments).await;
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {}", err(&output));
@@ -212,7 +227,7 @@ async fn invalid_settings_are_named_and_exit_with_2() {
             assert!(line.starts_with("kinds: error: "), "{line}");
         }
         for part in said {
-            assert!(err(&output).contains(part), "{arguments:?}: `{part}` is not in: {}", err(&output));
+            assert!(err(&output).contains(part), "{arguments:?}: `{part}` not found in: {}", err(&output));
         }
     }
     for arguments in [&["--nonsense"][..], &["nonsense"], &["--set", "nonsense"], &["modules", "-o", "nonsense"]] {
@@ -233,7 +248,7 @@ async fn an_address_that_is_taken_exits_with_3() {
     }
 }
 
-// What it prints
+// Command output
 
 #[tokio::test]
 async fn modules_command_lists_services_and_dependencies() {
@@ -268,13 +283,13 @@ async fn settings_are_printed_with_their_origins() {
         let (setting, origin) = line.split_once("  # ").unwrap();
         (setting.trim_end().to_owned(), origin.to_owned())
     };
-    let told = |setting: &str, origin: &str| (setting.to_owned(), origin.to_owned());
-    assert_eq!(line("ingress.listen"), told("ingress.listen = \"127.0.0.1:0\"", "flag --listen"));
-    assert_eq!(line("node.stop_timeout"), told("node.stop_timeout = \"7s\"", "flag --set node.stop_timeout"));
-    assert_eq!(line("log.filter"), told("log.filter = \"warn\"", "environment variable OUTPOST_LOG__FILTER"));
-    assert_eq!(line("ingress.max_connections"), told("ingress.max_connections = 10000", "default"));
+    let pair = |setting: &str, origin: &str| (setting.to_owned(), origin.to_owned());
+    assert_eq!(line("ingress.listen"), pair("ingress.listen = \"127.0.0.1:0\"", "flag --listen"));
+    assert_eq!(line("node.stop_timeout"), pair("node.stop_timeout = \"7s\"", "flag --set node.stop_timeout"));
+    assert_eq!(line("log.filter"), pair("log.filter = \"warn\"", "environment variable OUTPOST_LOG__FILTER"));
+    assert_eq!(line("ingress.max_connections"), pair("ingress.max_connections = 10000", "default"));
 
-    // What is printed can be used as a file.
+    // The output is itself a valid configuration file.
     let path = format!("{}/printed-{}.toml", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     std::fs::write(&path, &text).unwrap();
     let again = run(&["config", "--config", &path, "-o", "json"]).await;
@@ -294,14 +309,14 @@ async fn help_shows_examples_that_can_be_copied() {
     assert_eq!(output.status.code(), Some(0));
     let text = out(&output);
     for part in ["Examples:", "kinds --listen 127.0.0.1:8000", "kinds modules -o mermaid", "Exit codes:", "--set"] {
-        assert!(text.contains(part), "`{part}` is not in: {text}");
+        assert!(text.contains(part), "`{part}` not found in: {text}");
     }
     assert!(!text.contains("APP "), "{text}");
     assert_eq!(out(&run(&["--version"]).await).trim(), "kinds 1.0.0");
 }
 
 #[tokio::test]
-async fn closed_stdout_is_no_failure() {
+async fn closed_stdout_is_not_an_error() {
     for arguments in [&["modules"][..], &["config"], &["config", "-o", "json"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
@@ -311,7 +326,7 @@ async fn closed_stdout_is_no_failure() {
     }
 }
 
-// Surroundings
+// Environment
 
 #[tokio::test]
 async fn kubernetes_service_variables_are_ignored() {
@@ -353,9 +368,9 @@ async fn panic_text_is_logged_and_hidden_from_clients() {
     let mut responses = client.server_stream(ask(Deed::Panic)).await.unwrap().into_inner();
     let status = responses.message().await.unwrap_err();
     assert!(!format!("{status:?}").contains("secret"), "{status:?}");
-    server.logs("a call panicked").await;
+    server.logs("method panicked").await;
     assert!(server.log().contains("a secret that must not leave the process"), "{}", server.log());
-    client.unary(ask(Deed::Unspecified)).await.expect("it serves on");
+    client.unary(ask(Deed::Unspecified)).await.expect("the module should keep serving");
 }
 
 #[tokio::test]
@@ -366,7 +381,7 @@ async fn closed_log_pipe_ends_no_call() {
     for _ in 0..3 {
         let status = client.unary(ask(Deed::Panic)).await.unwrap_err();
         assert_eq!(status.code(), Code::Internal, "{status:?}");
-        client.unary(ask(Deed::Unspecified)).await.expect("it serves on");
+        client.unary(ask(Deed::Unspecified)).await.expect("the module should keep serving");
     }
 }
 
@@ -376,10 +391,10 @@ async fn closed_log_pipe_ends_no_listener() {
     let mut client = server.client();
     client.unary(ask(Deed::Unspecified)).await.unwrap();
     server.reading.shutdown().await;
-    // One connection too many, which is logged.
+    // Exceed the connection limit so that the listener logs a line.
     let mut refused = TcpStream::connect(&server.address).await.unwrap();
-    within("its end", refused.read_to_end(&mut Vec::new())).await.unwrap();
-    client.unary(ask(Deed::Unspecified)).await.expect("the connection that was there stays");
+    within("the connection to close", refused.read_to_end(&mut Vec::new())).await.unwrap();
+    client.unary(ask(Deed::Unspecified)).await.expect("the existing connection should stay open");
     drop(client);
     until("another connection to be served", async || {
         let response = server.client().unary(ask(Deed::Unspecified)).await;
@@ -396,10 +411,10 @@ async fn closed_log_pipe_does_not_fail_the_stop() {
     assert_eq!(server.exit_code().await, Some(0));
 }
 
-/// Seconds of processor time that a process has used.
+/// Returns the CPU time used by a process, in seconds.
 fn processor_seconds(pid: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    // The name in parentheses may have spaces.
+    // Skip past the process name, which is in parentheses and may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
     let ticks: u64 = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
     ticks as f64 / 100.0
@@ -420,27 +435,27 @@ async fn ingress_recovers_after_running_out_of_file_descriptors() {
     for _ in 0..100 {
         held.push(TcpStream::connect(&server.address).await.unwrap());
     }
-    server.logs("can't accept a connection").await;
+    server.logs("failed to accept connection").await;
     let pid = server.child.id().unwrap();
     let used = processor_seconds(pid);
-    // Its waits have grown to a second: it does not try without a pause.
+    // Wait for the backoff to reach one second, then check that the listener is not spinning.
     server.logs_times("retry_in_ms=1000", 2).await;
     let used = processor_seconds(pid) - used;
-    assert!(used < 0.5, "{used} s of processor time while nothing could be done");
-    let tries = server.log().matches("can't accept a connection").count();
-    assert!(tries < 30, "{tries} tries: {}", server.log());
-    before.unary(ask(Deed::Unspecified)).await.expect("a connection that was there is served");
+    assert!(used < 0.5, "used {used}s of CPU time while backing off");
+    let tries = server.log().matches("failed to accept connection").count();
+    assert!(tries < 30, "{tries} attempts: {}", server.log());
+    before.unary(ask(Deed::Unspecified)).await.expect("existing connections should still work");
 
     drop(held);
     let response = within("a new connection to be served", server.client().unary(ask(Deed::Unspecified))).await;
-    response.expect("it serves again");
+    response.expect("new connections should be accepted again");
     server.signal("TERM").await;
     assert_eq!(server.exit_code().await, Some(0), "{}", server.log());
 }
 
 #[tokio::test]
 async fn signal_during_start_ends_the_program() {
-    // The first signal may come before the program listens for it; that ends it as any process.
+    // The signal may arrive before the handler is installed, in which case it kills the process.
     let mut child = command(&ANY_PORT).spawn().unwrap();
     let pid = child.id().unwrap().to_string();
     assert!(Command::new("kill").args(["-s", "TERM", &pid]).status().await.unwrap().success());
@@ -456,15 +471,15 @@ async fn malformed_input_does_not_end_the_program() {
     for nonsense in [&b"\x16\x03\x01\x02\x00"[..], b"GET", &after_preface, &[0; 4096]] {
         let mut stream = TcpStream::connect(&server.address).await.unwrap();
         stream.write_all(nonsense).await.unwrap();
-        // Closed or reset, with or without words.
-        let _ = within("its end", stream.read_to_end(&mut Vec::new())).await;
+        // The server may respond, close or reset the connection, so ignore the result.
+        let _ = within("the connection to close", stream.read_to_end(&mut Vec::new())).await;
     }
     server.client().unary(ask(Deed::Unspecified)).await.unwrap();
     assert!(!server.log().contains("panic"), "{}", server.log());
 }
 
 #[tokio::test]
-async fn own_command_gets_its_resource_and_its_arguments_and_runs_no_node() {
+async fn custom_command_receives_resource_and_arguments() {
     let run = async |arguments: &[&str]| {
         let mut command = command(arguments);
         command.env("TEST_APP", "resources").env("OUTPOST_RESOURCES__MAIN_DB__URL", "here");
@@ -473,6 +488,6 @@ async fn own_command_gets_its_resource_and_its_arguments_and_runs_no_node() {
     assert!(out(&run(&["--help"]).await).contains("Brings the tables up to date"));
     assert_eq!(run(&["migrate"]).await.status.code(), Some(0));
     let failed = run(&["migrate", "users", "--set", "resources.main-db.url=there", "--", "--all"]).await;
-    assert_eq!(err(&failed), "resources: error: `migrate` has failed: there lacks users and --all\n");
+    assert_eq!(err(&failed), "resources: error: command `migrate` failed: there lacks users and --all\n");
     assert_eq!(failed.status.code(), Some(1));
 }

@@ -1,14 +1,14 @@
-//! INV-17: a starting node is not ready while it could not serve what the other nodes serve.
+//! Tests that a starting node is not ready until it can serve everything that the other nodes serve (INV-17).
 
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use outpost::{App, BoxError, Module, SerdeState, State, StateClass, testing::Nothing};
+use outpost::{App, BoxError, Module, SerdeState, State, StateClass, testing::NoServices};
 use outpost_testkit::{nodes, until};
 use outpost_tests::{
-    cluster::{Setup, TestCluster, settled},
+    cluster::{Setup, TestCluster, exclusive_host},
     scrape::probe,
 };
 
@@ -18,7 +18,7 @@ fn probed(count: usize) -> Setup {
     nodes(count).set("health.listen", "127.0.0.1:0")
 }
 
-/// Waits until `/readyz` of a node responds with this text.
+/// Waits until the node's `/readyz` response starts with `expected`.
 async fn responds(cluster: &TestCluster, node: &str, expected: &str) {
     let address = cluster.node(node).health_address().unwrap();
     until(expected, async || {
@@ -33,7 +33,7 @@ async fn responds(cluster: &TestCluster, node: &str, expected: &str) {
 fn ledger(is_broken: Arc<AtomicBool>) -> App {
     let factory = move || {
         let is_broken = is_broken.load(SeqCst);
-        async move { if is_broken { Err(BoxError::from("wrong password")) } else { Ok(Nothing) } }
+        async move { if is_broken { Err(BoxError::from("wrong password")) } else { Ok(NoServices) } }
     };
     idle().add(Module::new("ledger", factory).stateless())
 }
@@ -50,8 +50,8 @@ async fn node_with_a_wrong_store_is_not_ready() {
             seen => Err(format!("{seen:?}")),
         };
         cluster.wait_until_at("n1", "an unready node", is_unready).await;
-        responds(&cluster, node, "this node can't use the cluster's store").await;
-        only_problem(&cluster, "n1", &format!("on {node}, durable modules can't run")).await;
+        responds(&cluster, node, "this node cannot use the cluster's store").await;
+        only_problem(&cluster, "n1", &format!("on {node}, durable modules cannot run")).await;
         cluster.stop(node).await;
     }
 }
@@ -64,7 +64,7 @@ async fn store_outage_holds_back_only_a_starting_node() {
     cluster.store().fail();
     only_problem(&cluster, "n1", "is unreachable").await;
     cluster.add("n3").await;
-    responds(&cluster, "n3", "this node can't use the cluster's store").await;
+    responds(&cluster, "n3", "this node cannot use the cluster's store").await;
     for node in ["n1", "n2"] {
         responds(&cluster, node, "ok").await;
     }
@@ -94,7 +94,7 @@ async fn nodes_get_ready_if_none_reaches_the_store_or_starts_the_module() {
     let is_broken = Arc::new(AtomicBool::new(true));
     let (storeless, broken) = tokio::join!(
         probed(3).set("store.url", UNREACHABLE_STORE).start(durable),
-        // A lone node whose factory fails does not start, so the first node lacks the module.
+        // A single node fails to start if a factory fails, so leave the module out on the first node.
         probed(3).voters(1).start_each(move |node| if node == "n1" { idle() } else { ledger(Arc::clone(&is_broken)) }),
     );
     for node in ["n1", "n2", "n3"] {
@@ -119,7 +119,7 @@ async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
     only_problem(&cluster, "n1", "ledger: on n3, the node is not ready").await;
     cluster.kill("n2");
     cluster
-        .wait_until_at("n1", "the failover", |view| match settled(view, "ledger")? {
+        .wait_until_at("n1", "the failover", |view| match exclusive_host(view, "ledger")? {
             (host, _) if host == "n1" => Ok(()),
             (host, _) => Err(host),
         })
@@ -130,19 +130,19 @@ async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
 #[tokio::test]
 async fn node_is_not_ready_until_it_can_write_checkpoints() {
     let program = || {
-        let notes = Module::new("notes", async |_: State<SerdeState<u64>>| Ok::<_, BoxError>(Nothing));
+        let notes = Module::new("notes", async |_: State<SerdeState<u64>>| Ok::<_, BoxError>(NoServices));
         App::new("shop", "1").add(notes.state(StateClass::Checkpointed { every: std::time::Duration::from_secs(60) }))
     };
     let mut cluster = probed(1).set_on("n2", "checkpoints.url", "file://{dir}/broken").start(program).await;
     cluster.host_of("notes").await;
-    // A file is where the node needs the cluster's folder.
+    // Put a file where the node needs to create the cluster's checkpoint directory.
     let dir = cluster.dir().join("broken");
     let obstacle = dir.join(cluster.view_at("n1").await.id);
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(&obstacle, "").unwrap();
     cluster.add("n2").await;
     let problem = only_problem(&cluster, "n1", "notes: on n2, the node is not ready").await;
-    assert!(problem.contains("writing a test checkpoint has failed"), "{problem}");
+    assert!(problem.contains("writing a test checkpoint failed"), "{problem}");
     responds(&cluster, "n2", "module `notes` has not started on this node").await;
     std::fs::remove_file(&obstacle).unwrap();
     responds(&cluster, "n2", "ok").await;
@@ -156,13 +156,13 @@ async fn node_is_not_ready_while_a_factory_hangs() {
             if hangs {
                 std::future::pending::<()>().await;
             }
-            Ok::<_, BoxError>(Nothing)
+            Ok::<_, BoxError>(NoServices)
         };
         idle().add(Module::new("ledger", factory).stateless())
     };
     let mut cluster = probed(1).start_each(program).await;
     cluster.add("n2").await;
     let problem = only_problem(&cluster, "n1", "ledger: on n2, the node is not ready").await;
-    assert!(problem.contains("its factory has not returned within 3s"), "{problem}");
+    assert!(problem.contains("factory did not return within 3s"), "{problem}");
     responds(&cluster, "n2", "module `ledger` has not started on this node").await;
 }

@@ -1,8 +1,8 @@
-//! Each version reads what each release has stored: the log, the checkpoints and the store.
+//! Tests that the current version can read the placement log, checkpoints and store written by every release.
 //!
-//! `tests/releases/record.sh` runs these tests with `TEST_RECORD`, and keeps their archives. So what [`write`] stores is frozen
-//! with each release, and [`read`] must go on to accept the archives of all of them. `store-1` is from no release. It has only
-//! a store with the first schema, which a new cluster must migrate.
+//! `tests/releases/record.sh` runs these tests with `TEST_RECORD` and saves the resulting archives. Each release
+//! therefore has a snapshot of the output of [`write`], and [`read`] must continue to accept all of them. `store-1`
+//! does not belong to a release. It only contains a store with the first schema, which a new cluster must migrate.
 
 use std::{
     env, fs,
@@ -13,7 +13,7 @@ use std::{
 };
 
 use auctions::{
-    mail::{Letter, Mailer},
+    mail::{Email, Mailer},
     v1::{AuctionHandle, BidRequest, BillingHandle, Buyer, LotId, OpenRequest},
 };
 use outpost::{App, StateClass, StopReport};
@@ -30,7 +30,7 @@ use tonic::Status;
 
 use crate::shards::stores::advised;
 
-/// No archive gets so old that its reminder is due.
+/// Reminder delay, long enough that reminders in old archives never become due.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 const PLACEMENT: &str = "[module.mail]\nkind = \"replicated\"";
 const DUMP: &str = "store.sql";
@@ -52,10 +52,10 @@ enum Engine {
     Postgres,
 }
 
-/// The folder of one node, and its store.
+/// A node's data directory and store.
 struct Data {
     dir: tempfile::TempDir,
-    /// Without it, the store is SQLite, in the folder.
+    /// The PostgreSQL server, or `None` if the store is a SQLite file in `dir`.
     postgres: Option<Postgres>,
 }
 
@@ -80,7 +80,7 @@ async fn check(engine: Engine) {
     }
 }
 
-/// Leaves a placement, a checkpoint, entities, a reminder, and an event that waits.
+/// Writes a placement, a checkpoint, some entities, a reminder and an undelivered event.
 async fn write(data: &Data) {
     let mut cluster = data.start(Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))))).await;
     cluster.apply(PLACEMENT).await;
@@ -98,7 +98,7 @@ async fn write(data: &Data) {
 }
 
 async fn read(data: &Data) {
-    let (mailbox, letters) = mpsc::channel::<Letter>();
+    let (mailbox, letters) = mpsc::channel::<Email>();
     let mailer = Mailer(Box::new(move |letter| mailbox.send(letter).map_err(|_| Status::internal("the test is over"))));
     let has_log = data.dir.path().join("placement.redb").exists();
     let cluster = data.start(mailer).await;
@@ -112,24 +112,27 @@ async fn read(data: &Data) {
     let owed =
         async || billing.get(Buyer { buyer: "ada".into() }).await.unwrap().get_ref().invoices.values().sum::<u64>();
 
-    assert_eq!(owed().await, 500, "the entity");
+    assert_eq!(owed().await, 500, "the entity should be restored");
 
     cluster.wait_idle().await;
     let retry = ChangeDeliveriesRequest { module: "auctions".into(), ..ChangeDeliveriesRequest::default() };
     cluster.any_admin().change_deliveries(retry).await.unwrap();
     cluster.wait_idle().await;
-    assert_eq!(mails(), ["A mug is yours for 500 cents"], "the event");
+    assert_eq!(mails(), ["A mug is yours for 500 cents"], "the pending event should be delivered");
 
     cluster.advance(CENTURY).await;
-    assert_eq!(owed().await, 1200, "the reminder");
-    assert!(mails().contains(&"A vase is yours for 700 cents".to_owned()), "the reminder's event");
+    assert_eq!(owed().await, 1200, "the reminder should fire");
+    assert!(mails().contains(&"A vase is yours for 700 cents".to_owned()), "the reminder should publish its event");
 }
 
 async fn read_log_and_checkpoint(cluster: &TestCluster) {
     let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner();
-    assert!(history.versions.iter().any(|version| version.document.contains("replicated")), "the log: {history:?}");
+    assert!(
+        history.versions.iter().any(|version| version.document.contains("replicated")),
+        "placement missing from the log: {history:?}"
+    );
     let response = StoreClient::new(cluster.client("n1")).get(GetRequest { key: "answer".into() }).await.unwrap();
-    assert_eq!(response.get_ref().value, 42, "the checkpoint");
+    assert_eq!(response.get_ref().value, 42, "the checkpoint should be restored");
 }
 
 async fn adopt(cluster: &TestCluster) {

@@ -1,4 +1,4 @@
-//! Tests resources, modules without a service, a program's own metrics and traces, and internal methods.
+//! Tests for resources, worker modules, custom metrics and traces, and internal methods.
 
 use outpost::{BoxError, Config, ConfigSources, Module, Resource};
 use outpost_testkit::until;
@@ -14,10 +14,10 @@ use wallets::v1::{DepositRequest, HoldId, HoldRequest, WalletHandle, wallet_clie
 use crate::traces::{exporting, stop};
 
 #[tokio::test]
-async fn modules_without_a_service_share_their_node_s_resource_and_move() {
+async fn workers_share_node_resource_and_move() {
     let setup = nodes(1).set("resources.main-db.url", "here").set("metrics.listen", "127.0.0.1:0");
     let mut cluster = setup.start(app).await;
-    // The page would not parse if each module had registered the metric.
+    // The scrape output would fail to parse if each module had registered the metric separately.
     scrape::until(cluster.node("n1"), "own_ticks_total", &[], |ticks| ticks > 0.0).await;
     cluster.add("n2").await;
     assert_eq!(scrape(cluster.node("n2")).await.get("own_ticks_total", &[]), Some(0.0));
@@ -28,27 +28,27 @@ async fn modules_without_a_service_share_their_node_s_resource_and_move() {
 #[tokio::test]
 async fn test_replaces_a_resource_that_could_not_be_built() {
     let error = app().start(&ConfigSources::on_free_ports()).await.unwrap_err();
-    assert_eq!(error.to_string(), "resource `main-db` can't be built: it has no URL");
+    assert_eq!(error.to_string(), "failed to create resource `main-db`: it has no URL");
     nodes(1).provide(Database::default()).start(app).await.host_of("tick").await;
-    // A number is no table, so this resource's settings could never be read.
+    // Settings must be a table, so a `Config<u8>` can never be loaded. Replacing the resource avoids loading it.
     let unreadable = || app().provide("port", async |port: Config<u8>| Ok::<_, BoxError>(*port));
     nodes(1).provide(Database::default()).provide(7_u8).start(unreadable).await;
 }
 
 #[tokio::test]
-async fn resources_and_commands_that_do_not_fit_fail_the_start() {
+async fn invalid_resources_and_commands_fail_startup() {
     let nothing = async || Ok::<_, BoxError>(());
     let takes_u8 = async |_: Resource<u8>| Ok::<_, BoxError>(());
     let gives_u8 = async || Ok::<u8, BoxError>(1);
     let configured = async |_: Config<Database>| Ok::<_, BoxError>(());
     for (app, part) in [
-        (app().add(Module::worker("tack", takes_u8)), "module `tack` takes a `Resource<u8>`"),
-        (app().provide("early", takes_u8).provide("late", gives_u8), "resource `early` takes a `Resource<u8>`"),
-        (app().provide("one", gives_u8).provide("two", gives_u8), "resource `one` is a `u8` too"),
-        (app().provide("ticks", gives_u8), "another resource has its name"),
-        (app().provide("A.b", gives_u8), "lower-case letters"),
-        (app().command("check", "", nothing), "has a command of this name already"),
-        (app().command("seed", "", configured), "let a resource take that"),
+        (app().add(Module::worker("tack", takes_u8)), "module `tack` requires a `Resource<u8>`"),
+        (app().provide("early", takes_u8).provide("late", gives_u8), "resource `early` requires a `Resource<u8>`"),
+        (app().provide("one", gives_u8).provide("two", gives_u8), "resource `one` already has type `u8`"),
+        (app().provide("ticks", gives_u8), "a resource with this name already exists"),
+        (app().provide("A.b", gives_u8), "lowercase letters"),
+        (app().command("check", "", nothing), "a command with this name already exists"),
+        (app().command("seed", "", configured), "read the configuration in a resource"),
         (app(), "resources.main-db.uri"),
     ] {
         let error =
@@ -66,11 +66,11 @@ async fn each_run_of_a_task_begins_a_trace() {
         let roots = collector.tree("", &["name", "outpost.module"]);
         if roots.contains("tick tock") { Ok(()) } else { Err(roots) }
     };
-    until("the span of a run", has_come).await;
+    until("the task's span", has_come).await;
 }
 
 #[tokio::test]
-async fn internal_method_refuses_clients_and_serves_a_reminder_in_a_trace_of_its_own() {
+async fn internal_method_rejects_clients_and_traces_reminders() {
     let collector = Collector::start(Server::builder()).await;
     let cluster = exporting(1, &collector, "always_on").start(wallets::app).await;
     let hold = HoldId { owner: "ada".to_owned(), hold: "mug".to_owned() };

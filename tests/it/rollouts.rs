@@ -1,5 +1,7 @@
-//! A version that can't read the state of the running one is not ready, before any state moves to it. A version that is not
-//! durable gets no state that is in the store.
+//! Tests state compatibility checks during rollouts.
+//!
+//! A version that cannot read the current state must not become ready, and a non-durable version must not be assigned
+//! state that is in the store.
 
 mod program;
 mod retirement;
@@ -20,7 +22,7 @@ use outpost_testkit::until;
 use outpost_tests::{
     cluster::{Setup, TestCluster, add_with_override, allow, module, nodes, refusal_of},
     keyed::{
-        self, Rig,
+        self, CounterControls,
         v1::{
             Count, CounterHandle, Step,
             counter_server::{Counter, CounterServer},
@@ -39,7 +41,7 @@ use crate::versions::why;
 
 type Amounts<T> = State<SerdeState<BTreeMap<String, T>>>;
 
-/// A module whose calls add their text as a key, or remove it if it is there.
+/// A module that toggles a key for each call, using the request text as the key.
 struct Carts<T>(Amounts<T>);
 
 #[tonic::async_trait]
@@ -57,7 +59,7 @@ fn carts<T: EntityState>() -> Module {
     Module::new("carts", |amounts: Amounts<T>| async { Ok::<_, BoxError>(RelayServer::new(Carts(amounts))) })
 }
 
-/// The service of a module that only has to start.
+/// A stub service for modules that only need to start.
 pub(crate) struct Unserved;
 
 #[tonic::async_trait]
@@ -80,7 +82,7 @@ fn counter<T: EntityState>() -> Module {
     Module::new("counter", |_: Entities<T>| async { Ok::<_, BoxError>(CounterServer::new(Unserved)) })
 }
 
-/// Starts `n1`. Each other node has the version of its name, and the module that `next` returns for that.
+/// Starts `n1`. Any node added later uses its name as its version and runs the module returned by `next`.
 async fn start(
     setup: Setup,
     first: impl Fn() -> Module + Send + Sync + 'static,
@@ -102,18 +104,18 @@ async fn becomes_ready(cluster: &TestCluster, node: &str) {
     .await;
 }
 
-/// Adds a node whose state has another form. Only its trial is left to stop it, so it must not be ready at any time. Returns
-/// the reason that `outpost status` has.
+/// Adds a node with an incompatible state type, overriding the schema check so that only the state check keeps it
+/// unready. Returns the reason shown by `outpost status`.
 async fn add_unready(cluster: &mut TestCluster, node: &str, name: &str) -> String {
     add_with_override(cluster, node).await;
     unready(cluster, node, name).await
 }
 
 async fn unready(cluster: &TestCluster, node: &str, name: &str) -> String {
-    until("a verdict", async || {
+    until("the state check to fail", async || {
         let (status, text) = readiness(cluster, node).await;
         assert_eq!(status, 503, "{text}");
-        (text.contains("can't read the state of") && text.contains(name)).then_some(()).ok_or(text)
+        (text.contains("cannot read the state of") && text.contains(name)).then_some(()).ok_or(text)
     })
     .await;
     let reason = |view: &Cluster| match view.nodes.iter().find(|it| it.name == node) {
@@ -134,11 +136,15 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
     handle.unary(tea.clone()).await.unwrap();
 
     let refusal = add_with_override(&mut cluster, "changed").await;
-    assert!(refusal.contains("`state.*` changes its type from u8 to string"), "{refusal}");
+    assert!(refusal.contains("type of `state.*` changed from u8 to string"), "{refusal}");
     let reason = unready(&cluster, "changed", "carts").await;
-    assert!(reason.starts_with("on changed, the node is not ready") && reason.ends_with("in field `tea`"), "{reason}");
+    assert!(reason.starts_with("on changed, node is not ready") && reason.ends_with("in field `tea`"), "{reason}");
     assert_eq!(module(&cluster.view_at("n1").await, "carts").unwrap().state, "serving");
-    assert!(why(&cluster, "carts").await.contains("eligible: false, reason: \"its version can't read the state"));
+    assert!(
+        why(&cluster, "carts")
+            .await
+            .contains("eligible: false, reason: \"the node's version cannot read the module's state")
+    );
 
     handle.unary(tea.clone()).await.unwrap();
     becomes_ready(&cluster, "changed").await;
@@ -152,7 +158,7 @@ async fn node_is_ready_only_once_it_has_read_the_state() {
     cluster.restart("changed").await;
     becomes_ready(&cluster, "changed").await;
     cluster.stop("changed").await;
-    // The trial's override does not cover another version.
+    // The state check override does not apply to a different version.
     cluster.add("next").await;
     unready(&cluster, "next", "carts").await;
 }
@@ -178,13 +184,13 @@ async fn upgrade_that_could_not_be_rolled_back_is_refused() {
     };
     let setup = nodes(1).set("store.url", "sqlite:{dir}/store.db");
     let mut cluster = start(setup, || counter::<Vec<Line>>().durable(), next).await;
-    for (node, change) in [("listed", "the field `state[].note`"), ("versioned", "version changes from 1 to 2")] {
+    for (node, change) in [("listed", "field `state[].note`"), ("versioned", "version changed from 1 to 2")] {
         let refusal = refusal_of(&mut cluster, node).await;
-        assert!(refusal.contains("could not be rolled back to version n1") && refusal.contains(change), "{refusal}");
+        assert!(refusal.contains("cannot be rolled back to version n1") && refusal.contains(change), "{refusal}");
     }
     add_with_override(&mut cluster, "versioned").await;
     becomes_ready(&cluster, "versioned").await;
-    // A node of the old version may restart while the rollout is under way.
+    // A node running the old version is allowed to restart during the rollout.
     cluster.move_module("counter", "versioned").await;
     cluster.kill("n1");
     cluster.restart("n1").await;
@@ -203,7 +209,7 @@ async fn lone_node_is_compared_with_its_last_release() {
     cluster.stop("n1").await;
     is_next.store(true, SeqCst);
     let refusal = add_with_override(&mut cluster, "n1").await;
-    assert!(refusal.contains("version 2 could not be rolled back to version 1"), "{refusal}");
+    assert!(refusal.contains("version 2 cannot be rolled back to version 1"), "{refusal}");
     cluster.stop("n1").await;
     cluster.set("cluster.allow_incompatible", "[]");
     cluster.restart("n1").await;
@@ -234,12 +240,12 @@ async fn rebuild_without_a_new_version_number_is_refused_only_for_a_rename() {
     cluster.stop("n1").await;
     build.store(3, SeqCst);
     let refusal = refusal_of(&mut cluster, "n1").await;
-    assert!(refusal.contains("loses `note` and gains `remark`"), "{refusal}");
+    assert!(refusal.contains("field `note` was removed from `state[]` and `remark` was added"), "{refusal}");
 }
 
 /// INV-18.
 #[tokio::test(flavor = "multi_thread")]
-async fn trial_finds_a_new_field_that_the_schema_does_not_show() {
+async fn state_check_detects_flattened_field() {
     #[derive(Clone, Default, Serialize, Deserialize)]
     struct Flat<T> {
         #[serde(flatten)]
@@ -248,10 +254,10 @@ async fn trial_finds_a_new_field_that_the_schema_does_not_show() {
     let mut cluster = start(nodes(1), counter::<Flat<Line>>, |_| counter::<Flat<LineWithNote>>()).await;
     cluster.add("next").await;
     let reason = unready(&cluster, "next", "counter").await;
-    assert!(reason.contains("only one version would keep `state.note`"), "{reason}");
+    assert!(reason.contains("field `state.note` would be lost"), "{reason}");
 }
 
-/// Starts a module of entities with the state `i64`, and adds to one of them.
+/// Starts a module with `i64` entities and creates one entity.
 async fn with_an_entity(setup: Setup, first: fn() -> Module, next: fn(&str) -> Module) -> TestCluster {
     let cluster = start(setup, move || first().sharded(Shards::new(4)), next).await;
     let step = Step { key: "ada".to_owned(), amount: 1000, ..Step::default() };
@@ -273,7 +279,7 @@ async fn node_that_cannot_read_one_entity_is_not_ready() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
-    let rig = Arc::new(Rig::default());
+    let rig = Arc::new(CounterControls::default());
     let app = move |node: &str| match node {
         "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
         _ => App::new("shop", "1").add(keyed::counter(&rig, |it| it).durable()),
@@ -289,12 +295,12 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
         let troubles = &module(view, "counter")?.runtime_problems;
         troubles.iter().any(|it| it.contains("expected a string")).then_some(()).ok_or(format!("{troubles:?}"))
     };
-    cluster.wait_until_at("n1", "the trial of the next owner's state", reason).await;
+    cluster.wait_until_at("n1", "the state check against the next owner", reason).await;
     assert_eq!(readiness(&cluster, "changed").await.0, 503);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
+async fn type_change_is_detected_in_evicted_entities() {
     fn next(node: &str) -> Module {
         if node == "same" { counter::<i64>() } else { counter::<String>() }.durable().sharded(Shards::new(4))
     }
@@ -302,7 +308,7 @@ async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
         keyed::counter(&Arc::default(), |it| it.idle_timeout(Duration::from_millis(1))).durable()
     }
     let mut cluster = with_an_entity(nodes(1).set("store.url", "sqlite:{dir}/store.db"), sleepy, next).await;
-    until("the entity to leave memory", async || {
+    until("the entity to be evicted", async || {
         let top = cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 1 }).await.unwrap();
         top.get_ref().shards.iter().all(|shard| shard.entities == 0).then_some(()).ok_or(format!("{top:?}"))
     })
@@ -313,7 +319,7 @@ async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
     assert!(reason.contains("expected a string"), "{reason}");
 }
 
-/// Starts `n1`. Module `counter` is durable on a node for which `is_durable` holds when it starts.
+/// Starts `n1`. The `counter` module is durable on nodes for which `is_durable` returns `true` at startup.
 async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send + Sync + 'static) -> TestCluster {
     let app = move |node: &str| {
         let counter = keyed::counter(&Arc::default(), |it| it);
@@ -322,7 +328,7 @@ async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send +
     setup.set("store.url", "sqlite:{dir}/store.db").start_each(app).await
 }
 
-/// Adds to the counter of Ada, and returns what it had before.
+/// Adds 7 to Ada's counter and returns the previous value.
 async fn add_seven(cluster: &TestCluster, node: &str) -> Result<i64, Status> {
     let step = Step { key: "ada".to_owned(), amount: 7, ..Step::default() };
     Ok(cluster.handle::<CounterHandle>(node).add(step).await?.get_ref().value)
@@ -331,7 +337,7 @@ async fn add_seven(cluster: &TestCluster, node: &str) -> Result<i64, Status> {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
     let setup = nodes(1).set("cluster.max_voters", "1").set_on("n1", "cluster.max_call_wait", "200ms");
-    // The stop waits half of this time for a node that takes the module.
+    // Shutdown waits up to half of this timeout for another node to take over the module.
     let setup = setup.set_on("durable", "node.stop_timeout", "2s");
     let mut cluster = partly_durable(setup, |node| node == "durable").await;
     add_seven(&cluster, "n1").await.unwrap();
@@ -339,17 +345,21 @@ async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
     assert!(refusal.contains("moves the state into the store") && refusal.contains("[\"durable:counter:"), "{refusal}");
     cluster.move_module("counter", "durable").await;
     let refusal = cluster.start_move("counter", "n1").await.unwrap_err();
-    assert!(refusal.message().contains("the module is not durable in its version"), "{refusal}");
+    assert!(refusal.message().contains("version of the module is not durable"), "{refusal}");
 
     cluster.stop("durable").await;
-    assert_eq!(add_seven(&cluster, "n1").await.unwrap_err().code(), Code::Unavailable, "it must not begin empty");
-    assert!(why(&cluster, "counter").await.contains("would not see its state in the store"));
+    assert_eq!(
+        add_seven(&cluster, "n1").await.unwrap_err().code(),
+        Code::Unavailable,
+        "the module must not start empty"
+    );
+    assert!(why(&cluster, "counter").await.contains("would ignore the state in the store"));
     cluster.restart("durable").await;
     assert_eq!(add_seven(&cluster, "durable").await.unwrap(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
+async fn abandoning_stored_state_requires_override() {
     let is_durable = Arc::new(AtomicBool::new(true));
     let version = Arc::clone(&is_durable);
     let mut cluster = partly_durable(nodes(1), move |_| version.load(SeqCst)).await;
@@ -358,10 +368,10 @@ async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
 
     is_durable.store(false, SeqCst);
     let refusal = add_with_override(&mut cluster, "n1").await;
-    assert!(refusal.contains("module `counter` has its state in the store"), "{refusal}");
+    assert!(refusal.contains("module `counter` has state in the store"), "{refusal}");
     assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 0);
 
-    // The override stays in the settings, and does not cover a second time.
+    // The override is still configured, but it only applies once.
     cluster.stop("n1").await;
     is_durable.store(true, SeqCst);
     cluster.restart("n1").await;
@@ -369,10 +379,10 @@ async fn lone_node_gives_up_a_state_in_the_store_only_if_it_is_forced() {
     cluster.stop("n1").await;
     is_durable.store(false, SeqCst);
     let refusal = refusal_of(&mut cluster, "n1").await;
-    assert!(refusal.contains("module `counter` has its state in the store"), "{refusal}");
+    assert!(refusal.contains("module `counter` has state in the store"), "{refusal}");
 }
 
-/// Lets a lone node with a checkpointed counter add seven, and start again with what `next` makes of the counter.
+/// Adds 7 to a checkpointed counter on a single node, then restarts the node with the module transformed by `next`.
 async fn after_checkpoints(setup: Setup, next: impl Fn(Module) -> Module + Send + Sync + 'static) -> TestCluster {
     let is_next = AtomicBool::new(false);
     let app = move || {
@@ -390,7 +400,7 @@ async fn after_checkpoints(setup: Setup, next: impl Fn(Module) -> Module + Send 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn durable_version_takes_the_checkpoints_into_the_store_once() {
+async fn durable_version_imports_checkpoints_once() {
     for setup in [nodes(1), nodes(1).set("checkpoints.url", "file://{dir}/checkpoints")] {
         let mut cluster = after_checkpoints(setup, Module::durable).await;
         assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 7);
@@ -426,13 +436,17 @@ async fn checkpoint_from_before_the_store_is_not_read_after_a_forced_rollback() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn checkpoint_of_another_shape_waits_for_a_durable_version_that_reads_it() {
-    let is_mended = AtomicBool::new(false);
-    let next = move |same: Module| if is_mended.swap(true, SeqCst) { same } else { counter::<String>() }.durable();
+async fn unreadable_checkpoint_is_retained() {
+    let is_fixed = AtomicBool::new(false);
+    let next = move |same: Module| if is_fixed.swap(true, SeqCst) { same } else { counter::<String>() }.durable();
     let mut cluster = after_checkpoints(nodes(1), next).await;
     let reason = |view: &Cluster| {
         let troubles = &module(view, "counter")?.runtime_problems;
-        troubles.iter().any(|it| it.contains(r#"can't read entity "ada""#)).then_some(()).ok_or(format!("{troubles:?}"))
+        troubles
+            .iter()
+            .any(|it| it.contains(r#"failed to decode entity "ada""#))
+            .then_some(())
+            .ok_or(format!("{troubles:?}"))
     };
     cluster.wait_until_at("n1", "the failure of the shard", reason).await;
 
@@ -446,5 +460,5 @@ async fn version_that_reads_no_checkpoints_reports_the_loss() {
     let cluster = after_checkpoints(nodes(1), |counter| counter).await;
     assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 0);
     let lost = module(&cluster.view_at("n1").await, "counter").unwrap().state_loss.clone().unwrap().text;
-    assert!(lost.contains("its version on n1 does not read checkpoints"), "{lost}");
+    assert!(lost.contains("the version running on n1 does not read checkpoints"), "{lost}");
 }

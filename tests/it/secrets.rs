@@ -1,4 +1,5 @@
-//! What is shown to a node is in none of its logs. Alone in its process, which has one log.
+//! Tests that credentials never appear in a node's log. This test installs a global subscriber, so it needs its own
+//! process.
 
 use std::{fs, sync::Arc};
 
@@ -14,7 +15,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operator_token_never_appears_in_the_log() {
-    // All that the node says, and all that the libraries under it do.
+    // Capture debug output from both the node and its dependencies.
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
     let log = Arc::new(fs::File::create(path("log")).unwrap());
@@ -44,9 +45,9 @@ async fn operator_token_never_appears_in_the_log() {
     assert_eq!(client.clone().remove_node(request).await.unwrap_err().code(), Code::PermissionDenied);
 
     let log = fs::read_to_string(path("log")).unwrap();
-    assert!(log.contains("no operator of this node") && log.contains("`ci` has scope `operate`"), "{log}");
+    assert!(log.contains("unknown operator token") && log.contains("`ci` has scope `operate`"), "{log}");
     let digits = |token: &Token| token.secret().split_off(PREFIX.len());
     for secret in [PREFIX, &digits(&known), &digits(&unknown)] {
-        assert!(!log.contains(secret), "a token is in the log: {log}");
+        assert!(!log.contains(secret), "a token leaked into the log: {log}");
     }
 }

@@ -1,4 +1,4 @@
-//! Sharded modules: how calls find their shard, how shards move and split, and the entities in them.
+//! Tests sharded modules: routing, moves, splits and entities.
 
 mod activations;
 mod clocks;
@@ -32,7 +32,7 @@ use outpost_testkit::{until, within};
 use outpost_tests::{
     cluster::{Setup, TestCluster, module, nodes},
     keyed::{
-        Rig, Tune, counter,
+        CounterControls, Tune, counter,
         v1::{CounterHandle, Later, Step},
     },
     linear::{Deed, MAX_OPERATIONS, Operation, is_linearizable},
@@ -41,38 +41,38 @@ use rusqlite::OptionalExtension as _;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use tonic::{Code, Status};
 
-/// The declarations of a test's module.
+/// A function that customizes a module's registration.
 type Register = fn(Module) -> Module;
 
-/// The default settings of entities.
+/// Leaves the entity settings at their defaults.
 const PLAIN: Tune = |it| it;
 
 fn app(module: Module) -> App {
     App::new("keyed", "1.0.0").add(module)
 }
 
-/// Returns nodes that spread their shards.
+/// Returns a cluster setup with shard rebalancing enabled.
 fn balanced(count: usize) -> Setup {
     nodes(count).voters(1).set("cluster.max_rebalance_moves", "2")
 }
 
-/// Returns nodes that share a SQLite store.
+/// Returns a cluster setup with a shared SQLite store.
 fn with_store(count: usize) -> Setup {
     nodes(count).set("store.url", "sqlite:{dir}/store.db")
 }
 
-/// Opens the store of a cluster that [`with_store`] has set up.
+/// Opens the store of a cluster created by [`with_store`].
 fn database(cluster: &TestCluster) -> rusqlite::Connection {
     rusqlite::Connection::open(cluster.dir().join("store.db")).unwrap()
 }
 
-/// Returns the value that the store has for a counter.
+/// Returns a counter's value in the store.
 fn stored(cluster: &TestCluster, key: &str) -> Option<i64> {
     let query = "SELECT CAST(state AS INTEGER) FROM outpost_entities WHERE key = ?1";
     database(cluster).query_row(query, [key.as_bytes()], |row| row.get(0)).optional().unwrap()
 }
 
-/// Makes the store refuse each entity whose row `NEW` meets an SQL condition.
+/// Makes the store reject any entity whose `NEW` row matches an SQL condition.
 fn refuse_saves(cluster: &TestCluster, condition: &str) {
     let trigger = format!(
         "CREATE TRIGGER refusal BEFORE INSERT ON outpost_entities WHEN {condition}
@@ -85,8 +85,12 @@ fn accept_saves(cluster: &TestCluster) {
     database(cluster).execute_batch("DROP TRIGGER refusal").unwrap();
 }
 
-/// Waits until the first deliveries of a module satisfy `fact`.
-async fn listed(cluster: &TestCluster, module: &str, fact: impl Fn(&DeliveriesResponse) -> bool) -> DeliveriesResponse {
+/// Waits until the first page of a module's deliveries satisfies `fact`.
+async fn wait_for_deliveries(
+    cluster: &TestCluster,
+    module: &str,
+    fact: impl Fn(&DeliveriesResponse) -> bool,
+) -> DeliveriesResponse {
     until("a list of deliveries", async || {
         let request = DeliveriesRequest { module: module.to_owned(), limit: 9, ..DeliveriesRequest::default() };
         let list = cluster.any_admin().deliveries(request).await.unwrap().into_inner();
@@ -95,7 +99,7 @@ async fn listed(cluster: &TestCluster, module: &str, fact: impl Fn(&DeliveriesRe
     .await
 }
 
-/// Retries or discards deliveries of a module, and returns their number.
+/// Retries or discards a module's deliveries, and returns how many were affected.
 async fn change_deliveries(cluster: &TestCluster, module: &str, action: Action, filter: DeliveryFilter) -> u64 {
     let request = ChangeDeliveriesRequest {
         module: module.to_owned(),
@@ -108,18 +112,18 @@ async fn change_deliveries(cluster: &TestCluster, module: &str, action: Action, 
     response.count
 }
 
-/// Starts nodes with module `counter`, and returns a handle at the first one.
-async fn start(setup: Setup, tune: Tune, register: Register) -> (TestCluster, CounterHandle, Arc<Rig>) {
-    let rig = Arc::new(Rig::default());
+/// Starts a cluster with the `counter` module, and returns a handle on the first node.
+async fn start(setup: Setup, tune: Tune, register: Register) -> (TestCluster, CounterHandle, Arc<CounterControls>) {
+    let rig = Arc::new(CounterControls::default());
     let shared = Arc::clone(&rig);
     let cluster = setup.start(move || app(register(counter(&shared, tune)))).await;
-    at_rest(&cluster, "counter", |_| true).await;
+    wait_serving(&cluster, "counter", |_| true).await;
     let handle = cluster.handle("n1");
     (cluster, handle, rig)
 }
 
-/// Waits until each node sees all shards of a module serve, and `fact` holds.
-async fn at_rest(cluster: &TestCluster, name: &str, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
+/// Waits until every node reports that all of the module's shards are serving and `fact` holds.
+async fn wait_serving(cluster: &TestCluster, name: &str, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
     let mut seen = ClusterModule::default();
     for node in cluster.node_names() {
         let look = |view: &_| {
@@ -127,7 +131,7 @@ async fn at_rest(cluster: &TestCluster, name: &str, fact: impl Fn(&ClusterModule
                 if it.state == "serving" && fact(&it) { Ok(it) } else { Err(format!("{} {:?}", it.state, shares(&it))) }
             })
         };
-        seen = cluster.wait_until_at(&node, "shards at rest", look).await;
+        seen = cluster.wait_until_at(&node, "all shards to be serving", look).await;
     }
     seen
 }
@@ -151,12 +155,12 @@ fn with_id(step: Step, id: &str) -> tonic::Request<Step> {
     request
 }
 
-/// Waits until `status` shows a problem of the counters with this text.
-async fn shown(cluster: &TestCluster, part: &str) {
+/// Waits until the cluster status reports a `counter` problem containing `part`.
+async fn wait_for_problem(cluster: &TestCluster, part: &str) {
     shown_for(cluster, "counter", part).await;
 }
 
-/// Waits until `status` shows a problem of a module with this text.
+/// Waits until the cluster status reports a problem containing `part` for the given module.
 pub(crate) async fn shown_for(cluster: &TestCluster, name: &str, part: &str) {
     cluster
         .wait_until(part, |view| {
@@ -180,13 +184,13 @@ async fn evicted_to(cluster: &TestCluster, count: u64) {
     .await;
 }
 
-/// Waits until `status` shows no problem of the counters.
+/// Waits until the cluster status reports no problems for `counter`.
 async fn healthy(cluster: &TestCluster) {
-    at_rest(cluster, "counter", |it| it.runtime_problems.is_empty()).await;
+    wait_serving(cluster, "counter", |it| it.runtime_problems.is_empty()).await;
 }
 
-/// Returns the outcome and the reason of an error: `not-executed entity-busy`.
-fn told(status: &Status) -> String {
+/// Returns an error's outcome and reason, such as `not-executed entity-busy`.
+fn outcome_and_reason(status: &Status) -> String {
     let value = |key| status.metadata().get(key).map_or("-", |value| value.to_str().unwrap());
     format!("{} {}", value("outpost-outcome"), value("outpost-reason"))
 }
@@ -210,16 +214,18 @@ fn refused<T: std::fmt::Debug>(response: Result<T, Status>, code: Code, part: &s
     assert!(status.code() == code && status.message().contains(part), "{status}");
 }
 
-/// Callers that add to counters and read them, and note each call.
+/// A load generator that increments and reads counters, and records every call.
 struct Load {
-    /// The number of calls so far; `None` ends the callers.
+    /// The number of calls so far, or `None` to stop the callers.
     calls: watch::Sender<Option<usize>>,
     callers: JoinSet<Vec<(usize, Operation)>>,
 }
 
 impl Load {
-    /// Starts callers at some nodes. Four calls in a row have the same key, so they overlap. Each of the `keys` comes up
-    /// again and again, and is replaced before its history is too long to check.
+    /// Starts callers on the given nodes.
+    ///
+    /// Four consecutive calls share a key so that they overlap. Keys are reused in rotation, and are replaced before
+    /// their history becomes too long to check.
     fn on(cluster: &TestCluster, nodes: &[&str], keys: usize) -> Self {
         let calls = watch::Sender::new(Some(0));
         let mut callers = JoinSet::new();
@@ -277,19 +283,19 @@ impl Load {
 
 async fn drain(cluster: &TestCluster, node: &str) {
     cluster.any_admin().drain(DrainRequest { node: node.to_owned(), ..DrainRequest::default() }).await.unwrap();
-    at_rest(cluster, "counter", |it| it.shards_on(node).count() == 0).await;
+    wait_serving(cluster, "counter", |it| it.shards_on(node).count() == 0).await;
 }
 
 /// INV-2, INV-3 and INV-6 for shards.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
+async fn rebalance_and_drain_use_few_log_entries() {
     let (mut cluster, counters, _) = start(balanced(1), PLAIN, |it| it.sharded(Shards::default())).await;
-    assert!(cluster.view_at("n1").await.index < 20, "256 shards take a few entries");
+    assert!(cluster.view_at("n1").await.index < 20, "256 shards should need only a few log entries");
     let load = Load::on(&cluster, &["n1"], 300);
     load.more(1200).await;
     cluster.add("n2").await;
-    at_rest(&cluster, "counter", |it| shares(it).len() == 2 && shares(it)[1] >= 100).await;
+    wait_serving(&cluster, "counter", |it| shares(it).len() == 2 && shares(it)[1] >= 100).await;
     drain(&cluster, "n1").await;
     assert_eq!(load.check(&counters).await, 0);
     let entries = cluster.view_at("n1").await.index;
@@ -314,13 +320,13 @@ async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
     cluster.kill("n3");
     load.more(1000).await;
     let failed = load.check(&counters).await;
-    assert!(failed <= 12, "{failed} calls have failed, far more than were under way in the crash");
+    assert!(failed <= 12, "{failed} calls failed, far more than were in flight during the crash");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn top_names_the_busiest_key_and_its_shard() {
     let (cluster, counters, _) = start(balanced(2), PLAIN, |it| it.sharded(Shards::new(4))).await;
-    let shard = at_rest(&cluster, "counter", |_| true).await.shard_of("ada").name.clone();
+    let shard = wait_serving(&cluster, "counter", |_| true).await.shard_of("ada").name.clone();
     let calls = async {
         for other in 0.. {
             join_all(["ada", "ada", &format!("{other}")].map(|key| counters.add(add(key, 1)))).await;

@@ -1,4 +1,4 @@
-//! From modules and settings to a node that serves, or an error that says why not.
+//! Tests for node startup and the errors that prevent it.
 
 mod registrations;
 mod settings;
@@ -21,7 +21,7 @@ use outpost::{
 };
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    Obedient, app, ports, relay,
+    ScriptedService, app, ports, relay,
     scrape::probe,
     v1::{
         Answer, Ask, KindsHandle, RelayHandle,
@@ -41,31 +41,31 @@ use tonic_health::pb::{
     health_server::{Health, HealthServer},
 };
 
-/// Answers with its text, and counts calls.
+/// A service that responds with a fixed text and counts its calls.
 #[derive(Debug, Clone, Default)]
-struct Teller {
+struct Responder {
     text: String,
     calls: Arc<AtomicU64>,
 }
 
-impl Teller {
-    fn tell(&self) -> Result<Response<Answer>, Status> {
+impl Responder {
+    fn respond(&self) -> Result<Response<Answer>, Status> {
         let number = self.calls.fetch_add(1, Ordering::SeqCst) as i64 + 1;
         Ok(Response::new(Answer { text: self.text.clone(), number, ..Answer::default() }))
     }
 }
 
 #[tonic::async_trait]
-impl Relay for Teller {
+impl Relay for Responder {
     async fn unary(&self, _: Request<Ask>) -> Result<Response<Answer>, Status> {
-        self.tell()
+        self.respond()
     }
 }
 
 #[tonic::async_trait]
-impl Kinds for Teller {
+impl Kinds for Responder {
     async fn unary(&self, _: Request<Ask>) -> Result<Response<Answer>, Status> {
-        self.tell()
+        self.respond()
     }
 
     type ServerStreamStream = tokio_stream::Empty<Result<Answer, Status>>;
@@ -88,11 +88,11 @@ impl Kinds for Teller {
 type FactoryResult<S> = Result<S, BoxError>;
 
 async fn kinds() -> FactoryResult<KindsServer<impl Kinds>> {
-    Ok(KindsServer::new(Teller::default()))
+    Ok(KindsServer::new(Responder::default()))
 }
 
-async fn told() -> FactoryResult<RelayServer<impl Relay>> {
-    Ok(RelayServer::new(Teller::default()))
+async fn responder() -> FactoryResult<RelayServer<impl Relay>> {
+    Ok(RelayServer::new(Responder::default()))
 }
 
 async fn health() -> FactoryResult<HealthServer<impl Health>> {
@@ -104,7 +104,7 @@ fn program() -> App {
 }
 
 async fn start(app: App) -> Node {
-    within("the start", app.start(&ConfigSources::on_free_ports())).await.unwrap()
+    within("startup", app.start(&ConfigSources::on_free_ports())).await.unwrap()
 }
 
 async fn start_error(app: App) -> StartError {
@@ -112,14 +112,14 @@ async fn start_error(app: App) -> StartError {
 }
 
 async fn start_error_with(app: App, sources: ConfigSources) -> StartError {
-    within("the end of the start", app.start(&sources)).await.expect_err("it should not start")
+    within("startup to fail", app.start(&sources)).await.expect_err("startup should fail")
 }
 
 fn names(modules: &[ModuleName]) -> Vec<&str> {
     modules.iter().map(ModuleName::as_str).collect()
 }
 
-// Modules that do not fit together
+// Invalid programs
 
 async fn program_errors(app: App) -> Vec<ProgramError> {
     match start_error(app).await {
@@ -134,7 +134,7 @@ async fn service_registered_twice_is_refused() {
     let [ProgramError::DuplicateService { service, first, second }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((service.as_str(), first.as_str(), second.as_str()), ("kinds.v1.Kinds", "first", "second"));
 
-    let twice = async || Ok::<_, BoxError>(services(KindsServer::new(Teller::default())).and(kinds().await?));
+    let twice = async || Ok::<_, BoxError>(services(KindsServer::new(Responder::default())).and(kinds().await?));
     let errors = program_errors(program().module("greedy", twice)).await;
     let [ProgramError::DuplicateService { first, second, .. }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((first.as_str(), second.as_str()), ("greedy", "greedy"));
@@ -154,7 +154,7 @@ async fn unregistered_dependency_is_refused() {
 
 #[tokio::test]
 async fn duplicate_module_name_is_refused() {
-    let errors = program_errors(program().module("same", kinds).module("same", told)).await;
+    let errors = program_errors(program().module("same", kinds).module("same", responder)).await;
     let [ProgramError::DuplicateName(name)] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!(name.as_str(), "same");
 }
@@ -164,7 +164,7 @@ async fn duplicate_module_name_is_refused() {
 #[tokio::test]
 async fn a_factory_that_fails_is_named_with_its_causes() {
     #[derive(Debug, thiserror::Error)]
-    #[error("can't open the store")]
+    #[error("failed to open the store")]
     struct Store(#[source] std::io::Error);
 
     let factory = || async {
@@ -173,7 +173,7 @@ async fn a_factory_that_fails_is_named_with_its_causes() {
     };
     let error = start_error(program().module("broken", factory).module("relay", relay)).await;
     let StartError::Factory { module, error } = error else { panic!("{error:?}") };
-    assert_eq!((module.as_str(), error.as_str()), ("broken", "can't open the store: the disk is gone"));
+    assert_eq!((module.as_str(), error.as_str()), ("broken", "failed to open the store: the disk is gone"));
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn a_factory_that_panics_is_named() {
     }
 }
 
-/// The module `broken` keeps a program from starting, by a panic with this text.
+/// Asserts that startup fails because the module `broken` panicked with `text`.
 async fn assert_panicked(app: App, text: &str) {
     let error = start_error(app).await;
     let StartError::FactoryPanicked { module, message } = error else { panic!("{error:?}") };
@@ -208,36 +208,36 @@ async fn panic_in_state_default_or_error_display_is_reported() {
     struct Table(u32);
     impl Default for Table {
         fn default() -> Self {
-            panic!("there is no empty one")
+            panic!("panic in `default`")
         }
     }
     #[derive(Debug)]
-    struct Unspeakable;
-    impl std::fmt::Display for Unspeakable {
+    struct PanicsOnDisplay;
+    impl std::fmt::Display for PanicsOnDisplay {
         fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            panic!("it can't be said")
+            panic!("panic in `fmt`")
         }
     }
-    impl std::error::Error for Unspeakable {}
+    impl std::error::Error for PanicsOnDisplay {}
 
     let made = |_: State<SerdeState<Table>>| async { kinds().await };
-    let failed = || async { if true { Err(BoxError::from(Unspeakable)) } else { kinds().await } };
-    let state = "while it made its state: there is no empty one";
+    let failed = || async { if true { Err(BoxError::from(PanicsOnDisplay)) } else { kinds().await } };
+    let state = "failed to create the initial state: panic in `default`";
     assert_panicked(program().module("broken", made).module("relay", relay), state).await;
-    assert_panicked(program().module("broken", failed).module("relay", relay), "it can't be said").await;
+    assert_panicked(program().module("broken", failed).module("relay", relay), "panic in `fmt`").await;
 }
 
 #[test]
 fn handover_timeout_must_exceed_seal_timeout() {
     let text = config_error(&flag("cluster.seal_timeout", "\"5s\""));
-    assert_says(&text, &["cluster.handover_timeout", "must be longer than `cluster.seal_timeout`"]);
+    assert_contains_all(&text, &["cluster.handover_timeout", "must be longer than `cluster.seal_timeout`"]);
 }
 
 #[tokio::test]
 async fn start_timeout_names_the_hanging_factory() {
     let waits = |kinds: KindsHandle| async move {
         kinds.unary(Ask::default()).await?;
-        told().await
+        responder().await
     };
     let hangs = || async {
         std::future::pending::<()>().await;
@@ -249,8 +249,8 @@ async fn start_timeout_names_the_hanging_factory() {
     ] {
         let error = start_error_with(app, ConfigSources::on_free_ports().set("node.start_timeout", "200ms")).await;
         let StartError::FactoryTimeout { module, awaited_by, .. } = &error else { panic!("{error:?}") };
-        assert_eq!((module.as_str(), names(awaited_by)), ("hangs", vec!["waits"]), "not who only waits for it");
-        assert_says(&error.to_string(), &["`hangs`", "200ms", "node.start_timeout"]);
+        assert_eq!((module.as_str(), names(awaited_by)), ("hangs", vec!["waits"]), "the error should blame `hangs`");
+        assert_contains_all(&error.to_string(), &["`hangs`", "200ms", "node.start_timeout"]);
     }
 }
 
@@ -262,15 +262,15 @@ async fn factories_that_call_each_other_are_named() {
     }
     async fn calls_kinds(kinds: KindsHandle) -> FactoryResult<RelayServer<impl Relay>> {
         kinds.unary(Ask::default()).await?;
-        told().await
+        responder().await
     }
     async fn calls_kinds_by_channel(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         KindsClient::new(context.channel()).unary(Ask::default()).await?;
-        told().await
+        responder().await
     }
     async fn swallows_the_error(kinds: KindsHandle) -> FactoryResult<RelayServer<impl Relay>> {
         let _ = kinds.unary(Ask::default()).await;
-        told().await
+        responder().await
     }
     for app in [
         program().module("one", calls_relay).module("two", calls_kinds),
@@ -286,14 +286,14 @@ async fn factories_that_call_each_other_are_named() {
 }
 
 #[tokio::test]
-async fn three_factories_in_a_circle_are_named() {
+async fn cycle_of_three_factories_is_reported() {
     async fn first(relay: RelayHandle) -> FactoryResult<KindsServer<impl Kinds>> {
         relay.unary(Ask::default()).await?;
         kinds().await
     }
     async fn second(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         HealthClient::new(context.channel()).check(HealthCheckRequest::default()).await?;
-        told().await
+        responder().await
     }
     async fn third(kinds: KindsHandle) -> FactoryResult<HealthServer<impl Health>> {
         kinds.unary(Ask::default()).await?;
@@ -310,14 +310,14 @@ async fn three_factories_in_a_circle_are_named() {
     assert_eq!(cycle, ["a", "b", "c"]);
 }
 
-/// The module that is called is up, but asks back before it answers.
+/// The callee has already started, but calls back into the starting module before it responds.
 #[tokio::test]
 async fn factory_cycle_through_a_running_module_is_reported() {
-    /// Asks whoever asks.
-    struct AsksBack(RelayHandle);
+    /// A service that calls back into its caller.
+    struct CallsBack(RelayHandle);
 
     #[tonic::async_trait]
-    impl Health for AsksBack {
+    impl Health for CallsBack {
         async fn check(
             &self,
             _: Request<HealthCheckRequest>,
@@ -334,11 +334,11 @@ async fn factory_cycle_through_a_running_module_is_reported() {
     }
 
     async fn asked_back(relay: RelayHandle) -> FactoryResult<HealthServer<impl Health>> {
-        Ok(HealthServer::new(AsksBack(relay)))
+        Ok(HealthServer::new(CallsBack(relay)))
     }
     async fn asks(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         HealthClient::new(context.channel()).check(HealthCheckRequest::default()).await?;
-        told().await
+        responder().await
     }
     let error =
         start_error(program().module("asked-back", asked_back).add(Module::new("asks", asks).depends_on("asked-back")))
@@ -351,19 +351,19 @@ async fn factory_cycle_through_a_running_module_is_reported() {
 async fn a_factory_may_call_a_module_that_starts_later() {
     async fn calls(kinds: KindsHandle) -> FactoryResult<RelayServer<impl Relay>> {
         let text = kinds.unary(Ask { text: "early".to_owned(), ..Ask::default() }).await?.into_inner().text;
-        Ok(RelayServer::new(Teller { text, ..Teller::default() }))
+        Ok(RelayServer::new(Responder { text, ..Responder::default() }))
     }
     async fn calls_by_channel(context: Context) -> FactoryResult<RelayServer<impl Relay>> {
         let ask = Ask { text: "early".to_owned(), ..Ask::default() };
         let text = KindsClient::new(context.channel()).unary(ask).await?.into_inner().text;
-        Ok(RelayServer::new(Teller { text, ..Teller::default() }))
+        Ok(RelayServer::new(Responder { text, ..Responder::default() }))
     }
     for module in [Module::new("calls", calls), Module::new("calls", calls_by_channel).depends_on("late")] {
         let late = || async {
             for _ in 0..100 {
                 tokio::task::yield_now().await;
             }
-            Ok::<_, BoxError>(KindsServer::new(Obedient::default()))
+            Ok::<_, BoxError>(KindsServer::new(ScriptedService::default()))
         };
         let node = start(program().add(module).module("late", late)).await;
         let relay: RelayHandle = node.handle().unwrap();
@@ -374,7 +374,7 @@ async fn a_factory_may_call_a_module_that_starts_later() {
 #[tokio::test]
 async fn mutual_module_dependencies_are_allowed_and_reported() {
     async fn knows_relay(_: RelayHandle) -> FactoryResult<KindsServer<impl Kinds>> {
-        Ok(KindsServer::new(Obedient::default()))
+        Ok(KindsServer::new(ScriptedService::default()))
     }
     let node = start(program().module("kinds", knows_relay).module("relay", relay)).await;
     let described = node.describe();
@@ -384,7 +384,7 @@ async fn mutual_module_dependencies_are_allowed_and_reported() {
     relay.unary(Ask::default()).await.unwrap();
 }
 
-// What a module may be
+// Kinds of modules
 
 #[tokio::test]
 async fn third_party_service_runs_as_a_module_unchanged() {
@@ -414,7 +414,7 @@ async fn a_layer_around_a_server_sees_every_call() {
                 counted.fetch_add(1, Ordering::SeqCst);
                 request
             });
-            Ok::<_, BoxError>(layer.named_layer(KindsServer::new(Teller::default())))
+            Ok::<_, BoxError>(layer.named_layer(KindsServer::new(Responder::default())))
         }
     };
     let node =
@@ -432,7 +432,7 @@ async fn a_layer_around_a_server_sees_every_call() {
 #[tokio::test]
 async fn two_services_of_a_module_share_its_state() {
     let both = || async {
-        let shared = Arc::new(Teller::default());
+        let shared = Arc::new(Responder::default());
         Ok::<_, BoxError>(services(KindsServer::from_arc(Arc::clone(&shared))).and(RelayServer::from_arc(shared)))
     };
     let node = start(program().module("both", both)).await;
@@ -472,7 +472,7 @@ impl Default for Desk {
 
 async fn desk(config: Config<Desk>) -> FactoryResult<RelayServer<impl Relay>> {
     let text = format!("{} {} {}", config.greeting, config.seats, config.password.expose());
-    Ok(RelayServer::new(Teller { text, ..Teller::default() }))
+    Ok(RelayServer::new(Responder { text, ..Responder::default() }))
 }
 
 fn with_desk() -> App {
@@ -500,7 +500,7 @@ fn variable(name: &str, value: &str) -> ConfigSources {
     ConfigSources { environment: vec![(name.to_owned(), value.to_owned())], ..ConfigSources::on_free_ports() }
 }
 
-/// A configuration file that goes with the value.
+/// A temporary configuration file that is deleted on drop.
 struct File(PathBuf);
 
 impl File {
@@ -528,9 +528,9 @@ impl Drop for File {
 }
 
 #[track_caller]
-fn assert_says(text: &str, parts: &[&str]) {
+fn assert_contains_all(text: &str, parts: &[&str]) {
     for part in parts {
-        assert!(text.contains(part), "`{part}` is not in: {text}");
+        assert!(text.contains(part), "`{part}` not found in: {text}");
     }
 }
 
@@ -542,7 +542,7 @@ async fn an_address_that_is_taken_is_named() {
     let address = taken.local_addr().unwrap().to_string();
     for wanted in ["ingress.listen", "admin.listen"] {
         let error = start_error_with(with_desk(), flag(wanted, &address)).await;
-        assert_says(&error.to_string(), &[&address, wanted, "choose another port"]);
+        assert_contains_all(&error.to_string(), &[&address, wanted, "choose another port"]);
         let StartError::Listen { key, error, .. } = error else { panic!("{error:?}") };
         assert_eq!((key, error.kind()), (wanted, std::io::ErrorKind::AddrInUse));
     }
@@ -552,41 +552,42 @@ async fn an_address_that_is_taken_is_named() {
 async fn allow_plaintext_needs_an_explicit_setting() {
     for address in ["0.0.0.0:0", "[::]:0"] {
         let text = config_error(&flag("ingress.listen", address));
-        assert_says(&text, &["`ingress.listen", "ingress.tls.certificate", "ingress.allow_plaintext"]);
+        assert_contains_all(&text, &["`ingress.listen", "ingress.tls.certificate", "ingress.allow_plaintext"]);
         let text = config_error(&flag("admin.listen", address));
-        assert_says(&text, &["`admin.listen", "loopback"]);
+        assert_contains_all(&text, &["`admin.listen", "loopback"]);
     }
     let accepted = flag("ingress.listen", "0.0.0.0:0").set("ingress.allow_plaintext", "true");
     let node = with_desk().start(&accepted).await.unwrap();
     assert!(node.ingress_address().ip().is_unspecified());
 }
 
-// Tasks of modules
+// Module tasks
 
-/// Tells of its end.
-struct AtEnd(Arc<AtomicUsize>);
+/// A guard that increments a counter when dropped.
+struct DropCounter(Arc<AtomicUsize>);
 
-impl Drop for AtEnd {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-/// The behaviour of a task when its module ends.
+/// How a task reacts when its module stops.
 #[derive(Debug, Clone, Copy)]
 enum Task {
-    /// Knows nothing of it.
+    /// Never checks whether the module is stopping.
     Plain,
+    /// Waits for the stop signal and then returns.
     Ends,
-    /// Has waited for the end, and goes on.
+    /// Waits for the stop signal but keeps running.
     Overstays,
 }
 
-/// A module with a task.
+/// Returns a program with one module that spawns `task`.
 fn with_task(task: Task, ended: &Arc<AtomicUsize>) -> App {
     let ended = Arc::clone(ended);
     let factory = move |context: Context| {
-        let at_end = AtEnd(Arc::clone(&ended));
+        let at_end = DropCounter(Arc::clone(&ended));
         async move {
             let stopping = context.clone();
             context.spawn("waits", async move {
@@ -606,14 +607,14 @@ fn with_task(task: Task, ended: &Arc<AtomicUsize>) -> App {
 
 #[tokio::test]
 async fn a_stop_ends_the_tasks_of_modules() {
-    // The first two are not waited for until the test gives up.
+    // The first two cases use a long timeout, so the test would time out if shutdown waited for them.
     for (task, limit, tasks_aborted) in [(Task::Plain, "60s", 0), (Task::Ends, "60s", 0), (Task::Overstays, "200ms", 1)]
     {
         let ended = Arc::new(AtomicUsize::new(0));
         let sources = flag("node.stop_timeout", limit);
         let node = with_task(task, &ended).start(&sources).await.unwrap();
         assert_eq!(ended.load(Ordering::SeqCst), 0);
-        let stopped = within("the stop", node.stop()).await;
+        let stopped = within("shutdown", node.stop()).await;
         assert_eq!(stopped, StopReport { tasks_aborted, ..StopReport::default() }, "{task:?}");
         assert_eq!(ended.load(Ordering::SeqCst), 1, "{task:?}");
     }
@@ -624,7 +625,7 @@ async fn dropping_a_node_ends_the_tasks_of_modules() {
     let ended = Arc::new(AtomicUsize::new(0));
     let node = start(with_task(Task::Plain, &ended)).await;
     drop(node);
-    until("the task's end", async || match ended.load(Ordering::SeqCst) {
+    until("the task to be dropped", async || match ended.load(Ordering::SeqCst) {
         1 => Ok(()),
         count => Err(format!("{count} ended")),
     })
@@ -634,8 +635,8 @@ async fn dropping_a_node_ends_the_tasks_of_modules() {
 #[tokio::test]
 async fn a_start_that_fails_ends_the_tasks_of_modules() {
     let ended = Arc::new(AtomicUsize::new(0));
-    let broken = || async { if true { Err(BoxError::from("broken")) } else { told().await } };
-    // The failure waits for the task.
+    let broken = || async { if true { Err(BoxError::from("broken")) } else { responder().await } };
+    // Delay the failure so that the task has been spawned.
     let late = Arc::new(Notify::new());
     let after = Arc::clone(&late);
     let app = with_task(Task::Ends, &ended).module("broken", move || {
@@ -648,7 +649,7 @@ async fn a_start_that_fails_ends_the_tasks_of_modules() {
     late.notify_one();
     let error = start_error(app).await;
     assert!(matches!(error, StartError::Factory { .. }), "{error:?}");
-    until("the task's end", async || match ended.load(Ordering::SeqCst) {
+    until("the task to be dropped", async || match ended.load(Ordering::SeqCst) {
         1 => Ok(()),
         count => Err(format!("{count} ended")),
     })
@@ -660,7 +661,7 @@ async fn a_task_that_panics_ends_nothing_else() {
     let panicked = Arc::new(AtomicUsize::new(0));
     let at_end = Arc::clone(&panicked);
     let factory = move |context: Context| {
-        let at_end = AtEnd(Arc::clone(&at_end));
+        let at_end = DropCounter(Arc::clone(&at_end));
         async move {
             context.spawn("panics", async move {
                 let _at_end = at_end;
@@ -677,13 +678,13 @@ async fn a_task_that_panics_ends_nothing_else() {
     })
     .await;
     let relay: RelayHandle = node.handle().unwrap();
-    relay.unary(Ask::default()).await.expect("the module serves on");
-    assert_eq!(within("the stop", node.stop()).await, StopReport::default());
+    relay.unary(Ask::default()).await.expect("the module should keep serving");
+    assert_eq!(within("shutdown", node.stop()).await, StopReport::default());
 }
 
 #[tokio::test]
 async fn handles_of_a_stopped_node_report_unavailable() {
-    let node = start(app(Obedient::default())).await;
+    let node = start(app(ScriptedService::default())).await;
     let handle: KindsHandle = node.handle().unwrap();
     let channel = node.channel();
     node.stop().await;
@@ -697,26 +698,26 @@ async fn handles_of_a_stopped_node_report_unavailable() {
 }
 
 #[tokio::test]
-async fn health_probes_tell_liveness_and_readiness() {
+async fn health_probes_report_liveness_and_readiness() {
     let at = ports::reserve();
     let waiting = ConfigSources::on_free_ports().set("health.listen", &at.to_string());
-    // Two of the three are never there.
+    // The other two voters never start, so the node cannot join.
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
-    let node = app(Obedient::default());
+    let node = app(ScriptedService::default());
     tokio::select! {
-        started = node.start(&waiting) => panic!("it has no cluster: {started:?}"),
+        started = node.start(&waiting) => panic!("startup should block without a quorum: {started:?}"),
         () = async {
             let alive = async || match probe(at, "/livez").await {
                 Ok((200, _)) => Ok(()),
                 other => Err(format!("{other:?}")),
             };
-            until("the first answer", alive).await;
+            until("the liveness probe", alive).await;
             let (status, text) = probe(at, "/readyz").await.unwrap();
             assert_eq!((status, &*text), (503, "the node has not joined its cluster yet\n"));
         } => {}
     }
 
-    let node = app(Obedient::default())
+    let node = app(ScriptedService::default())
         .start(&ConfigSources::on_free_ports().set("health.listen", "127.0.0.1:0"))
         .await
         .unwrap();
@@ -730,10 +731,10 @@ async fn health_probes_tell_liveness_and_readiness() {
         other => Err(format!("{other:?}")),
     };
     let ask = async {
-        until("it to stop", unready).await;
-        assert_eq!(probe(at, "/livez").await.unwrap().0, 200, "a call is still under way");
+        until("readiness to fail", unready).await;
+        assert_eq!(probe(at, "/livez").await.unwrap().0, 200, "the node should be live while draining");
         drop((asks, open));
     };
-    let (stopped, ()) = within("the stop", async { tokio::join!(node.stop(), ask) }).await;
+    let (stopped, ()) = within("shutdown", async { tokio::join!(node.stop(), ask) }).await;
     assert_eq!(stopped, StopReport::default());
 }

@@ -1,4 +1,4 @@
-//! State that travels: whatever moves, drains or crashes, what was acknowledged is there, once.
+//! Tests that acknowledged writes are applied exactly once across moves, drains and crashes.
 
 use std::{
     net::SocketAddr,
@@ -14,7 +14,7 @@ use outpost_proto::admin::v1::{self as admin, AbortMoveRequest, CordonRequest, D
 use outpost_testkit::{until, within};
 use outpost_tests::{
     clients::was_not_read,
-    cluster::{TestCluster, connection, module, nodes, settled},
+    cluster::{TestCluster, connection, exclusive_host, module, nodes},
     service::Service,
     store::{
         self, PreCopied, Whole,
@@ -36,7 +36,7 @@ use tokio::{
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-/// Callers that append, each an entry of its own each time.
+/// Background callers that continuously append unique entries.
 #[derive(Debug)]
 struct Writers {
     tasks: JoinSet<()>,
@@ -52,12 +52,12 @@ struct WriteLog {
 }
 
 impl Writers {
-    /// By a stock client and by a handle of each node.
+    /// Starts two writers on each node, one using a tonic client and one using a handle.
     fn start(cluster: &TestCluster, nodes: &[String]) -> Self {
         Self::start_as("", cluster, nodes)
     }
 
-    /// The same, with names that no others have.
+    /// Like [`start`](Self::start), but prefixes entry IDs with `name` to keep them unique.
     fn start_as(name: &str, cluster: &TestCluster, nodes: &[String]) -> Self {
         let mut writers = Self { tasks: JoinSet::new(), stop: Arc::default(), written: Arc::default() };
         for node in nodes {
@@ -76,7 +76,8 @@ impl Writers {
             let mut client = client.clone();
             async move {
                 match client.append(request.clone()).await {
-                    // Its connection was told to end just then. Clients in other languages make such a call again.
+                    // The call raced with GOAWAY. gRPC clients in other languages retry this automatically, but tonic
+                    // does not.
                     Err(status) if was_not_read(&status) => client.append(request).await.map(drop),
                     response => response.map(drop),
                 }
@@ -95,7 +96,7 @@ impl Writers {
                 if *stop.lock().unwrap_or_else(PoisonError::into_inner) {
                     return;
                 }
-                // Calls in the same process may never wait; others should have their turn.
+                // Local calls may complete without yielding, so sleep to let other tasks run.
                 sleep(Duration::from_millis(1)).await;
                 let id = format!("{name} {number}");
                 let outcome = append(AppendRequest { id: id.clone(), take_ms: 0 }).await;
@@ -123,28 +124,28 @@ impl Writers {
 
     async fn stop(mut self) -> WriteLog {
         *self.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        while let Some(ended) = within("each writer to have its answer", self.tasks.join_next()).await {
-            ended.expect("a writer gave up");
+        while let Some(ended) = within("all writers to finish", self.tasks.join_next()).await {
+            ended.expect("writers should not panic");
         }
         std::mem::take(&mut *self.written.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl WriteLog {
-    /// INV-3: what was acknowledged is there; and nothing is there twice.
+    /// Asserts that every acknowledged entry is present and that no entry is duplicated (INV-3).
     async fn assert_kept(&self, cluster: &TestCluster, node: &str) {
         let handle: StoreHandle = cluster.handle(node);
-        let list = handle.list(ListRequest {}).await.expect("the list").into_inner();
+        let list = handle.list(ListRequest {}).await.expect("listing entries should succeed").into_inner();
         let repeated = list.repeated.len();
         assert_eq!(repeated, 0, "appended more than once: {:?}", list.repeated.iter().take(5).collect::<Vec<_>>());
         let there: std::collections::HashSet<&String> = list.ids.iter().collect();
         let lost: Vec<&String> = self.acknowledged.iter().filter(|id| !there.contains(id)).collect();
         assert!(lost.is_empty(), "{} of {} were lost: {:?}", lost.len(), self.acknowledged.len(), lost.first());
-        // What was told not to have run has not.
+        // Calls that were reported as not executed must have had no effect.
         for (id, status) in &self.failed {
             let outcome = status.metadata().get("outpost-outcome").map(|outcome| outcome.as_bytes().to_vec());
             let ran = outcome.as_deref() != Some(b"not-executed");
-            assert!(ran || !there.contains(id), "{id} has run, and was told not to have: {status:?}");
+            assert!(ran || !there.contains(id), "{id} was executed but reported as not executed: {status:?}");
         }
     }
 
@@ -207,7 +208,7 @@ async fn state_is_kept_while_no_node_can_serve_it() {
         [host] if host.node == home && host.error.contains("its database is down") => Ok(()),
         hosts => Err(format!("{hosts:?}")),
     };
-    cluster.wait_until("the state to come back to a node that may not serve it", rests).await;
+    cluster.wait_until("the state to return to the source, which fails to activate", rests).await;
     there.store(true, Ordering::SeqCst);
     assert_eq!(cluster.host_of("store").await, home);
     assert_eq!(handle.list(ListRequest {}).await.unwrap().into_inner().ids, ["one"]);
@@ -215,7 +216,7 @@ async fn state_is_kept_while_no_node_can_serve_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drain_moves_module_elsewhere_when_a_target_refuses() {
-    // Whoever is to have it first can't serve it.
+    // The first node that is chosen as the target fails to activate the module.
     let refuses: Arc<OnceLock<String>> = Arc::default();
     let drained = Arc::new(AtomicBool::new(false));
     let first = Arc::clone(&refuses);
@@ -235,13 +236,13 @@ async fn drain_moves_module_elsewhere_when_a_target_refuses() {
     drained.store(true, Ordering::SeqCst);
     let drain = DrainRequest { node: home.clone(), ..DrainRequest::default() };
     cluster.any_admin().drain(drain).await.unwrap();
-    let elsewhere = |view: &admin::Cluster| match settled(view, "store")? {
+    let elsewhere = |view: &admin::Cluster| match exclusive_host(view, "store")? {
         (host, _) if host != home => Ok(host),
         other => Err(format!("{other:?}")),
     };
     let host = cluster.wait_until("the module to leave", elsewhere).await;
     let refuses = refuses.get().unwrap();
-    assert!(*refuses != home && *refuses != host, "{refuses} was tried, and it is on {host}");
+    assert!(*refuses != home && *refuses != host, "failed on {refuses}, now on {host}");
     assert_eq!(handle.list(ListRequest {}).await.unwrap().into_inner().ids, ["one"]);
 }
 
@@ -252,7 +253,7 @@ async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
     let mut client = StoreClient::new(cluster.client("n2"));
     let append = |id: &str| AppendRequest { id: id.to_owned(), take_ms: 0 };
     client.append(append("one")).await.unwrap();
-    // By each way that a stream can take; its end says the same.
+    // Open a stream on every call path. They should all end with the same status.
     let mut ends = JoinSet::new();
     for node in cluster.node_names() {
         let mut client = StoreClient::new(cluster.client(&node));
@@ -273,7 +274,7 @@ async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
         assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown");
         assert_eq!(status.metadata().get("outpost-epoch").unwrap(), epoch.to_string().as_str(), "{status:?}");
     }
-    assert!(began.elapsed() < Duration::from_secs(2), "calls that do not wait for it are not held up by it");
+    assert!(began.elapsed() < Duration::from_secs(2), "open streams should not delay the move");
 
     client.append(append("two")).await.unwrap();
     let mut stream = client.follow(FollowRequest { after: 1 }).await.unwrap().into_inner();
@@ -281,7 +282,7 @@ async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn endless_call_is_cut_off_by_move_with_unknown_outcome() {
+async fn move_cancels_endless_call_with_unknown_outcome() {
     let cluster = nodes(2).set("cluster.seal_timeout", "200ms").start_each(store::app::<Whole>).await;
     cluster.host_of("store").await;
     let handles: Vec<StoreHandle> = vec![cluster.handle("n1"), cluster.handle("n2")];
@@ -293,7 +294,7 @@ async fn endless_call_is_cut_off_by_move_with_unknown_outcome() {
     let handle: StoreHandle = cluster.handle("n1");
     until("both calls to run", async || match handle.list(ListRequest {}).await.unwrap().into_inner().ids.len() {
         2 => Ok(()),
-        calls => Err(format!("{calls} run")),
+        calls => Err(format!("{calls} running")),
     })
     .await;
     cluster.move_module("store", "n2").await;
@@ -304,13 +305,13 @@ async fn endless_call_is_cut_off_by_move_with_unknown_outcome() {
     }
     let events = cluster.events("store").await;
     let moved = events.iter().find(|(kind, _)| kind == "moved").unwrap();
-    assert!(moved.1.ends_with(": 2 calls were cut off"), "{events:?}");
-    // They had run, before the state was written.
+    assert!(moved.1.ends_with(": 2 calls were cancelled"), "{events:?}");
+    // Both calls had already appended their entries when the state was transferred.
     let list = cluster.handle::<StoreHandle>("n2").list(ListRequest {}).await.unwrap().into_inner();
     assert_eq!(list.ids.len(), 2);
 }
 
-/// Asks `inner` once it may, which asks it back.
+/// A service that waits for `go` and then calls `inner`, which calls back into this service.
 struct Outer {
     inner: EverywhereHandle,
     inside: Arc<Notify>,
@@ -365,24 +366,25 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
     let mut call = JoinSet::new();
     let handle: RelayHandle = cluster.handle("n2");
     call.spawn(async move { handle.unary(Ask::default()).await });
-    within("the call to be inside", entered.notified()).await;
+    within("the call to start", entered.notified()).await;
     cluster.start_move("outer", "n2").await.unwrap();
     let stuck = |view: &admin::Cluster| match module(view, "outer")?.active_move.as_ref() {
         Some(movement) if movement.closed_ms > 0 && movement.calls > 0 => Ok(movement.waits_for.clone()),
         movement => Err(format!("{movement:?}")),
     };
-    assert_eq!(cluster.wait_until("the gate to be closed", stuck).await, "1 call to end on n1");
+    assert_eq!(cluster.wait_until("the gate to be closed", stuck).await, "1 call to finish on n1");
     may_go.notify_one();
-    let response = within("the answer", call.join_next()).await.unwrap().unwrap().unwrap();
+    let response = within("the response", call.join_next()).await.unwrap().unwrap().unwrap();
     assert_eq!(response.into_inner().text, "nested");
-    let mut told = Vec::new();
-    while told.last().is_none_or(|event: &admin::Event| event.kind != "moved" || event.module != "outer") {
-        told.push(within("an event", events.message()).await.unwrap().expect("events go on"));
+    let mut reported = Vec::new();
+    while reported.last().is_none_or(|event: &admin::Event| event.kind != "moved" || event.module != "outer") {
+        reported.push(within("an event", events.message()).await.unwrap().expect("the event stream should stay open"));
     }
-    assert!(!told.last().unwrap().text.contains("cut off"), "{told:#?}");
-    let waits =
-        |event: &admin::Event| event.kind == "move-sealed" && event.text.ends_with("waits for 1 call to end on n1");
-    assert!(told.iter().any(waits), "{told:#?}");
+    assert!(!reported.last().unwrap().text.contains("cancelled"), "{reported:#?}");
+    let waits = |event: &admin::Event| {
+        event.kind == "move-sealed" && event.text.ends_with("waiting for 1 call to finish on n1")
+    };
+    assert!(reported.iter().any(waits), "{reported:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -395,8 +397,8 @@ async fn drained_node_gives_up_all_modules_and_no_call_fails() {
         DrainRequest { node: home.clone(), author: "tester".into(), reason: "a new disk".into(), discard_state: false };
     cluster.any_admin().drain(request.clone()).await.unwrap();
     let emptied = |view: &admin::Cluster| {
-        let node = view.nodes.iter().find(|node| node.name == home).ok_or("it is not there")?;
-        let (host, _) = settled(view, "store")?;
+        let node = view.nodes.iter().find(|node| node.name == home).ok_or("node not found")?;
+        let (host, _) = exclusive_host(view, "store")?;
         match node.drained && node.state == "draining" && node.modules.is_empty() && host != home {
             true => Ok(()),
             false => Err(format!("{node:?}")),
@@ -428,7 +430,7 @@ async fn rolling_restart_fails_no_call() {
         let names = cluster.node_names().into_iter().filter(|name| name != but);
         names.map(|name| cluster.node(&name).ingress_address()).collect()
     };
-    // These know of no nodes: their connections go where it is, and stay there until the node ends them.
+    // These clients connect through a load balancer and stay on one node until it closes the connection.
     let service = Service::before(ready(&cluster, "")).await;
     let mut outside = Writers::start_as("outside", &cluster, &[]);
     for number in 0..6 {
@@ -445,7 +447,7 @@ async fn rolling_restart_fails_no_call() {
         assert_eq!((stopped.calls_cancelled, stopped.tasks_aborted), (0, 0), "{going}");
         writers.more(50).await;
         cluster.restart(going).await;
-        assert_eq!(cluster.view_at(going).await.voters.len(), 3, "{going} votes as soon as it is ready");
+        assert_eq!(cluster.view_at(going).await.voters.len(), 3, "{going} should be a voter once it is ready");
         cluster.host_of("store").await;
         service.leads_to(ready(&cluster, ""));
         written.push(writers.stop().await);
@@ -458,7 +460,7 @@ async fn rolling_restart_fails_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn source_serves_on_when_the_target_of_a_move_dies() {
+async fn source_keeps_serving_when_move_target_dies() {
     let mut cluster = nodes(3).voters(3).start_each(store::app::<Whole>).await;
     let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
@@ -473,15 +475,15 @@ async fn source_serves_on_when_the_target_of_a_move_dies() {
     };
     cluster.wait_until_at(&home, "the gate to be closed", sealed).await;
     cluster.kill(&others[0]);
-    let back = |view: &admin::Cluster| match settled(view, "store")? {
+    let back = |view: &admin::Cluster| match exclusive_host(view, "store")? {
         (host, _) if host == home && module(view, "store")?.active_move.is_none() => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    cluster.wait_until_at(&home, "the source to go on", back).await;
+    cluster.wait_until_at(&home, "the source to resume", back).await;
     writers.more(50).await;
     let written = writers.stop().await;
     written.assert_kept(&cluster, &home).await;
-    // Callers waited until the target was known to be dead: that may take longer than they wait.
+    // Calls were held until the target was declared dead, so some of them may have timed out.
     for (id, status) in &written.failed {
         assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "not-executed", "{id}: {status:?}");
     }
@@ -500,45 +502,46 @@ async fn operator_can_abort_a_move() {
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     let handle: StoreHandle = cluster.handle("n1");
     let slow: StoreHandle = cluster.handle("n1");
-    // The move does not end while there is a call inside.
+    // A running call keeps the move from completing.
     let mut inside = JoinSet::new();
     inside.spawn(async move { slow.append(AppendRequest { id: "slow".into(), take_ms: 60_000 }).await });
     until("the call to run", async || match handle.list(ListRequest {}).await.unwrap().into_inner().ids.len() {
         1 => Ok(()),
-        calls => Err(format!("{calls} run")),
+        calls => Err(format!("{calls} running")),
     })
     .await;
     let started = cluster.start_move("store", "n2").await.unwrap();
     let again = cluster.start_move("store", "n2").await.unwrap();
-    assert_eq!((again.index, again.changed), (started.index, false), "who asks again follows the same move");
+    assert_eq!((again.index, again.changed), (started.index, false), "a repeated request should return the same move");
     let other = AbortMoveRequest { move_id: started.index + 1, ..abort.clone() };
     let status = cluster.any_admin().abort_move(other).await.unwrap_err();
-    assert!(status.message().contains("the move that is under way is"), "{status:?}");
+    assert!(status.message().contains("a different move is in progress"), "{status:?}");
     drop(inside);
-    // It may have been decided already: only one of both is.
+    // The abort races with the move's completion, and exactly one of them wins.
     let aborted = cluster.any_admin().abort_move(AbortMoveRequest { move_id: started.index, ..abort }).await.is_ok();
     let ended = |view: &admin::Cluster| match module(view, "store")?.active_move.as_ref() {
-        None => settled(view, "store"),
+        None => exclusive_host(view, "store"),
         movement => Err(format!("{movement:?}")),
     };
     let (host, _) = cluster.wait_until("the move to end", ended).await;
-    assert!(host == "n1" || !aborted, "it was given up, and is on {host}");
+    assert!(host == "n1" || !aborted, "the move was aborted, but the module is on {host}");
     within("a call", handle.list(ListRequest {})).await.unwrap();
 }
 
-/// How long a crash may take to be noticed, and made up for, in these.
+/// Returns a three-node setup with a short lease for fast failover.
 fn quick() -> outpost_tests::cluster::Setup {
     nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s")
 }
 
-/// The list, once another node than that has it. What was sent to a node at the moment of its crash may have run.
+/// Waits until a node other than `from` serves the list, and returns it. Errors are retried, because calls that were in
+/// flight during the crash can fail.
 async fn taken_over(handle: &StoreHandle, from: &str) -> ListResponse {
     let asked = async || match handle.list(ListRequest {}).await.map(tonic::Response::into_inner) {
         Ok(list) if list.node != from => Ok(list),
-        Ok(list) => Err(format!("{from} still answers: {list:?}")),
+        Ok(list) => Err(format!("{from} is still responding: {list:?}")),
         Err(status) => Err(status.to_string()),
     };
-    until("somebody to take over", asked).await
+    until("the failover", asked).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -590,5 +593,5 @@ async fn crash_loses_only_changes_after_the_last_checkpoint() {
     let list = taken_over(&handle, &home).await;
     assert_eq!(list.ids, ["one"]);
     assert!(list.epoch > 1, "{list:?}");
-    assert!(checkpoints().len() <= 3, "older ones are deleted: {:?}", checkpoints());
+    assert!(checkpoints().len() <= 3, "old checkpoints should be deleted: {:?}", checkpoints());
 }

@@ -1,17 +1,17 @@
-//! INV-17: `outpost status` names the cause of failing calls, in one line.
+//! Tests that `outpost status` reports the root cause of failing calls in a single line (INV-17).
 
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use outpost::{App, BoxError, Budget, Context, Durable, DurableMap, Module, Shards, testing::Nothing};
+use outpost::{App, BoxError, Budget, Context, Durable, DurableMap, Module, Shards, testing::NoServices};
 use outpost_proto::admin::v1::Cluster;
 use outpost_testkit::nodes;
 use outpost_tests::{
     cluster::{TestCluster, module},
     keyed::{
-        Rig, counter,
+        CounterControls, counter,
         v1::{CounterHandle, Step, counter_server::CounterServer},
     },
     processes::{Fleet, START},
@@ -21,21 +21,21 @@ use crate::rollouts::Unserved;
 
 pub(crate) const UNREACHABLE_STORE: &str = "postgres://shop@127.0.0.1:1/shop?sslmode=disable";
 
-fn counters(rig: &Arc<Rig>) -> Module {
+fn counters(rig: &Arc<CounterControls>) -> Module {
     counter(rig, |it| it).sharded(Shards::new(6))
 }
 
 pub(crate) fn idle() -> App {
-    App::new("shop", "1").add(Module::new("idle", || async { Ok::<_, BoxError>(Nothing) }).stateless())
+    App::new("shop", "1").add(Module::new("idle", || async { Ok::<_, BoxError>(NoServices) }).stateless())
 }
 
 /// Returns a program with two durable modules.
 pub(crate) fn durable() -> App {
-    let limits = Module::new("limits", |_: Durable<u64>| async { Ok::<_, BoxError>(Nothing) });
+    let limits = Module::new("limits", |_: Durable<u64>| async { Ok::<_, BoxError>(NoServices) });
     App::new("shop", "1").add(counters(&Arc::default()).durable()).add(limits)
 }
 
-/// Waits until a node lists exactly one problem, which contains `part`. Returns the problem.
+/// Waits until `node` reports exactly one problem and that problem contains `part`, then returns it.
 pub(crate) async fn only_problem(cluster: &TestCluster, node: &str, part: &str) -> String {
     let look = |view: &Cluster| match view.problems.as_slice() {
         [problem] if problem.contains(part) => Ok(problem.clone()),
@@ -55,8 +55,8 @@ pub(crate) async fn no_problem(cluster: &TestCluster) {
 #[tokio::test]
 async fn wrong_store_is_one_line() {
     let cluster = nodes(3).set("store.url", UNREACHABLE_STORE).start(durable).await;
-    let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, durable modules can't run").await;
-    assert!(problem.ends_with("check `store.url` and the database"), "{problem}");
+    let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, durable modules cannot run").await;
+    assert!(problem.ends_with("check `store.url` and that the database is running"), "{problem}");
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn node_that_has_never_reached_its_store_shows_the_latest_error() {
     only_problem(&cluster, "n1", "Connection refused").await;
 }
 
-/// A node waits for two seconds with a forwarded call, and then returns it to the sender for another attempt.
+/// A node holds a forwarded call for two seconds and then returns it to the sender to be retried.
 #[tokio::test]
 async fn call_that_waits_for_a_slow_start_and_succeeds_is_no_problem() {
     let (slow, is_slow) = tokio::sync::watch::channel(false);
@@ -93,8 +93,8 @@ async fn call_that_waits_for_a_slow_start_and_succeeds_is_no_problem() {
     cluster.restart("n3").await;
     let counters: CounterHandle = cluster.handle("n1");
     let status = counters.get(Step::default()).await.unwrap_err();
-    assert_eq!(status.code(), tonic::Code::Unimplemented, "the module has responded: {status}");
-    assert_eq!(cluster.view_at("n3").await.problems.iter().find(|it| it.contains("calls fail")), None);
+    assert_eq!(status.code(), tonic::Code::Unimplemented, "the call should reach the module: {status}");
+    assert_eq!(cluster.view_at("n3").await.problems.iter().find(|it| it.contains("calls are failing")), None);
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn store_outage_is_one_line() {
     let cluster = nodes(3).set("store.timeout", "300ms").start(durable).await;
     no_problem(&cluster).await;
     cluster.store().fail();
-    // The line names the nodes that host these modules, and the shards may not have spread to all nodes yet.
+    // Don't match the node list, because the shards may not have spread to all nodes yet.
     let problem = only_problem(&cluster, "n1", "counter, limits: on ").await;
     assert!(problem.contains("store.db is unreachable"), "{problem}");
     cluster.store().heal();
@@ -111,9 +111,9 @@ async fn store_outage_is_one_line() {
 
 #[tokio::test]
 async fn factory_that_fails_everywhere_is_one_line() {
-    let rig = Arc::new(Rig::default());
+    let rig = Arc::new(CounterControls::default());
     rig.refuses_to_start.store(true, std::sync::atomic::Ordering::SeqCst);
-    // A lone node whose factory fails does not start, so the first node lacks the module.
+    // A single node fails to start if a factory fails, so leave the module out on the first node.
     let program = move |node: &str| if node == "n1" { idle() } else { idle().add(counters(&rig)) };
     let cluster = nodes(3).voters(1).start_each(program).await;
     only_problem(&cluster, "n1", "no licence").await;
@@ -122,8 +122,8 @@ async fn factory_that_fails_everywhere_is_one_line() {
 #[tokio::test]
 async fn nodes_with_their_own_sqlite_files_are_a_problem() {
     let cluster = nodes(3).voters(1).unset("store.url").start(durable).await;
-    let problem = only_problem(&cluster, "n1", "counter, limits: on n2, n3, durable modules can't run").await;
-    assert!(problem.contains("its own SQLite file") && problem.contains("PostgreSQL"), "{problem}");
+    let problem = only_problem(&cluster, "n1", "counter, limits: on n2, n3, durable modules cannot run").await;
+    assert!(problem.contains("a separate SQLite file") && problem.contains("PostgreSQL"), "{problem}");
 }
 
 #[tokio::test]
@@ -132,13 +132,13 @@ async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
     let shared = Arc::clone(&last);
     let factory = move |notes: DurableMap<String>| {
         *shared.lock().unwrap() = Some(notes);
-        async { Ok::<_, BoxError>(Nothing) }
+        async { Ok::<_, BoxError>(NoServices) }
     };
     let mut cluster = nodes(1).start(move || App::new("shop", "1").add(Module::new("notes", factory.clone()))).await;
     no_problem(&cluster).await;
     let notes = last.lock().unwrap().take().unwrap();
     notes.update("ada", |note| *note = "x".repeat(1800 << 10)).await.unwrap();
-    let large = r#"notes: on n1, entity "ada" is 1800 KiB; the limit is 2048 KiB"#;
+    let large = r#"notes: on n1, entity "ada" is 1800 KiB (limit: 2048 KiB)"#;
     only_problem(&cluster, "n1", large).await;
 
     cluster.stop("n1").await;
@@ -151,10 +151,10 @@ async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
     no_problem(&cluster).await;
 
     notes.update("bob", |note| *note = "x".repeat(3 << 20)).await.unwrap_err();
-    only_problem(&cluster, "n1", r#"a change of entity "bob" to 3072 KiB was refused"#).await;
+    only_problem(&cluster, "n1", r#"rejected a write that would grow entity "bob" to 3072 KiB"#).await;
 }
 
-/// The node is cut off from the leader only, so gossip still carries its reports.
+/// The node is only partitioned from the leader, so its status still spreads through gossip.
 #[tokio::test]
 async fn node_without_a_lease_is_a_problem() {
     let setup = nodes(3).voters(1).set("cluster.lease_duration", "2s");
@@ -163,7 +163,9 @@ async fn node_without_a_lease_is_a_problem() {
     cluster.apply("[module.counter]\npin = { node = \"n2\", reason = \"a test\" }").await;
     cluster.partition("n1", "n2");
     let look = |view: &Cluster| {
-        let is_listed = view.problems.iter().any(|it| it.starts_with("counter: on n2, the lease is not renewed"));
+        let expected =
+            "counter: on n2, exclusive modules and shards are unavailable because the node cannot renew its lease";
+        let is_listed = view.problems.iter().any(|it| it.starts_with(expected));
         if is_listed { Ok(view.clone()) } else { Err(format!("{:#?}", view.problems)) }
     };
     for node in ["n2", "n3"] {
@@ -175,11 +177,11 @@ async fn node_without_a_lease_is_a_problem() {
     no_problem(&cluster).await;
 }
 
-/// The leader is asked, since it alone knows that the dead node's lease has not expired yet.
+/// The test queries the leader, because only the leader knows that the dead node's lease has not expired yet.
 #[tokio::test]
 async fn dead_node_is_one_line_for_modules_of_all_kinds() {
     let program = || {
-        let site = Module::new("site", || async { Ok::<_, BoxError>(Nothing) }).stateless().on_every_node();
+        let site = Module::new("site", || async { Ok::<_, BoxError>(NoServices) }).stateless().on_every_node();
         idle().add(site).add(counters(&Arc::default()))
     };
     let mut cluster = nodes(3).voters(1).set("cluster.lease_duration", "60s").start(program).await;
@@ -187,7 +189,7 @@ async fn dead_node_is_one_line_for_modules_of_all_kinds() {
     cluster.move_module("idle", "n2").await;
     no_problem(&cluster).await;
     cluster.kill("n2");
-    only_problem(&cluster, "n1", "counter/0-5, idle, site: n2 does not respond").await;
+    only_problem(&cluster, "n1", "counter/0-5, idle, site: n2 is not responding").await;
 }
 
 #[tokio::test]
@@ -198,20 +200,20 @@ async fn restarted_node_blames_no_peer() {
     cluster.stop("n3").await;
     cluster.restart("n3").await;
     let has_found_all = |view: &Cluster| {
-        assert!(view.problems.iter().all(|it| it.starts_with("n3 has just started")), "{:#?}", view.problems);
+        assert!(view.problems.iter().all(|it| it.starts_with("n3 is starting up")), "{:#?}", view.problems);
         if view.nodes.iter().all(|node| node.state == "ready") { Ok(()) } else { Err(format!("{:?}", view.nodes)) }
     };
     cluster.wait_until_at("n3", "all nodes", has_found_all).await;
 }
 
 #[tokio::test]
-async fn dead_leader_is_not_said_to_lead() {
+async fn dead_leader_is_not_reported_as_leader() {
     let setup = nodes(3).set("cluster.gossip_interval", "50ms").set("cluster.phi_threshold", "4");
     let mut cluster = setup.set("cluster.lease_duration", "16s").start(|| App::new("shop", "1")).await;
     let leader = cluster.view_at("n1").await.leader;
     cluster.kill(&leader);
     let has_new_leader = |view: &Cluster| {
-        assert!(view.problems.iter().all(|it| !it.contains("in term")), "{:#?}", view.problems);
+        assert!(view.problems.iter().all(|it| !it.contains("term:")), "{:#?}", view.problems);
         if view.leader.is_empty() || view.leader == leader { Err(view.leader.clone()) } else { Ok(()) }
     };
     cluster.wait_until("a new leader", has_new_leader).await;
@@ -231,13 +233,13 @@ async fn broken_link_between_healthy_nodes_is_a_problem() {
     };
     tokio::select! {
         () = calls => {}
-        _ = only_problem(&cluster, "n1", "counter: on n3, calls fail before they reach the module: node `n2`") => {}
+        _ = only_problem(&cluster, "n1", "counter: on n3, calls are failing before they reach the module: node `n2`") => {}
     }
 }
 
 #[tokio::test]
 async fn budget_that_keeps_refusing_calls_is_a_problem_until_it_stops() {
-    let rig = Arc::new(Rig::default());
+    let rig = Arc::new(CounterControls::default());
     let shared = Arc::clone(&rig);
     let program = move || App::new("shop", "1").add(counters(&shared).budget(Budget::new().concurrency(1).queue(0)));
     let cluster = nodes(1).start(program).await;
@@ -253,22 +255,22 @@ async fn budget_that_keeps_refusing_calls_is_a_problem_until_it_stops() {
         }
     };
     tokio::select! {
-        held = counters.get(Step { waits: true, ..step.clone() }) => panic!("the latch is shut: {held:?}"),
+        held = counters.get(Step { waits: true, ..step.clone() }) => panic!("the call should block: {held:?}"),
         () = refused => {}
-        _ = only_problem(&cluster, "n1", "counter: on n1, the module's budget keeps refusing calls") => {}
+        _ = only_problem(&cluster, "n1", "counter: on n1, calls are being rejected because the module is over its budget") => {}
     }
     rig.calls.shut(false);
     no_problem(&cluster).await;
 }
 
-/// Stopping all nodes for 0.4 s at a time is what a tight CPU quota does.
+/// Simulates a tight CPU quota by repeatedly freezing each node for about 0.4 seconds.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn nodes_that_are_starved_of_cpu_do_not_look_healthy() {
     let fleet = Fleet::started(env!("CARGO_BIN_EXE_node"), 3, &[]).await;
     let leader = fleet.index(&fleet.settled(0, 3, START).await.leader);
     let starve = async {
-        // The nodes take turns, so each round trip between two of them lasts a whole pause.
+        // Only one node runs at a time, so every round trip between two nodes takes a full cycle.
         for node in (0..3).cycle() {
             fleet.thaw(node);
             tokio::time::sleep(Duration::from_millis(30)).await;

@@ -1,4 +1,4 @@
-//! INV-9, "a failure stays where it is": a module that fails as each test tells it to, beside one that must not notice.
+//! INV-9: failures are isolated. Each test makes one module fail, next to another that must be unaffected.
 
 mod budgets;
 mod restarts;
@@ -19,7 +19,7 @@ use outpost::{App, BoxError, Context, Module, RestartPolicy, SerdeState, State};
 use outpost_proto::admin::v1::{ExplainRequest, SupervisedModule, TreeRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
-    Obedient,
+    ScriptedService,
     cluster::{Setup, TestCluster, nodes},
     v1::{
         Answer, Ask, KindsHandle, RelayHandle,
@@ -32,16 +32,16 @@ use tokio::sync::{Semaphore, watch};
 use tonic::{Code, Request, Response, Status};
 
 const MS: Duration = Duration::from_millis(1);
-/// No test lasts as long as this.
+/// A duration longer than any test.
 const LONG: Duration = Duration::from_secs(600);
 
-/// The means by which a test steers all instances of the module `patient`.
+/// Shared state through which a test controls all instances of the `patient` module.
 struct Script {
     /// A task that waits in [`Script::crash`] fails once for each permit.
     crashes: Semaphore,
-    /// The runs of the factory.
+    /// Number of times the factory has run.
     starts: AtomicUsize,
-    /// The calls that have begun to wait or to block.
+    /// Number of calls that have started waiting or blocking.
     held: AtomicUsize,
     released: watch::Sender<bool>,
     notes: Mutex<Vec<String>>,
@@ -50,10 +50,10 @@ struct Script {
 impl Script {
     async fn crash(self: Arc<Self>) -> Result<(), BoxError> {
         self.crashes.acquire().await?.forget();
-        Err("the database is away".into())
+        Err("the database is unreachable".into())
     }
 
-    /// Holds the thread until the test releases it.
+    /// Blocks the thread until the test releases it.
     fn block(&self) {
         self.held.fetch_add(1, SeqCst);
         while !*self.released.borrow() {
@@ -70,16 +70,16 @@ impl Script {
     }
 }
 
-/// An instance of the module. Each call adds one to its state, and answers with the sum and the name of its thread.
+/// An instance of the module. Each call increments its state, and returns the new value and the current thread's name.
 #[derive(Clone)]
-struct Patient {
+struct FaultyModule {
     node: String,
     ctx: Context,
     sum: State<SerdeState<i64>>,
     script: Arc<Script>,
 }
 
-impl Patient {
+impl FaultyModule {
     fn supervise<F>(&self, name: &'static str, restart: RestartPolicy, task: fn(Self) -> F)
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
@@ -88,7 +88,7 @@ impl Patient {
         self.ctx.supervise(name, restart, move || task(this.clone()));
     }
 
-    /// Starts the task `work`, which fails when the test says so.
+    /// Starts the `work` task, which fails on demand.
     fn works(&self) {
         self.supervise("work", RestartPolicy::OnFailure, |it| it.script.crash());
     }
@@ -99,10 +99,10 @@ fn thread() -> String {
 }
 
 #[tonic::async_trait]
-impl Relay for Patient {
+impl Relay for FaultyModule {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         match request.get_ref().text.as_str() {
-            "panic" => panic!("the test asks for it"),
+            "panic" => panic!("panic injected by test"),
             "task" => return Ok(Response::new(Answer { text: tokio::task::id().to_string(), ..Answer::default() })),
             "block" => self.script.block(),
             "compute" => std::thread::sleep(20 * MS),
@@ -118,22 +118,22 @@ impl Relay for Patient {
     }
 }
 
-/// The origin of a patient's sum.
+/// Where the module's state comes from.
 #[derive(Clone, Copy)]
 enum Sum {
-    /// The factory takes it as a `State`.
+    /// The factory takes a `State` parameter.
     Parameter,
-    /// Each instance makes its own, and Outpost knows nothing of it.
+    /// Each instance creates its own state, which Outpost does not manage.
     Own,
 }
 
-/// A cluster with the modules `patient` and `neighbour`, both on `n1` at first.
-struct Ward {
+/// A cluster with the `patient` and `neighbour` modules, both initially on `n1`.
+struct SupervisionFixture {
     cluster: TestCluster,
     script: Arc<Script>,
 }
 
-impl Deref for Ward {
+impl Deref for SupervisionFixture {
     type Target = TestCluster;
 
     fn deref(&self) -> &TestCluster {
@@ -141,7 +141,7 @@ impl Deref for Ward {
     }
 }
 
-impl Drop for Ward {
+impl Drop for SupervisionFixture {
     fn drop(&mut self) {
         self.release();
     }
@@ -151,13 +151,13 @@ fn ask(text: &str) -> Ask {
     Ask { text: text.to_owned(), ..Ask::default() }
 }
 
-impl Ward {
-    /// `register` completes the registration of `patient`, and its factory calls `begin`.
-    async fn start(setup: Setup, register: fn(Module) -> Module, begin: fn(&Patient)) -> Self {
+impl SupervisionFixture {
+    /// Starts the cluster. `register` customizes the `patient` module, and `begin` is called from its factory.
+    async fn start(setup: Setup, register: fn(Module) -> Module, begin: fn(&FaultyModule)) -> Self {
         Self::with_sum(Sum::Parameter, setup, register, begin).await
     }
 
-    async fn with_sum(sum: Sum, setup: Setup, register: fn(Module) -> Module, begin: fn(&Patient)) -> Self {
+    async fn with_sum(sum: Sum, setup: Setup, register: fn(Module) -> Module, begin: fn(&FaultyModule)) -> Self {
         let crashes = Semaphore::new(0);
         let starts = AtomicUsize::new(0);
         let held = AtomicUsize::new(0);
@@ -169,7 +169,7 @@ impl Ward {
             let script = Arc::clone(&shared);
             let patient = move |ctx: Context, sum: State<SerdeState<i64>>| {
                 script.starts.fetch_add(1, SeqCst);
-                let patient = Patient { node: node.clone(), ctx, sum, script: Arc::clone(&script) };
+                let patient = FaultyModule { node: node.clone(), ctx, sum, script: Arc::clone(&script) };
                 begin(&patient);
                 async { Ok::<_, BoxError>(RelayServer::new(patient)) }
             };
@@ -179,7 +179,7 @@ impl Ward {
                     Module::new("patient", move |ctx: Context| patient(ctx, State::new(SerdeState::default()))).public()
                 }
             };
-            let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) };
+            let neighbour = || async { Ok::<_, BoxError>(KindsServer::new(ScriptedService::default())) };
             App::new("ward", "1.0.0")
                 .add(register(patient))
                 .add(Module::new("neighbour", neighbour).public().stateless())
@@ -201,13 +201,14 @@ impl Ward {
         within("the neighbour", self.handle::<KindsHandle>("n1").unary(Ask::default())).await.unwrap();
     }
 
-    async fn script_shows(&self, fact: impl Fn(&Script) -> bool) {
+    async fn wait_for_script(&self, fact: impl Fn(&Script) -> bool) {
         until("the module", async || fact(&self.script).then_some(()).ok_or(format!("{:?}", self.script.notes())))
             .await;
     }
 
-    /// Waits until the tree shows a fact about `patient` on a node. The last node is asked.
-    async fn tree_shows(&self, node: &str, fact: impl Fn(&SupervisedModule) -> bool) -> SupervisedModule {
+    /// Waits until the supervision tree entry for `patient` on `node` satisfies `fact`. The tree is fetched from the
+    /// last node.
+    async fn wait_for_tree(&self, node: &str, fact: impl Fn(&SupervisedModule) -> bool) -> SupervisedModule {
         let mut admin = self.admin(&self.node_names().pop().unwrap());
         until("the tree", async || {
             let tree = admin.tree(TreeRequest {}).await.unwrap().into_inner();
@@ -217,8 +218,8 @@ impl Ward {
         .await
     }
 
-    /// Waits until `module describe patient` has a trouble with this text.
-    async fn why_says(&self, text: &str) {
+    /// Waits until `module describe patient` reports a problem containing `text`.
+    async fn wait_for_problem(&self, text: &str) {
         until(text, async || {
             let why = self.any_admin().explain(ExplainRequest { module: "patient".to_owned() }).await.unwrap();
             let troubles = why.into_inner().module.unwrap().runtime_problems.join("\n");
@@ -227,7 +228,7 @@ impl Ward {
         .await;
     }
 
-    /// Waits for an event of `patient` with this kind and text.
+    /// Waits for a `patient` event of the given kind that contains `text`.
     async fn event(&self, kind: &str, text: &str) {
         until(kind, async || {
             let events = self.events("patient").await;

@@ -1,33 +1,34 @@
-//! The test kit does what it says. The shop's tests show how users use it.
+//! Tests for the test kit itself. See the shop example's tests for typical usage.
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt as _;
 use outpost_testkit::{Port, nodes};
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     v1::{Ask, KindsHandle, everywhere_server::EverywhereServer},
 };
 use tonic::{Code, Request};
 
 async fn panic_of<T>(future: impl Future<Output = T>) -> String {
-    *AssertUnwindSafe(future).catch_unwind().await.err().expect("a panic").downcast().unwrap()
+    *AssertUnwindSafe(future).catch_unwind().await.err().expect("the future should panic").downcast().unwrap()
 }
 
 #[tokio::test]
-#[expect(clippy::print_stdout, reason = "docs/benchmarks.md quotes the time")]
+#[expect(clippy::print_stdout, reason = "docs/benchmarks.md reports this timing")]
 async fn three_nodes_start_as_three_voters() {
-    for (name, program) in [("two modules", (|| app(Obedient::default())) as fn() -> _), ("the shop", shop::app)] {
+    for (name, program) in [("two modules", (|| app(ScriptedService::default())) as fn() -> _), ("the shop", shop::app)]
+    {
         let began = tokio::time::Instant::now();
         let cluster = nodes(3).start(program).await;
-        println!("three nodes with {name} have started in {:?}", began.elapsed());
+        println!("three nodes with {name} started in {:?}", began.elapsed());
         assert_eq!(cluster.view_at("n3").await.voters.len(), 3);
     }
 }
 
 #[tokio::test]
-async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
-    let cluster = nodes(2).set("cluster.lease_duration", "8s").start(|| app(Obedient::default())).await;
+async fn partition_stalls_calls_until_healed() {
+    let cluster = nodes(2).set("cluster.lease_duration", "8s").start(|| app(ScriptedService::default())).await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
     let call = async |node, limit| {
         let mut request = Request::new(Ask::default());
@@ -42,9 +43,9 @@ async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
 }
 
 #[tokio::test]
-async fn encoded_calls_meet_the_limits_of_the_wire() {
+async fn encoded_calls_enforce_message_size_limit() {
     for (setup, code) in [(nodes(1), None), (nodes(1).encode_all_calls(), Some(Code::ResourceExhausted))] {
-        let cluster = setup.start(|| app(Obedient::default())).await;
+        let cluster = setup.start(|| app(ScriptedService::default())).await;
         let response =
             cluster.handle::<KindsHandle>("n1").unary(Ask { payload: vec![0; 5 << 20], ..Ask::default() }).await;
         assert_eq!(response.err().map(|status| status.code()), code);
@@ -52,20 +53,23 @@ async fn encoded_calls_meet_the_limits_of_the_wire() {
 }
 
 #[tokio::test]
-async fn mistakes_are_named() {
-    let wrong = nodes(1).fake(EverywhereServer::new(Obedient::default()));
+async fn misuse_panics_with_clear_message() {
+    let wrong = nodes(1).fake(EverywhereServer::new(ScriptedService::default()));
     assert_eq!(
-        panic_of(wrong.start(|| app(Obedient::default()))).await,
-        "no module of the program serves kinds.v1.Everywhere"
+        panic_of(wrong.start(|| app(ScriptedService::default()))).await,
+        "no module in this program provides kinds.v1.Everywhere"
     );
-    let cluster = nodes(1).start(|| app(Obedient::default())).await;
-    assert_eq!(panic_of(cluster.move_module("kinds", "n2")).await, r#"n2 does not run; the nodes are ["n1"]"#);
+    let cluster = nodes(1).start(|| app(ScriptedService::default())).await;
+    assert_eq!(
+        panic_of(cluster.move_module("kinds", "n2")).await,
+        r#"node `n2` is not running (running nodes: ["n1"])"#
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_that_fails_names_its_reason_and_its_last_look() {
-    let never = outpost_testkit::until("the parcel", async || Err::<(), _>("it is packed".to_owned()));
-    assert_eq!(panic_of(never).await, "waited for the parcel; last seen: it is packed");
+async fn wait_timeout_reports_reason_and_last_state() {
+    let never = outpost_testkit::until("the parcel", async || Err::<(), _>("packed".to_owned()));
+    assert_eq!(panic_of(never).await, "timed out waiting for the parcel; last state: packed");
 }
 
 #[test]

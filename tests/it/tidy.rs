@@ -1,4 +1,4 @@
-//! Rules of the house that a machine can check.
+//! Automated checks of the repository's conventions.
 
 mod imports;
 mod style;
@@ -19,7 +19,8 @@ fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Returns the code of a file, without the unit tests at its end. A `mod tests;` may stand above the code, so it ends nothing.
+/// Returns the contents of a file up to its inline test module. A `mod tests;` declaration is ignored because it can
+/// precede other code.
 fn code(path: &str) -> String {
     let text = read(path);
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()
@@ -39,7 +40,7 @@ fn pure_cores_do_no_io() {
         "node/src/delivery/events/lanes.rs",
         "node/src/store/batch.rs",
         "node/src/store/condition.rs",
-        "node/src/host/dedupe/book.rs",
+        "node/src/host/dedupe/cache.rs",
         "node/src/consensus/log/clocks/majority.rs",
         "node/src/consensus/view.rs",
         "node/src/supervision/escalation.rs",
@@ -59,30 +60,30 @@ fn pure_cores_do_no_io() {
     for dir in ["placement/", "json/src/", "cluster-cli/src/traffic/"] {
         let before = files.len();
         files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with(dir)));
-        assert!(files.len() > before, "{dir} has moved");
+        assert!(files.len() > before, "no source files found in {dir}");
     }
     for file in files.into_iter().filter(|file| !file.ends_with("tests.rs")) {
         let code = code(&file);
         for word in ["tokio", "tonic::", "Instant", "SystemTime", "async ", "std::fs", "std::net"] {
-            assert!(!code.contains(word), "{file} names `{word}`: I/O and time belong in the shell around it");
+            assert!(!code.contains(word), "{file} must not use `{word}`; move I/O and time handling to the caller");
         }
     }
 }
 
-/// Or the simulation would simulate less than a whole node.
+/// The simulation replaces the `machine` layer, so any I/O outside of it would not be simulated.
 #[test]
-fn only_room_machine_touches_network_disk_and_clocks() {
-    const PLACES: [&str; 4] = ["machine/net.rs", "machine/disk.rs", "machine/clock.rs", "cli.rs"];
+fn only_machine_layer_touches_network_disk_and_clocks() {
+    const ALLOWED: [&str; 4] = ["machine/net.rs", "machine/disk.rs", "machine/clock.rs", "cli.rs"];
     for file in files(&[".rs"]) {
         let Some(inside) = file.strip_prefix("node/src/") else { continue };
-        if PLACES.contains(&inside) || inside.ends_with("tests.rs") {
+        if ALLOWED.contains(&inside) || inside.ends_with("tests.rs") {
             continue;
         }
         let code = code(&file);
         for word in
             ["tokio::net", "std::net::Tcp", "std::net::Udp", "spawn_blocking", "connect_lazy()", "clock_gettime"]
         {
-            assert!(!code.contains(word), "{file} names `{word}`: see the room `machine`");
+            assert!(!code.contains(word), "{file} must not use `{word}`; go through the `machine` layer instead");
         }
     }
 }
@@ -96,7 +97,7 @@ fn grpc_codes_are_named_only_in_error_rs() {
         let text = fs::read_to_string(&path).unwrap();
         assert!(
             !text.contains("Code::"),
-            "{} names a gRPC code: a room names its codes in its error.rs",
+            "{} must not use gRPC codes; map errors to codes in the layer's error.rs",
             path.display()
         );
     }
@@ -108,7 +109,7 @@ fn cluster_cli_does_not_depend_on_the_node() {
     let dependencies = manifest.split("[dev-dependencies]").next().unwrap();
     let names = |name: &str| dependencies.lines().any(|line| line.split([' ', '=', '.']).next() == Some(name));
     assert!(names("outpost-proto"));
-    assert!(!names("outpost"), "cluster-cli depends on the node");
+    assert!(!names("outpost"), "cluster-cli must not depend on the node crate");
 }
 
 #[test]
@@ -121,7 +122,7 @@ fn placement_depends_on_no_runtime_and_no_random_source() {
     }
 }
 
-/// Internal tuning that only tests and benchmarks change, so the reference omits it.
+/// Internal settings that only tests and benchmarks change. They are omitted from the configuration reference.
 const UNDOCUMENTED_SETTINGS: [&str; 5] = [
     "cluster.gossip_interval",
     "cluster.phi_threshold",
@@ -140,16 +141,16 @@ fn every_setting_is_documented_with_its_default() {
     }
     for entry in settings.iter().filter(|entry| !UNDOCUMENTED_SETTINGS.contains(&entry.key.as_str())) {
         let row = format!("| `{}` | `{}` |", entry.key, entry.value);
-        assert!(page.contains(&row), "docs/configuration.md has no row that begins {row}");
+        assert!(page.contains(&row), "docs/configuration.md is missing a row that starts with {row}");
     }
 }
 
-/// A block that begins with the name of a file is from there, paragraph by paragraph.
+/// If a code block starts with a file name comment, each of its paragraphs must appear in that file.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    let pages = [("state", 3), ("testing", 5), ("shards", 1), ("entities", 3), ("events", 4)];
+    let pages = [("state", 2), ("testing", 6), ("shards", 1), ("entities", 3), ("events", 4)];
     let pages = pages.map(|(name, count)| (format!("docs/{name}.md"), count));
-    for (path, count) in pages.into_iter().chain([("README.md".to_owned(), 2)]) {
+    for (path, count) in pages {
         let page = read(&path);
         let quotes: Vec<&str> = page.split("```rust,ignore\n// ").skip(1).collect();
         assert_eq!(quotes.len(), count, "{path}");
@@ -158,13 +159,40 @@ fn code_quoted_in_docs_exists_in_the_sources() {
             let (quoted, _) = quoted.split_once("\n```").unwrap();
             let code = read(file);
             for paragraph in quoted.split("\n\n") {
-                assert!(code.contains(paragraph), "{path} quotes {file}, which has not:\n{paragraph}");
+                assert!(code.contains(paragraph), "{path} quotes code that is not in {file}:\n{paragraph}");
             }
         }
     }
 }
 
-/// The files of this repository that have one of these endings, by their paths.
+/// Returns the contents of the first code block in `page` that is tagged with `language`.
+fn code_block<'a>(page: &'a str, language: &str) -> &'a str {
+    let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap_or_else(|| panic!("no `{language}` block"));
+    rest.split_once("\n```").expect("the code block should be closed").0
+}
+
+/// Splits a `.proto` file into words, ignoring layout and comment lines.
+fn proto_words(source: &str) -> Vec<&str> {
+    source.lines().filter(|line| !line.trim_start().starts_with("//")).flat_map(str::split_whitespace).collect()
+}
+
+/// The example in `node/src/lib.rs` is compiled as a doctest, against the project template's `.proto` file.
+#[test]
+fn readme_example_matches_the_compiled_sources() {
+    let readme = read("README.md");
+    let source = read("node/src/lib.rs");
+    let docs = source.lines().filter_map(|line| line.strip_prefix("//!"));
+    let docs = docs.map(|line| line.strip_prefix(' ').unwrap_or(line));
+    // Rustdoc hides the lines of an example that start with `# `.
+    let docs = docs.filter(|line| !line.starts_with("# ")).collect::<Vec<_>>().join("\n");
+    assert_eq!(code_block(&readme, "rust"), code_block(&docs, "no_run"));
+    assert_eq!(code_block(&readme, "proto"), code_block(&docs, "proto"));
+
+    let template = read("cluster-cli/template/proto/app.proto");
+    assert_eq!(proto_words(code_block(&readme, "proto")), proto_words(&template));
+}
+
+/// Returns the relative paths of all files in the repository that end with one of `endings`.
 fn files(endings: &[&str]) -> Vec<String> {
     fn below(dir: &Path, files: &mut Vec<String>) {
         for path in fs::read_dir(root().join(dir)).unwrap().map(|entry| entry.unwrap().path()) {
@@ -184,7 +212,7 @@ fn files(endings: &[&str]) -> Vec<String> {
     all
 }
 
-/// A page may leave out the folders that its sentence is about.
+/// Paths are matched by suffix, so docs can omit leading directories that are clear from context.
 #[test]
 fn source_files_named_in_docs_exist() {
     let endings = [".rs", ".sh", ".py", ".proto"];
@@ -196,11 +224,11 @@ fn source_files_named_in_docs_exist() {
         for name in names.filter(|name| name.chars().all(|it| it.is_ascii_alphanumeric() || "_-./".contains(it))) {
             let is_it = |file: &String| file == name || file.ends_with(&format!("/{name}"));
             if !name.starts_with('.') && !sources.iter().any(is_it) {
-                missing.push(format!("{page} names {name}"));
+                missing.push(format!("{page} refers to {name}"));
             }
         }
     }
-    assert!(missing.is_empty(), "there are no such files:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "files not found:\n{}", missing.join("\n"));
 }
 
 #[test]
@@ -216,7 +244,7 @@ fn relative_links_in_docs_resolve() {
             }
         }
     }
-    assert!(missing.is_empty(), "there are no such files:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "broken links:\n{}", missing.join("\n"));
 }
 
 #[test]
@@ -225,14 +253,14 @@ fn box_drawing_lines_in_docs_connect() {
     const GOES_UP: &str = "│└┘├┤┴┼╪╧";
     let mut loose = Vec::new();
     for page in files(&[".md"]) {
-        for picture in read(&page).split("```").skip(1).step_by(2) {
-            let lines: Vec<Vec<char>> = picture.lines().map(|line| line.chars().collect()).collect();
+        for diagram in read(&page).split("```").skip(1).step_by(2) {
+            let lines: Vec<Vec<char>> = diagram.lines().map(|line| line.chars().collect()).collect();
             let at = |line: Option<usize>, column: usize| {
                 line.and_then(|line| lines.get(line)).and_then(|line| line.get(column)).copied().unwrap_or(' ')
             };
             for (number, line) in lines.iter().enumerate() {
                 for (column, sign) in line.iter().enumerate() {
-                    // A line may also end at a word, or at an arrow's head.
+                    // A line can also end at a label or an arrowhead.
                     let meets = |other: char, ends: &str| {
                         ends.contains(other) || other.is_alphanumeric() || "▼▲".contains(other)
                     };
@@ -245,51 +273,54 @@ fn box_drawing_lines_in_docs_connect() {
             }
         }
     }
-    assert!(loose.is_empty(), "lines end in nothing:\n{}", loose.join("\n"));
+    assert!(loose.is_empty(), "diagrams have disconnected lines:\n{}", loose.join("\n"));
 }
 
 #[test]
 fn no_file_has_merge_conflict_markers() {
     for file in files(&[".md", ".rs", ".toml", ".yaml", ".sh", ".proto", ".json", ".tpl"]) {
         let marked = read(&file).lines().any(|line| line.starts_with("<<<<<<< ") || line.starts_with(">>>>>>> "));
-        assert!(!marked, "{file} has marks of a merge");
+        assert!(!marked, "{file} contains merge conflict markers");
     }
 }
 
-/// The rooms of the node, and which others each may use, by the table of ARCHITECTURE.md.
-fn rooms() -> Vec<(String, BTreeSet<String>)> {
+/// Parses the layer table in `ARCHITECTURE.md`, returning each layer along with the layers that it may use.
+fn layers() -> Vec<(String, BTreeSet<String>)> {
     let page = read("ARCHITECTURE.md");
-    let table = page.split("| room | what is in it | may use |").nth(1).expect("ARCHITECTURE.md has a table of rooms");
+    let table = page.split("| Layer | Contents | May use |").nth(1).expect("ARCHITECTURE.md should have a layer table");
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     let names = |row: &str| row.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     rows.map(names).map(|names| (names[0].clone(), names.into_iter().skip(1).collect())).collect()
 }
 
 #[test]
-fn node_rooms_use_only_their_allowed_rooms() {
-    let table = rooms();
-    let rooms: BTreeMap<_, _> = table.iter().cloned().collect();
+fn layers_use_only_allowed_layers() {
+    let table = layers();
+    let layers: BTreeMap<_, _> = table.iter().cloned().collect();
     let node = Crate::read(&root().join("node/src/lib.rs"));
     let mut wrong = BTreeSet::new();
     for import in node.imports() {
-        let Some(room) = import.from.first() else { continue };
+        let Some(layer) = import.from.first() else { continue };
         let Some(other) = import.to.first() else { continue };
-        if rooms.get(room).is_some_and(|allowed| other != room && !allowed.contains(other)) {
-            wrong.insert(format!("{} may not use `{}` of `{other}`", import.from.join("/"), import.path.join("::")));
+        if layers.get(layer).is_some_and(|allowed| other != layer && !allowed.contains(other)) {
+            wrong.insert(format!("{} may not use `{}` from `{other}`", import.from.join("/"), import.path.join("::")));
         }
     }
     let wrong = Vec::from_iter(wrong);
-    assert!(wrong.is_empty(), "see the table of rooms in ARCHITECTURE.md:\n{}", wrong.join("\n"));
-    // A room may use only rooms above it in the table, so no circle can form.
-    for (place, (room, allowed)) in table.iter().enumerate() {
-        let above: BTreeSet<String> = table[..place].iter().map(|(room, _)| room.clone()).collect();
-        assert!(allowed.is_subset(&above), "ARCHITECTURE.md lets `{room}` use a room that is not above it");
+    assert!(wrong.is_empty(), "see the layer table in ARCHITECTURE.md:\n{}", wrong.join("\n"));
+    // A layer may only use layers that are listed above it, which rules out cycles.
+    for (place, (layer, allowed)) in table.iter().enumerate() {
+        let above: BTreeSet<String> = table[..place].iter().map(|(layer, _)| layer.clone()).collect();
+        assert!(
+            allowed.is_subset(&above),
+            "ARCHITECTURE.md allows `{layer}` to use a layer that is not listed above it"
+        );
     }
 }
 
-/// A reader can't understand one file of a circle without the others.
+/// Files in an import cycle cannot be understood in isolation, so cycles must stay small.
 #[test]
-fn no_import_circle_has_more_than_ten_files() {
+fn no_import_cycle_has_more_than_ten_files() {
     let roots = files(&["/lib.rs", "/main.rs"]);
     assert!(roots.iter().any(|file| file == "node/src/lib.rs"), "{roots:?}");
     let mut large = Vec::new();
@@ -301,13 +332,13 @@ fn no_import_circle_has_more_than_ten_files() {
     }
     assert!(
         large.is_empty(),
-        "move what these files share into a file that imports none of them:\n{}",
+        "import cycles are too large; move the shared items to a file that imports none of these:\n{}",
         large.join("\n")
     );
 }
 
 #[test]
-fn re_exports_hide_no_circle() {
+fn re_exports_do_not_hide_cycles() {
     let dir = tempfile::tempdir().unwrap();
     let sources = [
         ("lib.rs", "mod a; mod b; mod c; mod d; mod e; pub use a::A; pub use b::B as Renamed; pub use c::*;"),
@@ -325,7 +356,7 @@ fn re_exports_hide_no_circle() {
     assert_eq!(cycles, BTreeSet::from([cycle]));
 }
 
-/// `/// Counts the calls inside.`, and not `/// What is inside.`
+/// Write `/// Number of in-flight calls.` rather than `/// CallOperation is inside.`
 #[test]
 fn doc_comments_begin_with_their_subject() {
     const NO_SUBJECT: [&str; 17] = [

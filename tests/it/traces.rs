@@ -1,10 +1,10 @@
-//! Traces, and figures by method. `parity/observed.rs` has them over every path.
+//! Tests for tracing and per-method metrics. `parity/observed.rs` checks both on every call path.
 
 use std::sync::Arc;
 
 use outpost::{App, BoxError, ConfigSources, Handle as _, Module, Trace};
 use outpost_tests::{
-    Obedient, app,
+    ScriptedService, app,
     authority::Authority,
     cluster::{Setup, TestCluster, nodes},
     collector::Collector,
@@ -43,7 +43,7 @@ pub(crate) fn exporting(count: usize, collector: &Collector, sampler: &str) -> S
         .set("OTEL_TRACES_SAMPLER", sampler)
 }
 
-/// Stops all nodes, so that the collector has all spans.
+/// Stops all nodes, which flushes their remaining spans to the collector.
 pub(crate) async fn stop(mut cluster: TestCluster) {
     for name in cluster.node_names().iter().rev() {
         cluster.stop(name).await;
@@ -58,7 +58,7 @@ async fn an_order_is_one_trace_through_three_nodes() {
     cluster.move_module("checkout", "n2").await;
     let epoch = cluster.move_module("payment", "n3").await;
     for module in ["catalog", "pricing"] {
-        cluster.wait_until_at("n2", "replicas", |view| outpost_tests::cluster::serves(view, module, 3)).await;
+        cluster.wait_until_at("n2", "replicas", |view| outpost_tests::cluster::serving_hosts(view, module, 3)).await;
     }
     assert_eq!([cluster.host_of("checkout").await, cluster.host_of("payment").await], ["n2", "n3"]);
     let mug = CartAddRequest { user_id: "ada".into(), product_id: "mug".into(), quantity: 1 };
@@ -84,11 +84,12 @@ async fn an_order_is_one_trace_through_three_nodes() {
     for part in [
         "shop.v1.Checkout/PlaceOrder n1 Server remote\n  shop.v1.Checkout/PlaceOrder n2 Server local\n",
         "\n    shop.v1.Pricing/Quote n2 Internal direct\n",
-        "\n    shop.v1.Payment/Charge n2 Client remote\n      shop.v1.Payment/Charge n3 Server local\n        ask_bank n3 Internal\n",
+        "\n    shop.v1.Payment/Charge n2 Client remote\n      shop.v1.Payment/Charge n3 Server local\n        \
+         ask_bank n3 Internal\n",
     ] {
-        assert!(tree.contains(part), "{part} in\n{tree}");
+        assert!(tree.contains(part), "{part} not found in\n{tree}");
     }
-    assert_eq!(tree.lines().count(), spans.len(), "each span has its parent");
+    assert_eq!(tree.lines().count(), spans.len(), "every span should be part of the tree");
     assert!(
         spans.iter().all(|span| [&span["trace"], &span["state"], &span["service.name"]] == [TRACE, "a=b", "shop"]),
         "{spans:#?}"
@@ -131,7 +132,7 @@ async fn one_trace_leads_from_a_bid_in_the_browser_to_the_invoice() {
 }
 
 #[tokio::test]
-async fn trace_leaves_the_program_as_the_edge_has_decided() {
+async fn sampling_decision_propagates_to_external_calls() {
     let echo = |mut request: Request<()>| {
         let seen =
             ["traceparent", "tracestate", "baggage"].map(|key| request.metadata().get(key).unwrap().to_str().unwrap());
@@ -139,7 +140,7 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         request.metadata_mut().insert("echo-trace", seen);
         Ok(request)
     };
-    let outside = nodes(1).start(move || app(Obedient::default()).interceptor(echo)).await;
+    let outside = nodes(1).start(move || app(ScriptedService::default()).interceptor(echo)).await;
     for (variable, sampler, sent, passed, spans) in [
         (("OTEL_SDK_DISABLED", "TRUE"), "always_on", "03", "03", ""),
         (("OTEL_TRACES_EXPORTER", "none"), "always_on", "01", "01", ""),
@@ -162,7 +163,7 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
 }
 
 #[tokio::test]
-async fn spans_go_by_tls_and_exemplars_lead_to_them() -> Result<(), BoxError> {
+async fn spans_export_over_tls_and_match_exemplars() -> Result<(), BoxError> {
     let authority = Authority::new();
     let files = authority.server_files();
     let identity = Identity::from_pem(std::fs::read(files.certificate)?, std::fs::read(files.key)?);
@@ -173,7 +174,7 @@ async fn spans_go_by_tls_and_exemplars_lead_to_them() -> Result<(), BoxError> {
         .set("OTEL_EXPORTER_OTLP_CERTIFICATE", &authority.write("authority.pem", authority.pem()).display().to_string())
         .set("OTEL_SERVICE_NAME", "wins")
         .set("OTEL_RESOURCE_ATTRIBUTES", "service.name=loses,team=a%20b");
-    let cluster = cluster.start(|| app(Obedient::default())).await;
+    let cluster = cluster.start(|| app(ScriptedService::default())).await;
     for deed in [Deed::Refuse, Deed::Panic] {
         KindsClient::new(cluster.client("n1")).unary(Ask { deed: deed.into(), ..Ask::default() }).await.unwrap_err();
     }
@@ -202,13 +203,14 @@ async fn wrong_variable_stops_the_start_and_is_named() {
             .start(&ConfigSources { environment, ..ConfigSources::on_free_ports() })
             .await
             .unwrap_err();
-        assert!(error.to_string().contains(&format!("{name} is `{value}`; ")), "{error}");
+        let error = error.to_string();
+        assert!(error.contains(&format!("`{name}`")) && error.contains(&format!("`{value}`")), "{error}");
     }
 }
 
 #[tokio::test]
-async fn errors_of_direct_calls_are_exact_and_strangers_add_no_series() {
-    let cluster = nodes(1).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
+async fn direct_call_errors_are_exact_and_unknown_methods_add_no_series() {
+    let cluster = nodes(1).set("metrics.listen", "127.0.0.1:0").start(|| app(ScriptedService::default())).await;
     let relay: RelayHandle = cluster.handle("n1");
     for deed in [Deed::Unspecified, Deed::Refuse].repeat(500) {
         let _ = relay.unary(Ask { deed: deed.into(), ..Ask::default() }).await;
@@ -223,13 +225,13 @@ async fn errors_of_direct_calls_are_exact_and_strangers_add_no_series() {
         )
     };
     assert_eq!(calls("INVALID_ARGUMENT", "false"), 500.0);
-    assert!(calls("OK", "true") >= 50.0, "the first calls of a thread are all in the sample");
+    assert!(calls("OK", "true") >= 50.0, "a thread's first calls should all be sampled");
     assert_eq!(metrics.labels("method"), ["kinds.v1.Kinds", "kinds.v1.Kinds/Unary", "kinds.v1.Relay/Unary"].into());
 }
 
 #[tokio::test]
-async fn kept_answer_is_behind_the_layers() {
-    // The layer takes the pass, so it refuses a call that it sees twice.
+async fn layers_run_before_dedupe_cache() {
+    // The layer removes the `pass` key, so it would reject a call that went through it twice.
     let layer = |mut request: Request<()>| {
         request.metadata_mut().remove("pass").map(|_| request).ok_or(Status::unauthenticated(""))
     };

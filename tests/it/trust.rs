@@ -1,4 +1,4 @@
-//! Who may be a node, and who an operator: what strangers get, and that keys and certificates change while all goes on.
+//! Tests for node and operator authentication, and for rotating keys and certificates in a running cluster.
 
 use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,9 +11,10 @@ use outpost_proto::{
     },
     audit,
     cluster::v1::{
-        CarryRequest, ConsensusRequest, ElectRequest, HelloRequest, MuxCall, ProposeRequest, RenewRequest,
-        TransferBegin, TransferRequest, Voter, carry_request, carry_response, consensus_client::ConsensusClient,
-        handoff_client::HandoffClient, link_client::LinkClient, placement_client::PlacementClient, transfer_request,
+        ConsensusRequest, ElectRequest, HelloRequest, MultiplexRequest, MuxCall, ProposeRequest, RenewRequest,
+        TransferBegin, TransferRequest, Voter, consensus_client::ConsensusClient, handoff_client::HandoffClient,
+        link_client::LinkClient, multiplex_request, multiplex_response, placement_client::PlacementClient,
+        transfer_request,
     },
 };
 use outpost_testkit::{until, within};
@@ -40,23 +41,23 @@ async fn secured(count: usize, authority: &Arc<Authority>) -> (TestCluster, Arc<
     (cluster, book)
 }
 
-/// What the listener for nodes says to who asks whether it is there.
+/// Sends a `Hello` request to the cluster listener and returns the name of the node that responds.
 async fn hello(channel: Channel) -> Result<String, Status> {
     let request = HelloRequest { cluster_name: "test".to_owned(), node: "stranger".to_owned() };
-    let response = within("an answer or a refusal", PlacementClient::new(channel).hello(request)).await?;
+    let response = within("a response or an error", PlacementClient::new(channel).hello(request)).await?;
     Ok(response.into_inner().node)
 }
 
-/// Whether nobody has answered: the connection ended before.
-fn is_of_no_use(status: &Status) -> bool {
+/// Returns `true` if the connection failed before the server responded.
+fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
-/// Credentials that their owner believes, and nobody else has to.
+/// Issues credentials that load successfully on the client, even if the server will reject them.
 fn shown(authority: &Authority, uri: &str, kind: Kind) -> Credentials {
     let (certificate, key) = authority.issue(uri, kind);
     let at = match kind {
-        // When it was good.
+        // Load the certificate at a time when it is valid.
         Kind::Expired => wall() - Duration::from_secs(36 * 60 * 60),
         Kind::Early => wall() + Duration::from_secs(36 * 60 * 60),
         Kind::Good | Kind::Lasting | Kind::OneSided | Kind::Brief => wall(),
@@ -92,28 +93,28 @@ async fn node_port_refuses_callers_without_node_certificate() {
     let at = cluster.node("n1").cluster_address();
     assert_eq!(hello(connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
 
-    let stranger = Authority::new();
+    let untrusted = Authority::new();
     let elsewhere = "spiffe://example.org/outpost/bank/node/n2";
     let other_realm = "spiffe://example.com/outpost/test/node/n2";
     for (what, authority, uri, kind) in [
-        ("of another authority", &stranger, node("n2"), Kind::Good),
-        ("that has expired", &*authority, node("n2"), Kind::Expired),
-        ("that is not good yet", &*authority, node("n2"), Kind::Early),
-        ("of another cluster", &*authority, elsewhere.to_owned(), Kind::Good),
-        ("of another realm", &*authority, other_realm.to_owned(), Kind::Good),
-        ("of an operator", &*authority, operator("alice"), Kind::Good),
+        ("untrusted CA", &untrusted, node("n2"), Kind::Good),
+        ("expired", &*authority, node("n2"), Kind::Expired),
+        ("not yet valid", &*authority, node("n2"), Kind::Early),
+        ("wrong cluster", &*authority, elsewhere.to_owned(), Kind::Good),
+        ("wrong trust domain", &*authority, other_realm.to_owned(), Kind::Good),
+        ("operator certificate", &*authority, operator("alice"), Kind::Good),
     ] {
         let credentials = shown(authority, &uri, kind);
-        let refused = hello(connection(at, &credentials)).await.map(|node| panic!("{node} answers {what}"));
-        assert!(is_of_no_use(&refused.unwrap_err()), "{what}");
+        let refused = hello(connection(at, &credentials)).await.map(|node| panic!("{what}: accepted by {node}"));
+        assert!(is_transport_error(&refused.unwrap_err()), "{what}");
     }
-    // Who does not even speak TLS.
+    // Plaintext clients are rejected too.
     let plain = hello(cluster::connection(at)).await.unwrap_err();
-    assert!(is_of_no_use(&plain), "{plain:?}");
+    assert!(is_transport_error(&plain), "{plain:?}");
     let mut stream = TcpStream::connect(at).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
     let mut response = Vec::new();
-    let _ = within("the end of the connection", stream.read_to_end(&mut response)).await;
+    let _ = within("the connection to close", stream.read_to_end(&mut response)).await;
     assert!(!response.windows(4).any(|part| part == b"HTTP"), "{response:?}");
 }
 
@@ -139,13 +140,14 @@ async fn node_cannot_act_in_the_name_of_another() {
         Err(status) if status.code() == Code::PermissionDenied => {}
         other => panic!("{what}: {other:?}"),
     };
-    // What a node would say of another to the log, and what it would have operators have said.
-    let leave = json!({"at": 1, "by": "n2", "command": {"leave": {"node": "n2", "generation": generation}}});
+    // A node cannot propose commands on behalf of another node or an operator.
+    let leave = json!({"at": 1, "author": "n2", "command": {"leave": {"node": "n2", "generation": generation}}});
     let forged = json!({
-        "at": 1, "by": "alice", "asked": {"id": 1, "node": "n2", "from": "10.0.0.1:5", "kind": "drain", "text": "n2"},
-        "command": {"drain": {"node": "n2", "why": "", "lose_state": false}},
+        "at": 1, "author": "alice", "operator_request": {"id": 1, "node": "n2", "from": "10.0.0.1:5", "kind": "drain", "text": "n2"},
+        "command": {"drain": {"node": "n2", "reason": "", "discard_state": false}},
     });
-    let unasked = json!({"at": 1, "by": "alice", "command": {"drain": {"node": "n2", "why": "", "lose_state": false}}});
+    let unasked =
+        json!({"at": 1, "author": "alice", "command": {"drain": {"node": "n2", "reason": "", "discard_state": false}}});
     for proposal in [leave, forged, unasked] {
         let request = ProposeRequest { cluster: view.id.clone(), proposal: proposal.to_string().into_bytes() };
         let response = PlacementClient::new(channel("n3")).propose(request).await;
@@ -155,7 +157,7 @@ async fn node_cannot_act_in_the_name_of_another() {
     let request = ElectRequest { cluster_name: "test".to_owned(), voters, cluster: "made-up".to_owned() };
     is_refused(PlacementClient::new(channel("n3")).elect(request).await.map(drop), "an election");
 
-    // A member of the log's consensus, and one that nobody knows.
+    // Raft messages are rejected if they impersonate a member or come from an unknown one.
     let leads = view.voters.iter().find(|voter| voter.node == leader).unwrap().raft_id;
     let vote = |leader: u64| json!({"leader_id": {"term": 99, "node_id": leader}, "committed": true});
     let append = |leader: u64| json!({"vote": vote(leader), "prev_log_id": null, "entries": [], "leader_commit": null});
@@ -165,32 +167,32 @@ async fn node_cannot_act_in_the_name_of_another() {
         ConsensusClient::new(channel(shown)).append(request).await.map(drop)
     };
     let second = view.nodes.iter().find(|node| node.name != leader).unwrap().name.clone();
-    is_refused(consensus("n3", leads, append(leads)).await, "in the leader's place");
+    is_refused(consensus("n3", leads, append(leads)).await, "impersonating the leader");
     let unknown = consensus("n3", 0xdead, append(leads)).await.unwrap_err();
     assert!(matches!(unknown.code(), Code::Unavailable | Code::PermissionDenied), "{unknown:?}");
-    is_refused(consensus(&leader, leads, append(leads + 1)).await, "for another leader than itself");
+    is_refused(consensus(&leader, leads, append(leads + 1)).await, "claiming a different leader");
     let begin =
         transfer_request::Step::Begin(TransferBegin { cluster: view.id.clone(), node: second, ..Default::default() });
     let mut handoff = HandoffClient::new(channel("n3"));
     let transfer = handoff.transfer(tokio_stream::once(TransferRequest { step: Some(begin) }));
-    is_refused(transfer.await.map(drop), "a state that is for another");
-    // A carried call can't say who is at the other end.
+    is_refused(transfer.await.map(drop), "requesting another node's state");
+    // Multiplexed calls do not carry the peer's identity, so they must not reach the cluster services.
     let path = "/outpost.cluster.v1.Placement/Renew".into();
     let call = MuxCall { id: 1, path, body: vec![0; 5].into(), ..Default::default() };
-    let frame = CarryRequest { frame: Some(carry_request::Frame::Call(call)) };
+    let frame = MultiplexRequest { frame: Some(multiplex_request::Frame::Call(call)) };
     let frames = tokio_stream::once(frame).chain(tokio_stream::pending());
-    let mut responses = LinkClient::new(channel("n3")).carry(frames).await.unwrap().into_inner();
-    match within("an answer", responses.message()).await.unwrap().unwrap().frame.unwrap() {
-        carry_response::Frame::Reply(response) => {
+    let mut responses = LinkClient::new(channel("n3")).multiplex(frames).await.unwrap().into_inner();
+    match within("a response", responses.message()).await.unwrap().unwrap().frame.unwrap() {
+        multiplex_response::Frame::Reply(response) => {
             let text = format!("{:?}", String::from_utf8_lossy(&response.encode_to_vec()));
-            assert!(text.contains("12") && text.contains("by%20way%20of%20a%20link"), "{text}");
+            assert!(text.contains("12") && text.contains("over%20a%20multiplexed%20stream"), "{text}");
         }
         other => panic!("{other:?}"),
     }
 }
 
 async fn described(at: SocketAddr, channel: Channel) -> Result<String, Status> {
-    let response = within("an answer or a refusal", AdminClient::new(channel).describe(DescribeRequest {})).await?;
+    let response = within("a response or an error", AdminClient::new(channel).describe(DescribeRequest {})).await?;
     Ok(response.into_inner().node.map(|node| node.name).unwrap_or_else(|| at.to_string()))
 }
 
@@ -200,15 +202,15 @@ async fn admin_api_refuses_callers_without_operator_certificate() {
     let (cluster, _) = secured(1, &authority).await;
     let at = cluster.node("n1").admin_address().unwrap();
     assert_eq!(described(at, connection(at, &authority.credentials(&operator("alice")))).await.unwrap(), "n1");
-    let stranger = Authority::new();
+    let untrusted = Authority::new();
     for (what, channel) in [
-        ("a node", connection(at, &authority.credentials(&node("n2")))),
-        ("a stranger", connection(at, &shown(&stranger, &operator("alice"), Kind::Good))),
-        ("an operator who was one", connection(at, &shown(&authority, &operator("bob"), Kind::Expired))),
-        ("somebody without TLS", cluster::connection(at)),
+        ("node certificate", connection(at, &authority.credentials(&node("n2")))),
+        ("untrusted CA", connection(at, &shown(&untrusted, &operator("alice"), Kind::Good))),
+        ("expired certificate", connection(at, &shown(&authority, &operator("bob"), Kind::Expired))),
+        ("plaintext", cluster::connection(at)),
     ] {
-        let refused = described(at, channel).await.map(|node| panic!("{node} answers {what}")).unwrap_err();
-        assert!(is_of_no_use(&refused), "{what}: {refused:?}");
+        let refused = described(at, channel).await.map(|node| panic!("{what}: accepted by {node}")).unwrap_err();
+        assert!(is_transport_error(&refused), "{what}: {refused:?}");
     }
 }
 
@@ -235,10 +237,10 @@ async fn node_with_unusable_credentials_does_not_start() {
         (authority.issue("spiffe://example.org/outpost/bank/node/n2", Kind::Good), "bank"),
         (authority.issue(&node("n2"), Kind::Expired), "expired"),
         (authority.issue(&node("n2"), Kind::Early), "not valid yet"),
-        (authority.issue(&node("n2"), Kind::OneSided), "both ends"),
-        (authority.issue("https://example.org/", Kind::Good), "is not spiffe://"),
-        (Authority::new().issue(&node("n2"), Kind::Good), "none of the authorities"),
-        ((good.0.clone(), authority.issue(&node("n2"), Kind::Good).1), "does not go with"),
+        (authority.issue(&node("n2"), Kind::OneSided), "both the serverAuth and clientAuth"),
+        (authority.issue("https://example.org/", Kind::Good), "invalid SPIFFE ID"),
+        (Authority::new().issue(&node("n2"), Kind::Good), "not signed by a trusted CA"),
+        ((good.0.clone(), authority.issue(&node("n2"), Kind::Good).1), "private key does not match"),
         (("nothing".to_owned(), good.1.clone()), "n2.pem"),
         ((good.0.clone(), "nothing".to_owned()), "n2.key"),
     ] {
@@ -256,7 +258,7 @@ async fn node_with_unusable_credentials_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gossip_sealed_with_an_unknown_key_is_ignored() {
+async fn gossip_encrypted_with_unknown_key_is_ignored() {
     let authority = Arc::new(Authority::new());
     let (mut cluster, book) = secured(1, &authority).await;
     let dir = cluster::trust_of(&cluster, "n2");
@@ -265,11 +267,11 @@ async fn gossip_sealed_with_an_unknown_key_is_ignored() {
     replace(&dir.join("n2.pem"), &certificate);
     replace(&dir.join("n2.key"), &key);
     replace(&dir.join("authorities.pem"), authority.pem());
-    // The certificate is good, the key is one that was removed.
+    // The certificate is valid, but the cluster does not have this gossip key.
     replace(&dir.join("gossip.keys"), &gossip_keys(&[6]));
     let app = witness::app("n2", &book);
     let sources = cluster.sources("n2");
-    let stranger = async {
+    let untrusted = async {
         let _stays = app.start(&sources).await;
         std::future::pending::<()>().await;
     };
@@ -279,13 +281,13 @@ async fn gossip_sealed_with_an_unknown_key_is_ignored() {
         assert!(!heard.contains(&"n2"), "{heard:?}");
         heard.contains(&"n3").then_some(()).ok_or_else(|| format!("{heard:?}"))
     };
-    // Who came later, and has the key, is there by then.
+    // n3 starts later and has the right key, so n2 would have been discovered by the time n3 is.
     let heard = async {
         cluster.add("n3").await;
-        cluster.wait_until_at("n1", "n3 to be heard of", seen).await;
+        cluster.wait_until_at("n1", "n3 to be discovered", seen).await;
     };
     tokio::select! {
-        () = stranger => {}
+        () = untrusted => {}
         () = heard => {}
     }
 }
@@ -306,8 +308,7 @@ fn sees_keys(view: &Cluster, wanted: &[u8], count: usize) -> Result<(), String> 
     }
 }
 
-/// Keys of gossip, certificates and the authority itself are replaced while clients call; none of their calls fails, and no
-/// node is lost from sight.
+/// Rotates gossip keys, certificates and the CA under load, checking that no call fails and all nodes stay visible.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn keys_and_certificates_rotate_without_failed_calls() {
@@ -330,24 +331,24 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
         everywhere("all nodes to be seen", &|view| all_ready(view, 3)).await;
     }
 
-    // Both authorities are believed, then each node shows a certificate of the new one, then the old one is not any more.
+    // Trust both CAs, switch each node to a certificate from the new CA, and then remove the old CA.
     let next = Authority::new();
     let both = format!("{}{}", authority.pem(), next.pem());
     for name in &names {
         replace(&cluster::trust_of(&cluster, name).join("authorities.pem"), &both);
     }
-    // A node tells when it has taken up the next file, and it takes up all of them together.
+    // A node reloads all of its files together, so a new expiry time also shows that it has loaded the new CA bundle.
     let expires = |view: &Cluster| view.nodes.iter().map(|node| node.certificate_expires_ms).collect::<Vec<_>>();
     for name in &names {
         let dir = cluster::trust_of(&cluster, name);
         let before = expires(&cluster.view_at(name).await);
-        // Two files can't change at one moment: what does not fit together is not put in force.
+        // The two files cannot be replaced atomically. The node ignores them until the key and certificate match.
         let (certificate, key) = next.issue(&node(name), Kind::Good);
         replace(&dir.join(format!("{name}.key")), &key);
         replace(&dir.join(format!("{name}.pem")), &certificate);
         everywhere("the new certificate", &|view| match expires(view) != before {
             true => Ok(()),
-            false => Err("the old one".to_owned()),
+            false => Err("still using the old certificate".to_owned()),
         })
         .await;
         load.more(50).await;
@@ -356,14 +357,14 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
         replace(&cluster::trust_of(&cluster, name).join("authorities.pem"), next.pem());
     }
     let at = cluster.node("n1").cluster_address();
-    until("the old authority to be believed no more", async || {
+    until("the old CA to be rejected", async || {
         match hello(connection(at, &shown(&authority, &node("n2"), Kind::Good))).await {
             Err(_) => Ok(()),
-            Ok(node) => Err(format!("{node} answers")),
+            Ok(node) => Err(format!("accepted by {node}")),
         }
     })
     .await;
-    // New connections are made with what is in force now.
+    // A move opens new connections, which must use the new certificates.
     let home = cluster.host_of("kinds").await;
     let target = names.iter().find(|name| **name != home).unwrap();
     cluster.move_module("kinds", target).await;
@@ -373,10 +374,10 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
     assert_eq!(book.executed_twice(), Vec::<String>::new());
 }
 
-/// Nobody takes its calls or calls it, and calls that have nothing to do with it go on.
+/// A revoked node is disconnected from the cluster, while calls that do not involve it are unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn revoked_node_is_shut_out_and_the_others_go_on() {
+async fn revoked_node_is_disconnected_without_affecting_others() {
     let authority = Arc::new(Authority::new());
     let lists = authority.write("crl.pem", &authority.revocations(&[]));
     let book = Arc::new(Book::default());
@@ -402,18 +403,18 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     let load = Load::start(&cluster, &rest);
     load.more(100).await;
     authority.write("crl.pem", &authority.revocations(&[node(&gone), operator("alice")]));
-    until("the stolen certificate to be refused", async || match hello(connection(at, &stolen)).await {
-        Err(refused) if is_of_no_use(&refused) => Ok(()),
+    until("the stolen certificate to be rejected", async || match hello(connection(at, &stolen)).await {
+        Err(refused) if is_transport_error(&refused) => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
-    until("the operator to be refused", async || match described(admin, alice.clone()).await {
-        Err(refused) if is_of_no_use(&refused) => Ok(()),
+    until("the operator to be rejected", async || match described(admin, alice.clone()).await {
+        Err(refused) if is_transport_error(&refused) => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
     described(admin, bob).await.unwrap();
-    until("the connections of the node to end", async || match through_gone().await {
+    until("the node's connections to close", async || match through_gone().await {
         Err(_) => Ok(()),
         Ok(response) => Err(format!("{response:?}")),
     })
@@ -421,12 +422,11 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     load.more(200).await;
     load.stop().await.assert_all_responded();
 
-    // A certificate that is not in the list brings it back.
+    // The node can reconnect once it has a certificate that is not revoked.
     let (certificate, key) = authority.issue(&node(&gone), Kind::Good);
     replace(&dir.join(format!("{gone}.key")), &key);
     replace(&dir.join(format!("{gone}.pem")), &certificate);
-    until("the node to be there again", async || through_gone().await.map(drop).map_err(|status| status.to_string()))
-        .await;
+    until("the node to reconnect", async || through_gone().await.map(drop).map_err(|status| status.to_string())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -436,11 +436,11 @@ async fn unusable_trust_files_are_reported_and_not_applied() {
     let (cluster, _) = secured(1, &authority).await;
     let dir = cluster::trust_of(&cluster, "n1");
     replace(&dir.join("n1.pem"), &authority.issue(&node("n1"), Kind::Expired).0);
-    let told = |view: &Cluster| {
-        let told = view.problems.iter().any(|problem| problem.contains("`n1`") && problem.contains("n1.pem"));
-        told.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
+    let reported = |view: &Cluster| {
+        let reported = view.problems.iter().any(|problem| problem.contains("`n1`") && problem.contains("n1.pem"));
+        reported.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
     };
-    cluster.wait_until_at("n1", "the fault to be told", told).await;
+    cluster.wait_until_at("n1", "the problem to be reported", reported).await;
     let at = cluster.node("n1").cluster_address();
     assert_eq!(hello(connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
     let response = KindsClient::new(cluster.client("n1")).unary(Ask::default()).await;
@@ -448,11 +448,11 @@ async fn unusable_trust_files_are_reported_and_not_applied() {
     let (certificate, key) = authority.issue(&node("n1"), Kind::Good);
     replace(&dir.join("n1.key"), &key);
     replace(&dir.join("n1.pem"), &certificate);
-    let mended = |view: &Cluster| match view.problems.is_empty() {
+    let resolved = |view: &Cluster| match view.problems.is_empty() {
         true => Ok(()),
         false => Err(format!("{:?}", view.problems)),
     };
-    cluster.wait_until_at("n1", "the fault to be gone", mended).await;
+    cluster.wait_until_at("n1", "the problem to be resolved", resolved).await;
 }
 
 fn cordon(node: &str, cordoned: bool) -> CordonRequest {
@@ -477,7 +477,7 @@ async fn operators_are_limited_to_their_scope() {
             assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
             assert!(status.message().contains(part), "{part} in {status:?}");
         }
-        Ok(()) => panic!("nobody refused: {part}"),
+        Ok(()) => panic!("expected an error containing: {part}"),
     };
     let move_of = |module: &str| MoveRequest { module: module.to_owned(), node: "n2".to_owned(), ..Default::default() };
 
@@ -487,23 +487,26 @@ async fn operators_are_limited_to_their_scope() {
     let mut viewer = client("viewer");
     viewer.describe(DescribeRequest {}).await.unwrap();
     viewer.audit(AuditRequest {}).await.unwrap();
-    is_forbidden(viewer.cordon(cordon("n2", true)).await.map(drop), "has scope `read`, and this needs `operate`");
-    is_forbidden(viewer.r#move(move_of("kinds")).await.map(drop), "needs `operate`");
+    is_forbidden(
+        viewer.cordon(cordon("n2", true)).await.map(drop),
+        "requires scope `operate`, but operator `viewer` has scope `read`",
+    );
+    is_forbidden(viewer.r#move(move_of("kinds")).await.map(drop), "requires scope `operate`");
 
     let mut deploy = client("deploy");
     cluster.host_of("kinds").await;
     let moved = deploy.r#move(move_of("kinds")).await;
     assert!(moved.is_ok(), "{moved:?}");
-    is_forbidden(deploy.r#move(move_of("relay")).await.map(drop), "may not change module `relay`, only kinds");
-    is_forbidden(deploy.cordon(cordon("n2", true)).await.map(drop), "only change kinds");
+    is_forbidden(deploy.r#move(move_of("relay")).await.map(drop), "modify module `relay` (allowed modules: kinds)");
+    is_forbidden(deploy.cordon(cordon("n2", true)).await.map(drop), "cluster-wide changes (allowed modules: kinds)");
     is_forbidden(deploy.drain(DrainRequest { node: "n2".to_owned(), ..Default::default() }).await.map(drop), "kinds");
-    is_forbidden(deploy.apply(ApplyRequest::default()).await.map(drop), "needs `admin`");
-    is_forbidden(deploy.remove_node(RemoveNodeRequest::default()).await.map(drop), "needs `admin`");
+    is_forbidden(deploy.apply(ApplyRequest::default()).await.map(drop), "requires scope `admin`");
+    is_forbidden(deploy.remove_node(RemoveNodeRequest::default()).await.map(drop), "requires scope `admin`");
 
-    // The file is followed; one that is of no use is not.
+    // Changes to the file are picked up, and an invalid version is ignored.
     authority.write("operators.toml", &file("root"));
     authority.write("operators.toml", &file("operate"));
-    until("the viewer to be more than that", async || {
+    until("the new scope to take effect", async || {
         viewer.cordon(cordon("n2", true)).await.map(drop).map_err(|status| status.to_string())
     })
     .await;
@@ -530,15 +533,15 @@ async fn operator_changes_form_one_audit_chain() {
         cluster.wait_until_at(node, "all changes", has_come).await;
         chains.push(client(node, "alice").audit(AuditRequest {}).await.unwrap().into_inner());
     }
-    assert_eq!(chains[0], chains[1], "each node has the same");
+    assert_eq!(chains[0], chains[1], "all nodes should have the same audit log");
     let AuditResponse { previous, entries } = &chains[0];
     assert_eq!(audit::first_break(previous, entries), None);
-    let told: Vec<_> = entries.iter().map(|entry| (entry.author.as_str(), entry.kind.as_str())).collect();
-    // What the certificate says, whatever the tool said.
+    let reported: Vec<_> = entries.iter().map(|entry| (entry.author.as_str(), entry.kind.as_str())).collect();
+    // The author is taken from the certificate rather than from the request.
     let [alice, bob] = names;
     let on = "cordon";
     let off = "uncordon";
-    assert_eq!(told, [(alice, on), (alice, off), (bob, on), (bob, off)]);
+    assert_eq!(reported, [(alice, on), (alice, off), (bob, on), (bob, off)]);
     assert!(entries[0].from.starts_with("127.0.0.1:") && entries[0].from.ends_with(" at n1"), "{:?}", entries[0]);
 }
 
@@ -546,18 +549,18 @@ fn token(byte: u8) -> Token {
     Token::new([byte; 32])
 }
 
-/// A request that shows this as `authorization`.
-fn showing<T>(message: T, authorization: &str) -> Request<T> {
+/// Creates a request with the given `authorization` header.
+fn with_authorization<T>(message: T, authorization: &str) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("authorization", authorization.parse().unwrap());
     request
 }
 
 fn bearer<T>(message: T, token: &Token) -> Request<T> {
-    showing(message, &format!("Bearer {}", token.secret()))
+    with_authorization(message, &format!("Bearer {}", token.secret()))
 }
 
-/// The message of an answer that has to be a refusal with this code, and without the token that all of them begin like.
+/// Asserts that the call failed with `code` and that the error contains no token, then returns the error message.
 fn refused<T>(response: Result<T, Status>, code: Code) -> String {
     let status = response.map(drop).unwrap_err();
     assert_eq!(status.code(), code, "{status:?}");
@@ -566,14 +569,15 @@ fn refused<T>(response: Result<T, Status>, code: Code) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operators_may_show_a_token_in_place_of_a_certificate() {
+async fn operators_can_authenticate_with_tokens() {
     let authority = Arc::new(Authority::new());
     let ci = token(1);
     let viewer = token(2);
     let unknown = token(3);
     let without = "[tests]\nscope = \"admin\"\n[alice]\nscope = \"admin\"\n";
     let file = format!(
-        "{without}[ci]\nscope = \"operate\"\ntoken_sha256 = [\"{}\"]\n[viewer]\nscope = \"read\"\ntoken_sha256 = [\"{}\"]\n",
+        "{without}[ci]\nscope = \"operate\"\ntoken_sha256 = [\"{}\"]\n[viewer]\nscope = \"read\"\ntoken_sha256 = \
+         [\"{}\"]\n",
         ci.hash(),
         viewer.hash()
     );
@@ -584,31 +588,32 @@ async fn operators_may_show_a_token_in_place_of_a_certificate() {
     let at = |node: &str| cluster.node(node).admin_address().unwrap();
     let client = |node: &str| AdminClient::new(nameless(at(node), &authority));
 
-    // Whichever node is asked, and whoever the tool says that asks.
+    // The author is taken from the token rather than from the request, on every node.
     for name in ["n1", "n2"] {
         client(name).cordon(bearer(cordon("n2", true), &ci)).await.unwrap();
         client(name).cordon(bearer(cordon("n2", false), &ci)).await.unwrap();
     }
     let audit = client("n1").audit(bearer(AuditRequest {}, &viewer)).await.unwrap().into_inner();
-    let told: Vec<_> = audit.entries.iter().map(|entry| entry.author.as_str()).collect();
-    assert_eq!(told, ["ci"; 4]);
+    let reported: Vec<_> = audit.entries.iter().map(|entry| entry.author.as_str()).collect();
+    assert_eq!(reported, ["ci"; 4]);
 
     let too_small = refused(client("n1").cordon(bearer(cordon("n2", true), &viewer)).await, Code::PermissionDenied);
-    assert!(too_small.contains("`viewer` has scope `read`, and this needs `operate`"), "{too_small}");
-    let stranger = refused(client("n1").describe(bearer(DescribeRequest {}, &unknown)).await, Code::Unauthenticated);
-    assert!(stranger.contains("no operator of this node has this token"), "{stranger}");
+    assert!(too_small.contains("requires scope `operate`, but operator `viewer` has scope `read`"), "{too_small}");
+    let untrusted = refused(client("n1").describe(bearer(DescribeRequest {}, &unknown)).await, Code::Unauthenticated);
+    assert!(untrusted.contains("unknown operator token"), "{untrusted}");
     let nothing = refused(client("n1").describe(DescribeRequest {}).await, Code::Unauthenticated);
     assert!(nothing.contains("--token-file"), "{nothing}");
     for text in [ci.secret(), format!("Basic {}", ci.secret()), format!("Bearer {}0", ci.secret()), "Bearer".to_owned()]
     {
-        let malformed = refused(client("n1").describe(showing(DescribeRequest {}, &text)).await, Code::Unauthenticated);
-        assert!(malformed.contains("is not one `Bearer TOKEN`"), "{malformed}");
+        let malformed =
+            refused(client("n1").describe(with_authorization(DescribeRequest {}, &text)).await, Code::Unauthenticated);
+        assert!(malformed.contains("expected a single `Bearer TOKEN`"), "{malformed}");
     }
     let mut twice = bearer(DescribeRequest {}, &ci);
     twice.metadata_mut().append("authorization", format!("Bearer {}", ci.secret()).parse().unwrap());
     refused(client("n1").describe(twice).await, Code::Unauthenticated);
 
-    // Beside a certificate, the token decides; and the certificate has to be good.
+    // If both are presented, the token determines the identity, but the certificate must still be valid.
     let both = |credentials: &Credentials| AdminClient::new(connection(at("n1"), credentials));
     let alice = authority.credentials(&operator("alice"));
     both(&alice).describe(DescribeRequest {}).await.unwrap();
@@ -621,20 +626,21 @@ async fn operators_may_show_a_token_in_place_of_a_certificate() {
         authority.credentials(&node("n2")),
     ] {
         let refused = both(&credentials).describe(bearer(DescribeRequest {}, &ci)).await.map(drop).unwrap_err();
-        assert!(is_of_no_use(&refused), "{refused:?}");
+        assert!(is_transport_error(&refused), "{refused:?}");
     }
 
-    // A token goes with its hash, also on a connection that is open; and with the last of them, who has no certificate.
+    // Removing a hash revokes its token, even on open connections. Once no tokens remain, a client certificate is
+    // required again.
     let mut open = client("n1");
     open.describe(bearer(DescribeRequest {}, &ci)).await.unwrap();
     authority.write("operators.toml", without);
-    until("the token to be good no more", async || match open.describe(bearer(DescribeRequest {}, &ci)).await {
+    until("the token to be revoked", async || match open.describe(bearer(DescribeRequest {}, &ci)).await {
         Err(status) if status.code() == Code::Unauthenticated => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
     let closed = client("n1").describe(bearer(DescribeRequest {}, &ci)).await.map(drop).unwrap_err();
-    assert!(is_of_no_use(&closed), "{closed:?}");
+    assert!(is_transport_error(&closed), "{closed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -654,7 +660,7 @@ async fn tokens_without_certificates_work_only_on_loopback() {
     let ci = token(1);
     fs::write(&operators, format!("[ci]\nscope = \"operate\"\ntoken_sha256 = [\"{}\"]", ci.hash())).unwrap();
     let open = start(&[("admin.listen", "0.0.0.0:0")]).await.map(drop).unwrap_err().to_string();
-    assert!(open.contains("admin.listen") && open.contains("loopback"), "tokens are no certificates: {open}");
+    assert!(open.contains("admin.listen") && open.contains("loopback"), "tokens should not replace TLS: {open}");
 
     let node = start(&[]).await.unwrap();
     let mut client = AdminClient::new(cluster::connection(node.admin_address().unwrap()));

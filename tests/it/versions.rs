@@ -1,4 +1,4 @@
-//! Nodes with different versions of a program in one cluster.
+//! Tests for clusters that run several versions of a program.
 
 use std::sync::{
     Arc, LazyLock,
@@ -8,7 +8,7 @@ use std::sync::{
 use outpost::{App, Module};
 use outpost_proto::admin::v1::ExplainRequest;
 use outpost_tests::{
-    Obedient,
+    ScriptedService,
     cluster::{Setup, TestCluster, add_with_override, allow, nodes, refusal_of},
     relay,
     v1::kinds_server::KindsServer,
@@ -20,9 +20,9 @@ use prost_types::{
 };
 use tonic::{Code, server::NamedService};
 
-/// What `Kinds` looks like in a version that has one method left, of which the message is another one, too.
+/// Descriptors for an incompatible version of `Kinds`, which has a single method with a different message type.
 static CHANGED: LazyLock<&'static [u8]> = LazyLock::new(|| {
-    let (package, service) = KindsServer::<Obedient>::NAME.rsplit_once('.').unwrap();
+    let (package, service) = KindsServer::<ScriptedService>::NAME.rsplit_once('.').unwrap();
     let method = MethodDescriptorProto {
         name: Some("Unary".to_owned()),
         input_type: Some(format!(".{package}.Changed")),
@@ -45,16 +45,16 @@ static CHANGED: LazyLock<&'static [u8]> = LazyLock::new(|| {
     FileDescriptorSet { file: vec![file] }.encode_to_vec().leak()
 });
 
-/// A cluster of which the nodes that are added once the switch is on have the changed version.
+/// Starts a cluster and returns a flag that makes nodes started afterwards run the incompatible version.
 async fn upgraded(setup: Setup) -> (TestCluster, Arc<AtomicBool>) {
     let book = Arc::new(Book::default());
     let changed = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&changed);
     let app = move |node: &str| {
-        let kinds = witness::kinds(node, &book, &Obedient::default());
+        let kinds = witness::kinds(node, &book, &ScriptedService::default());
         match switch.load(Ordering::Relaxed) {
             false => App::new("kinds", "1.0.0").add(kinds).add(Module::new("relay", relay).public().stateless()),
-            // Reflection is another story: this descriptor has no other than this service.
+            // The descriptors only describe this one service, which is fine because reflection is not under test.
             true => App::new("kinds", "2.0.0")
                 .add(kinds.descriptors(*CHANGED))
                 .add(Module::new("relay", relay).public().stateless()),
@@ -73,12 +73,12 @@ async fn incompatible_version_is_refused_and_difference_named() {
     let (mut cluster, changed) = upgraded(nodes(2)).await;
     changed.store(true, Ordering::Relaxed);
     let error = cluster.try_add("n3").await.unwrap_err().to_string();
-    let versions = "kinds: its version 2.0.0 does not fit with version 1.0.0 on n";
-    let problem = "the field is gone";
+    let versions = "kinds: version 2.0.0 is incompatible with version 1.0.0 on n";
+    let problem = "field was removed";
     for part in [versions, problem, "outpost cluster check-compat", "cluster.allow_incompatible = [\"api:kinds:"] {
         assert!(error.contains(part), "no `{part}` in: {error}");
     }
-    // One that fits is.
+    // A compatible version can still join.
     changed.store(false, Ordering::Relaxed);
     cluster.add("n4").await;
     cluster.move_module("kinds", "n4").await;
@@ -93,7 +93,7 @@ async fn override_that_stays_in_the_settings_allows_no_later_rollout() {
     cluster.restart("n1").await;
     changed.store(false, Ordering::Relaxed);
     let refusal = refusal_of(&mut cluster, "n3").await;
-    assert!(refusal.contains("its version 1.0.0 does not fit with version 2.0.0 on n"), "{refusal}");
+    assert!(refusal.contains("version 1.0.0 is incompatible with version 2.0.0 on n"), "{refusal}");
 }
 
 #[tokio::test]
@@ -104,8 +104,8 @@ async fn incompatible_node_gets_module_after_old_nodes_leave() {
     add_with_override(&mut cluster, "n2").await;
     let status = cluster.start_move("kinds", "n2").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
-    assert!(status.message().contains("does not fit with version 1.0.0 on n1"), "{status:?}");
-    assert!(why(&cluster, "kinds").await.contains("does not fit"));
+    assert!(status.message().contains("is incompatible with version 1.0.0 on n1"), "{status:?}");
+    assert!(why(&cluster, "kinds").await.contains("is incompatible with"));
     cluster.move_module("relay", "n2").await;
     cluster.stop("n1").await;
     assert_eq!(cluster.host_of("kinds").await, "n2");
@@ -124,7 +124,7 @@ async fn returning_node_is_compared_with_current_versions() {
         cluster.restart(node).await;
     }
     cluster.set("cluster.allow_incompatible", "[]");
-    // The last that this one knows is that the others had the version before.
+    // n3's copy of the log still says that the other nodes run the old version.
     cluster.restart("n3").await;
     let ready = |view: &outpost_proto::admin::v1::Cluster| match view.nodes.iter().find(|node| node.name == "n3") {
         Some(node) if node.state == "ready" => Ok(()),

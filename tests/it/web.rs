@@ -1,4 +1,4 @@
-//! Web modules: a router of axum at the ingress, on its host and by way of another node.
+//! Tests web modules (axum routers), both on their host and through a forwarding node.
 
 mod errors;
 mod event_streams;
@@ -26,7 +26,7 @@ use outpost_tests::{
     authority::{Authority, Kind},
     cluster::{Setup, TestCluster, nodes},
     scrape::scrape,
-    stranger::Stranger,
+    stranger::H2Client,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
@@ -88,7 +88,7 @@ pub(crate) fn router() -> Router {
                 format!("{} {}", remote.address, remote.is_secure)
             }),
         )
-        .route("/panic", get(async || -> &str { panic!("as the test has asked") }))
+        .route("/panic", get(async || -> &str { panic!("panic injected by test") }))
         .route("/echo", get(echo))
         .route(
             "/failing-events",
@@ -111,7 +111,7 @@ fn app(module: Module) -> App {
     App::new("web", "1.0.0").add(module)
 }
 
-/// Starts two nodes, of which n2 hosts the site. Returns their addresses.
+/// Starts two nodes with the site on `n2`, and returns their addresses.
 pub(crate) async fn start(setup: Setup, register: fn(Module) -> Module) -> (TestCluster, [SocketAddr; 2]) {
     let mut cluster =
         setup.set("metrics.listen", "127.0.0.1:0").start(move || app(register(site().on_one_node()))).await;
@@ -121,7 +121,7 @@ pub(crate) async fn start(setup: Setup, register: fn(Module) -> Module) -> (Test
     (cluster, addresses)
 }
 
-/// Sends a request on a new connection, which lives in `tasks`.
+/// Sends a request on a new connection, which is driven by a task in `tasks`.
 pub(crate) async fn send(at: SocketAddr, request: Request, tasks: &mut JoinSet<()>) -> http::Response<Incoming> {
     try_send(at, request, tasks).await.unwrap()
 }
@@ -136,7 +136,7 @@ async fn try_send(
         let (mut sender, connection) = conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
         tasks.spawn(async { drop(connection.await) });
         *request.uri_mut() = format!("http://shop.example{}", request.uri()).parse().unwrap();
-        // By its answer, the client knows the server's settings.
+        // Make a round trip first, so that the client has received the server's settings.
         sender
             .send_request(http::Request::get("http://shop.example/nothing").body(Body::empty()).unwrap())
             .await
@@ -157,10 +157,10 @@ pub(crate) fn plain(path: &str) -> Request {
     ask("GET", path).body(Body::empty()).unwrap()
 }
 
-/// Returns all that a client sees of an answer, and the beginning of its body.
+/// Returns a summary of the response: the status, selected headers and the start of the body.
 pub(crate) async fn fetch_text(at: SocketAddr, request: Request) -> String {
     let mut tasks = JoinSet::new();
-    let (head, body) = within("an answer", send(at, request, &mut tasks)).await.into_parts();
+    let (head, body) = within("a response", send(at, request, &mut tasks)).await.into_parts();
     let fields = [
         "content-type",
         "content-length",
@@ -180,7 +180,7 @@ pub(crate) async fn fetch_text(at: SocketAddr, request: Request) -> String {
 }
 
 #[tokio::test]
-async fn panic_ends_one_request_and_routes_have_their_figures() {
+async fn panic_fails_one_request_and_routes_have_metrics() {
     let (cluster, [other, _]) = start(nodes(1), |it| it).await;
     assert!(fetch_text(other, plain("/panic")).await.starts_with("500"));
     for id in 0..3 {
@@ -192,7 +192,7 @@ async fn panic_ends_one_request_and_routes_have_their_figures() {
 
 /// curl sends such URLs without percent-encoding them.
 #[tokio::test]
-async fn url_and_route_beyond_ascii_work_at_each_node_with_and_without_a_body() {
+async fn non_ascii_urls_work_on_each_node() {
     let (cluster, addresses) = start(nodes(1), |it| it).await;
     for (node, at) in ["n1", "n2"].into_iter().zip(addresses) {
         for (verb, body) in [("GET", ""), ("POST", "text")] {
@@ -206,11 +206,11 @@ async fn url_and_route_beyond_ascii_work_at_each_node_with_and_without_a_body() 
 }
 
 #[tokio::test]
-async fn body_that_fails_never_looks_whole() {
+async fn failed_body_never_appears_complete() {
     let (_cluster, addresses) = start(nodes(1), |it| it).await;
     for at in addresses {
         let mut tasks = JoinSet::new();
-        // Over HTTP/1.1 a head may be lost with the body.
+        // Over HTTP/1.1, the response headers can be lost along with the body.
         let Ok(response) = try_send(at, plain("/failing-events"), &mut tasks).await else { continue };
         assert_eq!(response.status(), 200);
         assert!(within("a body", response.collect()).await.is_err());
@@ -221,9 +221,9 @@ async fn body_that_fails_never_looks_whole() {
 async fn get_whose_empty_body_ends_late_is_served() {
     let (_cluster, addresses) = start(nodes(1), |it| it).await;
     for at in addresses {
-        let stranger = Stranger::connect(at).await;
+        let stranger = H2Client::connect(at).await;
         let mut exchange = stranger.begin("GET /orders/7", &[]).await;
-        // After this round trip, the node has seen the head without its end.
+        // After this round trip, the node has received the first request's headers but not the end of its body.
         stranger.call("GET /nothing", &[], "").await;
         exchange.finish("");
         assert_eq!(exchange.reply().await.text(), "order 7");
@@ -231,7 +231,7 @@ async fn get_whose_empty_body_ends_late_is_served() {
 }
 
 #[tokio::test]
-async fn client_can_not_call_a_web_module_s_service_itself() {
+async fn client_cannot_call_internal_web_service() {
     let (_cluster, [_, host]) = start(nodes(1), |it| it).await;
     let call =
         ask("POST", "/outpost.web.site/Request").version(Version::HTTP_2).header("content-type", "application/grpc");
@@ -240,7 +240,7 @@ async fn client_can_not_call_a_web_module_s_service_itself() {
 }
 
 #[tokio::test]
-async fn moves_fail_no_request_also_from_every_node_to_one() {
+async fn moves_fail_no_web_requests() {
     let cluster = nodes(2).start(|| app(site())).await;
     cluster.hosts_of("site", 2).await;
     let addresses = ["n1", "n2"].map(|node| cluster.node(node).ingress_address());
@@ -293,14 +293,14 @@ pub(crate) async fn echoes(socket: &mut WebSocketStream<impl AsyncRead + AsyncWr
 }
 
 async fn close_code(socket: &mut WebSocketStream<TcpStream>) -> u16 {
-    match within("the end", socket.next()).await {
+    match within("a close frame", socket.next()).await {
         Some(Ok(Message::Close(Some(frame)))) => frame.code.into(),
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn sockets_echo_by_each_protocol_and_node_and_hold_no_permit() {
+async fn websockets_work_everywhere_and_hold_no_permit() {
     let (_cluster, addresses) = start(nodes(1), |it| it.budget(Budget::new().concurrency(1).threads(1))).await;
     let mut tasks = JoinSet::new();
     let mut open = Vec::new();
@@ -350,7 +350,7 @@ async fn sockets_have_a_limit_of_their_own_and_a_stop_closes_them_with_1012() {
 }
 
 #[tokio::test]
-async fn pages_and_sockets_go_by_tls_and_end_with_a_revoked_certificate() {
+async fn revoked_certificate_closes_tls_pages_and_sockets() {
     let authority = Authority::new();
     let server = authority.server_files();
     let files = [
@@ -388,7 +388,7 @@ async fn pages_and_sockets_go_by_tls_and_end_with_a_revoked_certificate() {
     echoes(&mut socket).await;
     authority.write("crl.pem", &authority.revocations(&[name]));
     until("the revocation", async || who().await.map_or(Ok(()), Err)).await;
-    // Open calls get half a minute.
+    // Open calls have a 30-second grace period.
     tokio::time::pause();
     let end = tokio::time::timeout(Duration::from_secs(120), socket.next()).await;
     assert!(matches!(end, Ok(None | Some(Err(_)))), "{end:?}");
@@ -398,11 +398,14 @@ async fn pages_and_sockets_go_by_tls_and_end_with_a_revoked_certificate() {
 async fn web_module_whose_requests_would_go_elsewhere_fails_the_start() {
     let other = || Module::web("other", async || Ok::<_, BoxError>(router()));
     for (module, part) in [
-        (other(), "module `other` is there too"),
-        (other().at("/grpc.health.v1.Health"), "a gRPC service or a `google.api.http` rule has that path"),
-        (other().at("admin"), "is no prefix of paths"),
+        (other(), "module `other` is already mounted there"),
+        (other().at("/grpc.health.v1.Health"), "already used by a gRPC service or a `google.api.http` rule"),
+        (other().at("admin"), "expected a literal path prefix"),
         (other().host("shop.example:443"), "without a port"),
-        (Module::worker("other", async || Ok::<_, BoxError>(())).at("/a"), "only a module of `Module::web`"),
+        (
+            Module::worker("other", async || Ok::<_, BoxError>(())).at("/a"),
+            "only be set on a module created with `Module::web`",
+        ),
     ] {
         let error = app(site()).add(module).start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");

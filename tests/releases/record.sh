@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Names the present commit as a release, and keeps the data that it stores. Each later version is tested against both.
+# Records the current commit as a release and archives the data it stores. Later versions are tested against both.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source .ci/tools.sh
@@ -7,11 +7,11 @@ source .ci/tools.sh
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 release=$PWD/tests/releases/$version
 if [ -e "$release/commit" ]; then
-  echo "error: $version is released already; raise the version in Cargo.toml" >&2
+  echo "error: $version has already been released; bump the version in Cargo.toml" >&2
   exit 1
 fi
 if [ -n "$(git status --porcelain --untracked-files=no)" ]; then
-  echo "error: the tree has changes, so no commit has this code; commit them first" >&2
+  echo "error: the working tree has uncommitted changes; commit them first" >&2
   exit 1
 fi
 
@@ -20,7 +20,7 @@ database_tools
 mkdir -p "$release"
 TEST_RECORD=$release cargo nextest run --run-ignored all releases::data_of_each_release
 if [ ! -s "$release/postgres.tar.gz" ]; then
-  echo "error: there is no archive for PostgreSQL; install it, and try again" >&2
+  echo "error: no PostgreSQL archive was created; install PostgreSQL and try again" >&2
   exit 1
 fi
 git rev-parse HEAD >"$release/commit"

@@ -1,4 +1,4 @@
-//! Generates the module's service.
+//! Generates the gRPC code for the simulated application.
 
 fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/register/v1/register.proto"])

@@ -1,4 +1,4 @@
-//! A certificate authority for tests, which signs anything.
+//! A test certificate authority that signs any certificate.
 
 use std::{
     fs,
@@ -41,11 +41,11 @@ pub struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
     dir: TempDir,
-    /// The serial numbers of issued certificates, with their URIs.
+    /// URI and serial number of each issued certificate.
     issued: Mutex<Vec<(String, SerialNumber)>>,
 }
 
-/// The paths of a certificate and its key.
+/// Paths to a certificate and its private key.
 #[derive(Debug, Clone)]
 pub struct Files {
     /// The certificate.
@@ -55,8 +55,8 @@ pub struct Files {
 }
 
 impl Files {
-    /// Returns the files that the last arguments of [`Process::serving`](crate::measure::Process::serving) name, if
-    /// there are any.
+    /// Parses the optional certificate and key arguments passed by
+    /// [`Process::serving`](crate::measure::Process::serving).
     #[must_use]
     pub fn from_words(mut words: impl Iterator<Item = String>) -> Option<Self> {
         let (certificate, key) = words.next().zip(words.next())?;
@@ -66,29 +66,30 @@ impl Files {
     /// Returns the identity for a stock tonic server.
     ///
     /// # Panics
-    /// When the files can't be read.
+    /// Panics if the files cannot be read.
     #[must_use]
     pub fn identity(&self) -> Identity {
-        let [certificate, key] = [&self.certificate, &self.key].map(|path| fs::read(path).expect("a file"));
+        let [certificate, key] =
+            [&self.certificate, &self.key].map(|path| fs::read(path).expect("failed to open file"));
         Identity::from_pem(certificate, key)
     }
 
-    /// Returns the configuration of a server that presents the certificate and requests none.
+    /// Returns a TLS server configuration that presents this certificate and does not request client certificates.
     ///
     /// # Panics
-    /// When the files can't be read, or do not belong together.
+    /// Panics if the files cannot be read or the key does not match the certificate.
     #[must_use]
     pub fn server(&self) -> Arc<ServerConfig> {
-        let chain = CertificateDer::from_pem_file(&self.certificate).expect("a certificate");
-        let key = PrivateKeyDer::from_pem_file(&self.key).expect("a key");
+        let chain = CertificateDer::from_pem_file(&self.certificate).expect("certificate should be valid");
+        let key = PrivateKeyDer::from_pem_file(&self.key).expect("key should be valid");
         let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|config| config.with_no_client_auth().with_single_cert(vec![chain], key));
-        Arc::new(config.expect("a certificate and its key"))
+        Arc::new(config.expect("key should match the certificate"))
     }
 }
 
-/// The validity of a certificate.
+/// The kind of certificate to issue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A valid certificate.
@@ -105,51 +106,51 @@ pub enum Kind {
     Brief,
 }
 
-/// Returns the URI of a node in the tests' cluster.
+/// Returns the SPIFFE ID of a node in the test cluster.
 #[must_use]
 pub fn node(name: &str) -> String {
     format!("spiffe://example.org/outpost/test/node/{name}")
 }
 
-/// Returns the URI of an operator in the tests' cluster.
+/// Returns the SPIFFE ID of an operator in the test cluster.
 #[must_use]
 pub fn operator(name: &str) -> String {
     format!("spiffe://example.org/outpost/test/operator/{name}")
 }
 
 impl Authority {
-    /// Makes an authority.
+    /// Creates a CA with a fresh key.
     ///
     /// # Panics
-    /// When the files can't be written.
+    /// Panics if the files cannot be written.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "each is another one")]
+    #[expect(clippy::new_without_default, reason = "every call generates a different CA")]
     pub fn new() -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("authority {:x}", rand::random::<u64>()));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect("a key");
-        let pem = params.self_signed(&key).expect("a certificate").pem();
-        let dir = tempfile::tempdir().expect("a folder");
+        let key = KeyPair::generate().expect("key should be valid");
+        let pem = params.self_signed(&key).expect("certificate should be valid").pem();
+        let dir = tempfile::tempdir().expect("failed to create temp dir");
         Self { pem, issuer: Issuer::new(params, key), dir, issued: Mutex::default() }
     }
 
-    /// Returns the authority's own certificate, for those who should trust it.
+    /// Returns the CA certificate in PEM format.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// Signs a certificate for a server on this machine.
+    /// Issues a server certificate for `localhost`.
     ///
     /// # Panics
-    /// When the files can't be written.
+    /// Panics if the files cannot be written.
     #[must_use]
     pub fn server_files(&self) -> Files {
-        let params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
-        let key = KeyPair::generate().expect("a key");
-        let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
+        let params = CertificateParams::new(["localhost".to_owned()]).expect("name should be valid");
+        let key = KeyPair::generate().expect("key should be valid");
+        let certificate = params.signed_by(&key, &self.issuer).expect("certificate should be valid");
         let name = format!("{:x}", rand::random::<u64>());
         Files {
             certificate: self.write(&format!("{name}.pem"), &certificate.pem()),
@@ -157,14 +158,14 @@ impl Authority {
         }
     }
 
-    /// Signs a certificate for this URI.
+    /// Issues a certificate for `uri`, returning the certificate and key in PEM format.
     ///
     /// # Panics
-    /// When the text is not a URI.
+    /// Panics if `uri` is invalid.
     #[must_use]
     pub fn issue(&self, uri: &str, kind: Kind) -> (String, String) {
         let mut params = CertificateParams::default();
-        params.subject_alt_names = vec![SanType::URI(uri.try_into().expect("a URI"))];
+        params.subject_alt_names = vec![SanType::URI(uri.try_into().expect("URI should be valid"))];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         if kind != Kind::OneSided {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
@@ -182,15 +183,15 @@ impl Authority {
         };
         params.not_before = from.into();
         params.not_after = until.into();
-        let key = KeyPair::generate().expect("a key");
-        let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
+        let key = KeyPair::generate().expect("key should be valid");
+        let certificate = params.signed_by(&key, &self.issuer).expect("certificate should be valid");
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// Signs a certificate for this URI, and writes it and its key to files.
+    /// Issues a certificate for `uri` and writes the certificate and key to disk.
     ///
     /// # Panics
-    /// When the text is not a URI, or the files can't be written.
+    /// Panics if `uri` is invalid or the files cannot be written.
     #[must_use]
     pub fn issue_files(&self, uri: &str, kind: Kind) -> Files {
         let (certificate, key) = self.issue(uri, kind);
@@ -201,10 +202,10 @@ impl Authority {
         }
     }
 
-    /// Returns a revocation list with all certificates that were issued for these URIs until now.
+    /// Returns a CRL that revokes every certificate issued so far for the given URIs.
     ///
     /// # Panics
-    /// Never: the authority may sign lists.
+    /// Panics if the CRL cannot be signed.
     #[must_use]
     pub fn revocations(&self, uris: &[String]) -> String {
         let now = SystemTime::UNIX_EPOCH + wall();
@@ -223,31 +224,32 @@ impl Authority {
             revoked_certs: revoked.collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        list.signed_by(&self.issuer).and_then(|list| list.pem()).expect("a list")
+        list.signed_by(&self.issuer).and_then(|list| list.pem()).expect("failed to sign CRL")
     }
 
-    /// Writes a file, and returns its path.
+    /// Writes a file to the CA's temporary directory and returns its path.
     ///
     /// # Panics
-    /// When the file can't be written.
+    /// Panics if the file cannot be written.
     pub fn write(&self, name: &str, content: &str) -> PathBuf {
         let path = self.dir.path().join(name);
         replace(&path, content);
         path
     }
 
-    /// Returns the credentials of an operator in the tests' cluster.
+    /// Issues a certificate for `uri` and returns it as mutual TLS credentials.
     ///
     /// # Panics
-    /// When the text is not a URI.
+    /// Panics if `uri` is invalid.
     #[must_use]
     pub fn credentials(&self, uri: &str) -> Credentials {
         let (certificate, key) = self.issue(uri, Kind::Good);
-        Credentials::from_pem(certificate.as_bytes(), key.as_bytes(), self.pem.as_bytes(), wall()).expect("good ones")
+        Credentials::from_pem(certificate.as_bytes(), key.as_bytes(), self.pem.as_bytes(), wall())
+            .expect("credentials should be valid")
     }
 }
 
-/// Returns the time since 1970.
+/// Returns the time since the Unix epoch.
 #[must_use]
 pub fn wall() -> Duration {
     Duration::from_micros(u64::try_from(wall_clock_us()).unwrap_or_default())
@@ -256,44 +258,43 @@ pub fn wall() -> Duration {
 /// Replaces a file atomically.
 ///
 /// # Panics
-/// When the file can't be written.
+/// Panics if the file cannot be written.
 pub fn replace(path: &Path, content: &str) {
     let new = path.with_extension("new");
     // Some of the files are keys, so only the owner may read them.
     let file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
     let written = file.and_then(|mut file| file.write_all(content.as_bytes()));
-    written.and_then(|()| fs::rename(&new, path)).expect("a place for a file");
+    written.and_then(|()| fs::rename(&new, path)).expect("failed to write file");
 }
 
-/// Returns a gossip key whose bytes are all the same.
+/// Returns a gossip key consisting of a single repeated byte.
 #[must_use]
 pub fn gossip_key(byte: u8) -> GossipKey {
     GossipKey::new([byte; 32])
 }
 
-/// Returns the content of a file with such keys.
+/// Returns the contents of a keyring file with one [`gossip_key`] for each byte.
 #[must_use]
 pub fn gossip_keys(bytes: &[u8]) -> String {
     keyring::render(&bytes.iter().copied().map(gossip_key).collect::<Vec<_>>())
 }
 
-/// Returns a connection that presents these credentials and trusts their authorities. The connection opens at its first
-/// use.
+/// Returns a lazily connected channel that uses `credentials` for mutual TLS.
 ///
 /// # Panics
-/// Never: an address is a URI.
+/// Panics if `address` does not form a valid URI.
 #[must_use]
 pub fn connection(address: SocketAddr, credentials: &Credentials) -> Channel {
     by(address, &credentials.client)
 }
 
-/// Returns a connection that presents no certificate and trusts this authority. The connection opens at its first use.
+/// Returns a lazily connected channel that trusts `authority` and presents no client certificate.
 ///
 /// # Panics
-/// Never: an address is a URI, and the authority is one.
+/// Panics if the address or the CA certificate is invalid.
 #[must_use]
 pub fn nameless(address: SocketAddr, authority: &Authority) -> Channel {
-    by(address, &mutual::without_certificate(authority.pem().as_bytes()).expect("an authority"))
+    by(address, &mutual::without_certificate(authority.pem().as_bytes()).expect("CA certificate should be valid"))
 }
 
 fn by(address: SocketAddr, client: &Arc<ClientConfig>) -> Channel {
@@ -306,5 +307,7 @@ fn by(address: SocketAddr, client: &Arc<ClientConfig>) -> Channel {
             connector.connect(name, stream).await.map(TokioIo::new)
         }
     });
-    Endpoint::try_from(format!("http://{address}")).expect("an address is a URI").connect_with_connector_lazy(connector)
+    Endpoint::try_from(format!("http://{address}"))
+        .expect("a socket address is a valid URI")
+        .connect_with_connector_lazy(connector)
 }

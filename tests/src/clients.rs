@@ -16,9 +16,9 @@ use crate::v1::{Answer, Ask, Deed, everywhere_client::EverywhereClient, kinds_cl
 /// The service that a client calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Service {
-    /// The service of module `kinds`, which has one host at a time.
+    /// The service of the exclusive `kinds` module.
     Kinds,
-    /// The service of module `everywhere`, which every node hosts.
+    /// The service of the `everywhere` module, which runs on every node.
     Everywhere,
 }
 
@@ -29,16 +29,16 @@ pub struct Call {
     pub client: String,
     /// The time when the call was sent.
     pub sent: Instant,
-    /// The time when the call had ended.
+    /// The time when the call completed.
     pub ended: Instant,
-    /// The process that answered and the time of its answer by the machine's clock, in microseconds; or the error.
+    /// The ID of the responding process and the wall-clock time of its response in microseconds, or the error.
     pub response: Result<(u32, u64), Status>,
 }
 
-/// Asks a node which process answers.
+/// Makes a call and returns the ID of the process that handled it, along with a timestamp.
 ///
 /// # Errors
-/// The status of the call.
+/// Returns the status of the call if it fails.
 pub async fn tell_process(channel: Channel, service: Service, limit: Duration) -> Result<(u32, u64), Status> {
     let mut request = Request::new(Ask { deed: Deed::TellProcess.into(), ..Ask::default() });
     request.set_timeout(limit);
@@ -49,7 +49,7 @@ pub async fn tell_process(channel: Channel, service: Service, limit: Duration) -
     Ok((u32::try_from(number).unwrap_or_default(), text.parse().unwrap_or_default()))
 }
 
-/// Clients that call until they are stopped. Dropping this value ends them.
+/// A set of clients that make calls until they are stopped or dropped.
 #[derive(Debug, Default)]
 pub struct Load {
     calls: Arc<Mutex<Vec<Call>>>,
@@ -71,8 +71,7 @@ impl Load {
                 let failed = response.is_err();
                 let call = Call { client: client.clone(), sent, ended: Instant::now(), response };
                 calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
-                // A stopped server refuses calls at once, and a running one should not use the whole machine: both need
-                // a pause.
+                // Sleep so that we don't saturate the CPU, especially when a stopped server rejects calls immediately.
                 tokio::time::sleep(Duration::from_millis(if failed { 20 } else { 2 })).await;
             }
         });
@@ -81,37 +80,37 @@ impl Load {
     /// Stops a client after its current call.
     ///
     /// # Panics
-    /// When no client has this name.
+    /// Panics if there is no client with this name.
     pub fn stop_client(&self, client: &str) {
-        self.stops.get(client).unwrap_or_else(|| panic!("`{client}` is no client of ours")).cancel();
+        self.stops.get(client).unwrap_or_else(|| panic!("unknown client `{client}`")).cancel();
     }
 
-    /// Returns the calls that have ended so far.
+    /// Returns the calls that have completed so far.
     #[must_use]
     pub fn so_far(&self) -> Vec<Call> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until the calls so far show a fact.
+    /// Waits until the completed calls satisfy `holds`.
     pub async fn until(&self, what: &str, holds: impl Fn(&[Call]) -> bool) {
         until(what, async || {
-            // A copy of all calls would hold up the clients on this thread.
+            // Check under the lock, because cloning every call would stall the clients that share this thread.
             let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
-            if holds(&calls) { Ok(()) } else { Err(format!("{} calls have ended", calls.len())) }
+            if holds(&calls) { Ok(()) } else { Err(format!("{} calls completed", calls.len())) }
         })
         .await;
     }
 
-    /// Waits until each client has got answers to more than this many calls that it has sent from now on.
+    /// Waits until every client has completed more than `wanted` new calls successfully.
     pub async fn more(&self, wanted: usize) {
         let began = Instant::now();
         let responses = |calls: &[Call], client: &str| {
             calls.iter().filter(|call| call.client == client && call.sent > began && call.response.is_ok()).count()
         };
-        self.until("more answers", |calls| self.stops.keys().all(|client| responses(calls, client) > wanted)).await;
+        self.until("more responses", |calls| self.stops.keys().all(|client| responses(calls, client) > wanted)).await;
     }
 
-    /// Waits until the running calls have ended. Returns all calls.
+    /// Stops the clients, waits for in-flight calls and returns all recorded calls.
     pub async fn finish(mut self) -> Vec<Call> {
         for stop in self.stops.values() {
             stop.cancel();
@@ -121,8 +120,10 @@ impl Load {
     }
 }
 
-/// Returns whether a stock client knows that its call was not executed: the client could not connect, or got a GOAWAY
-/// before the call was sent or read. Libraries other than tonic repeat such a call by themselves.
+/// Returns `true` if a standard gRPC client can tell that the call was never executed.
+///
+/// This is the case if the connection failed, or if a GOAWAY arrived before the call was sent or read. Unlike tonic,
+/// other gRPC libraries retry such calls transparently.
 #[must_use]
 pub fn was_not_read(status: &Status) -> bool {
     let causes = format!("{status:?}");
@@ -131,7 +132,7 @@ pub fn was_not_read(status: &Status) -> bool {
         .any(|cause| causes.contains(cause))
 }
 
-/// Describes the failed calls, one line for each.
+/// Returns a one-line description of each failed call.
 #[must_use]
 pub fn failures(calls: &[Call]) -> Vec<String> {
     let Some(first) = calls.iter().map(|call| call.sent).min() else { return Vec::new() };
@@ -145,7 +146,7 @@ pub fn failures(calls: &[Call]) -> Vec<String> {
         .collect()
 }
 
-/// Returns the longest time between two answers to a client.
+/// Returns the longest gap between two successful responses to `client`.
 #[must_use]
 pub fn longest_silence(calls: &[Call], client: &str) -> Duration {
     let responded = calls.iter().filter(|call| call.client == client && call.response.is_ok());
@@ -154,8 +155,9 @@ pub fn longest_silence(calls: &[Call], client: &str) -> Duration {
     ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Returns the processes that answered, in the order of their answers. Consecutive answers of one process count once,
-/// so two concurrent owners would appear in turns.
+/// Returns the IDs of the responding processes in chronological order.
+///
+/// Consecutive duplicates are removed, so two concurrent owners show up as alternating IDs.
 #[must_use]
 pub fn owners(calls: &[Call]) -> Vec<u32> {
     let mut responses: Vec<(u64, u32)> =

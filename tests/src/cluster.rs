@@ -1,4 +1,4 @@
-//! Adapts the test kit to Outpost's own scenarios: production's timings, a proxy before a node, and certificates.
+//! Test kit extensions for Outpost's own tests: production timings, proxied nodes and certificates.
 
 use std::{
     path::{Path, PathBuf},
@@ -8,7 +8,7 @@ use std::{
 use outpost::ConfigSources;
 pub use outpost_testkit::{
     Setup, TestCluster, connection,
-    view::{module, serves, settled},
+    view::{exclusive_host, module, serving_hosts},
 };
 
 use crate::{
@@ -17,9 +17,9 @@ use crate::{
     proxy::Proxy,
 };
 
-/// Returns the setup of a cluster whose first node begins it, with nothing between the nodes.
+/// Returns a cluster setup in which the first node is the only voter and nodes connect to each other directly.
 pub fn nodes(count: usize) -> Setup {
-    // Errors are shown even without `RUST_LOG`. The call fails if the process has a logger already.
+    // Errors are logged even without `RUST_LOG`. Initialization fails harmlessly if a subscriber is already installed.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let setup = outpost_testkit::nodes(count).voters(1).without_relays();
@@ -34,7 +34,7 @@ pub async fn behind_proxy(setup: Setup, node: &str) -> (Setup, Proxy) {
     (setup.set_on(node, "cluster.advertise", &proxy.address.to_string()), proxy)
 }
 
-/// Returns a setup whose nodes and operators have certificates of this authority, and whose gossip is encrypted.
+/// Returns a setup with encrypted gossip and with node and operator certificates issued by `authority`.
 pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
     let issuer = Arc::clone(authority);
     let authority = Arc::clone(authority);
@@ -44,7 +44,7 @@ pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
     )
 }
 
-/// Returns the folder with a node's `NODE.pem`, `NODE.key`, `authorities.pem` and `gossip.keys`.
+/// Returns the directory containing a node's `NODE.pem`, `NODE.key`, `authorities.pem` and `gossip.keys`.
 #[must_use]
 pub fn trust_of(cluster: &TestCluster, node: &str) -> PathBuf {
     trust_in(cluster.dir(), node)
@@ -59,9 +59,9 @@ fn secure(authority: &Authority, node: &str, dir: &Path, sources: ConfigSources)
     let key = dir.join(format!("{node}.key"));
     let authorities = dir.join("authorities.pem");
     let gossip = dir.join("gossip.keys");
-    // An existing folder is kept, since a test may have changed its files.
+    // Leave an existing directory alone, since the test may have modified its files.
     if !dir.exists() {
-        std::fs::create_dir_all(dir).expect("a folder for certificates");
+        std::fs::create_dir_all(dir).expect("failed to create certificate directory");
         let (pem, secret) = authority.issue(&authority::node(node), Kind::Good);
         authority::replace(&certificate, &pem);
         authority::replace(&key, &secret);
@@ -72,7 +72,7 @@ fn secure(authority: &Authority, node: &str, dir: &Path, sources: ConfigSources)
     files.iter().fold(sources, |sources, (key, path)| sources.set(&format!("trust.{key}"), &path.to_string_lossy()))
 }
 
-/// Gives the nodes that start from now on the overrides that these refusals have printed, and no other.
+/// Sets `cluster.allow_incompatible` for subsequently started nodes to the overrides suggested in these error messages.
 pub fn allow(cluster: &mut TestCluster, refusals: &str) {
     let lists = refusals.split("`cluster.allow_incompatible = [").skip(1);
     let values: Vec<&str> = lists.filter_map(|list| list.split(']').next()).collect();
@@ -80,7 +80,8 @@ pub fn allow(cluster: &mut TestCluster, refusals: &str) {
     cluster.set("cluster.allow_incompatible", &format!("[{}]", values.join(", ")));
 }
 
-/// Starts a node that must be refused, and starts it again with the overrides that it has printed. Returns the refusal.
+/// Starts a node that is expected to be rejected, then restarts it with the suggested overrides. Returns the original
+/// error.
 pub async fn add_with_override(cluster: &mut TestCluster, node: &str) -> String {
     let refusal = refusal_of(cluster, node).await;
     allow(cluster, &refusal);
@@ -88,10 +89,10 @@ pub async fn add_with_override(cluster: &mut TestCluster, node: &str) -> String 
     refusal
 }
 
-/// Starts a node that must be refused, and returns the reason.
+/// Starts a node that is expected to be rejected and returns the error message.
 pub async fn refusal_of(cluster: &mut TestCluster, node: &str) -> String {
-    outpost_testkit::until("the data directory", async || {
-        let refusal = cluster.try_add(node).await.expect_err("the node must be refused").to_string();
+    outpost_testkit::until("the data directory to be unlocked", async || {
+        let refusal = cluster.try_add(node).await.expect_err("the node should be rejected").to_string();
         if refusal.contains("by another process") { Err(refusal) } else { Ok(refusal) }
     })
     .await

@@ -1,4 +1,4 @@
-//! Receives spans by OTLP, with OpenTelemetry's own definitions of the protocol.
+//! An OTLP trace collector built on the official OpenTelemetry protocol definitions.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -19,36 +19,37 @@ use tonic::{
 /// A running collector.
 #[derive(Debug)]
 pub struct Collector {
-    /// The address that takes spans.
+    /// The address of the OTLP endpoint.
     pub address: SocketAddr,
     spans: watch::Receiver<Vec<Span>>,
     _tasks: JoinSet<Result<(), tonic::transport::Error>>,
 }
 
-/// The attributes of a span and of its resource as text, with `name`, `kind`, `status`, `state`, `trace`, `id` and `parent`.
+/// A span's attributes and resource attributes as strings, plus `name`, `kind`, `status`, `state`, `trace`, `id` and
+/// `parent`.
 pub type Span = BTreeMap<String, String>;
 
 impl Collector {
-    /// Starts a collector on a server, which may have TLS.
+    /// Starts a collector using the given server builder, which may be configured for TLS.
     ///
     /// # Panics
-    /// Without a free port.
+    /// Panics if no port is available.
     pub async fn start(server: Server) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("failed to bind");
+        let address = listener.local_addr().expect("listener is bound");
         let (sender, spans) = watch::channel(Vec::new());
         let mut tasks = JoinSet::new();
         tasks.spawn(server.serve_with_incoming(TraceServiceServer::new(Receiver(sender)), TcpIncoming::from(listener)));
         Self { address, spans, _tasks: tasks }
     }
 
-    /// Returns the spans so far. A node sends its last ones when it stops.
+    /// Returns the spans received so far. Nodes flush their remaining spans on shutdown.
     #[must_use]
     pub fn spans(&self) -> Vec<Span> {
         self.spans.borrow().clone()
     }
 
-    /// Draws the spans below a parent as a tree, each with some of its values. The spans of one parent are sorted.
+    /// Renders the descendants of `parent` as a tree, showing the values of `keys`. Siblings are sorted.
     #[must_use]
     pub fn tree(&self, parent: &str, keys: &[&str]) -> String {
         let draw = |span: &Span| {

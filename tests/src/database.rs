@@ -1,8 +1,8 @@
-//! The database of a durable module. It rejects writes of owners that were replaced.
+//! A fake database for durable modules that uses fencing tokens to reject writes from stale owners.
 //!
 //! ```text
-//! owner at epoch 4 ─ write(4, ..) ─▶ Database, fence 5 ─▶ refused, and counted
-//! owner at epoch 5 ─ raise(5) ─────▶ everything that was ever written
+//! owner at epoch 4 ─ write(4, ..) ─▶ Database, fence 5 ─▶ rejected and recorded
+//! owner at epoch 5 ─ raise(5) ─────▶ returns all stored data
 //! ```
 
 use std::{
@@ -25,10 +25,10 @@ use crate::store::v1::{
     database_server::{self, DatabaseServer},
 };
 
-/// The time limit of an owner's request.
+/// Timeout for database requests.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// A running database. Dropping this value ends it.
+/// A running database, which shuts down when dropped.
 #[derive(Debug)]
 pub struct Database {
     address: SocketAddr,
@@ -50,7 +50,7 @@ impl Tables {
     fn pass(&mut self, fence: u64) -> Result<(), Status> {
         if fence < self.fence {
             self.refused.push(fence);
-            let text = format!("fence {fence} is of an owner that was replaced: it is {} now", self.fence);
+            let text = format!("stale fencing token {fence} (current token: {})", self.fence);
             return Err(Status::failed_precondition(text));
         }
         self.fence = fence;
@@ -83,19 +83,19 @@ impl database_server::Database for Service {
 }
 
 impl Database {
-    /// Starts an empty database at a free port of this address.
+    /// Starts an empty database on a free port at the given IP address.
     ///
     /// # Panics
-    /// When no port is free.
+    /// Panics if no port is available.
     pub async fn at(address: IpAddr) -> Self {
-        let listener = TcpListener::bind((address, 0)).await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind((address, 0)).await.expect("failed to bind");
+        let address = listener.local_addr().expect("listener is bound");
         let kept = Arc::<Mutex<Tables>>::default();
         let service = DatabaseServer::new(Service(Arc::clone(&kept)));
         let mut server = JoinSet::new();
         server.spawn(async move {
             let served = Server::builder().serve_with_incoming(service, TcpListenerStream::new(listener));
-            served.await.expect("the database serves");
+            served.await.expect("database server failed");
         });
         Self { address, kept, _server: server }
     }
@@ -106,7 +106,7 @@ impl Database {
         self.address
     }
 
-    /// Returns the fences of the writes that were rejected.
+    /// Returns the fencing tokens of all rejected writes.
     #[must_use]
     pub fn refused(&self) -> Vec<u64> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).refused.clone()
@@ -116,26 +116,26 @@ impl Database {
 /// Parses the address of a database.
 ///
 /// # Errors
-/// When the text is not an address.
+/// Returns an error if `address` is invalid.
 pub fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::try_from(format!("http://{address}"))?.connect_timeout(LIMIT).timeout(LIMIT))
 }
 
-/// A module's client of the database.
+/// The database client used by a module.
 #[derive(Debug, Clone)]
 pub struct Writer(DatabaseClient<Channel>);
 
 impl Writer {
-    /// Returns a client that connects at its first use.
+    /// Creates a client that connects on first use.
     #[must_use]
     pub fn to(database: &Endpoint) -> Self {
         Self(DatabaseClient::new(database.connect_lazy()).max_decoding_message_size(usize::MAX))
     }
 
-    /// Fences off earlier owners, and returns all that they have written.
+    /// Fences off earlier owners and returns everything they wrote.
     ///
     /// # Errors
-    /// The write may fail because there is a later owner, or because the database can't be reached.
+    /// Returns an error if a newer owner exists or the database is unreachable.
     pub async fn raise(&self, fence: u64) -> Result<Content, Status> {
         Ok(self.0.clone().raise(RaiseRequest { fence }).await?.into_inner())
     }
@@ -143,13 +143,14 @@ impl Writer {
     /// Adds entries and sets registers. Returns the length of the list.
     ///
     /// # Errors
-    /// `ABORTED`: there is a later owner, and nothing was written. `UNAVAILABLE`: the write may have happened.
+    /// Returns `ABORTED` if a newer owner exists, in which case nothing was written, or `UNAVAILABLE` if the outcome is
+    /// unknown.
     pub async fn write(&self, fence: u64, content: Content) -> Result<u64, Status> {
         let written = self.0.clone().write(WriteRequest { fence, content: Some(content) }).await;
         match written {
             Ok(written) => Ok(written.into_inner().length),
             Err(status) if status.code() == Code::FailedPrecondition => Err(Status::aborted(status.message())),
-            Err(status) => Err(Status::unavailable(format!("the database: {status}"))),
+            Err(status) => Err(Status::unavailable(format!("database error: {status}"))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A service with one method for each kind of delivery. One ledger records its runs on all nodes.
+//! A service with one method per delivery mode. A shared ledger records its executions across all nodes.
 
 use std::{
     collections::HashMap,
@@ -36,10 +36,10 @@ use v1::{
 /// The record of all runs, on all nodes.
 #[derive(Debug)]
 pub struct Ledger {
-    /// The nodes that ran a request, by the request's text.
+    /// The nodes that executed each request, keyed by request text.
     runs: Mutex<HashMap<String, Vec<String>>>,
     changed: Notify,
-    /// Whether blocked requests may answer.
+    /// Whether blocked requests have been released.
     let_go: watch::Sender<bool>,
 }
 
@@ -50,16 +50,16 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// Returns the nodes that have begun a request with this text.
+    /// Returns the nodes that have started executing a request with this text.
     #[must_use]
     pub fn runs(&self, text: &str) -> Vec<String> {
         self.runs.lock().unwrap_or_else(PoisonError::into_inner).get(text).cloned().unwrap_or_default()
     }
 
-    /// Waits until a request has begun `times` times.
+    /// Waits until a request has been started at least `times` times.
     ///
     /// # Panics
-    /// After 20 seconds.
+    /// Panics if this takes longer than 20 seconds.
     pub async fn started(&self, text: &str, times: usize) {
         let started = async {
             loop {
@@ -71,10 +71,10 @@ impl Ledger {
             }
         };
         let waited = timeout(Duration::from_secs(20), started).await;
-        assert!(waited.is_ok(), "waited for {times} runs of {text:?}, there are {:?}", self.runs(text));
+        assert!(waited.is_ok(), "timed out waiting for {times} runs of {text:?}; found {:?}", self.runs(text));
     }
 
-    /// Lets blocked requests answer, now and later.
+    /// Releases all current and future blocked requests.
     pub fn let_go(&self) {
         self.let_go.send_replace(true);
     }
@@ -113,15 +113,15 @@ impl Worker {
         let payload = work.payload;
         let node = self.node.clone();
         let mut response = Response::new(Done { text, call_id, run: run as u32, node, payload });
-        response.metadata_mut().insert("said", "yes".parse().expect("ASCII"));
+        response.metadata_mut().insert("said", "yes".parse().expect("value is valid ASCII"));
         if remote {
-            response.metadata_mut().insert("from-a-socket", "yes".parse().expect("ASCII"));
+            response.metadata_mut().insert("from-a-socket", "yes".parse().expect("value is valid ASCII"));
         }
         Ok(response)
     }
 }
 
-/// The time between two events of a stream.
+/// Interval between streamed events.
 const PACE: Duration = Duration::from_millis(5);
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -164,7 +164,7 @@ impl Deliveries for Worker {
     }
 }
 
-/// Returns the module `deliveries` for one node.
+/// Returns the `deliveries` module for one node.
 #[must_use]
 pub fn module(node: &str, ledger: &Arc<Ledger>) -> Module {
     let node = node.to_owned();
@@ -177,13 +177,13 @@ pub(crate) fn server(node: &str, ledger: &Arc<Ledger>) -> DeliveriesServer<Worke
     DeliveriesServer::new(Worker { node: node.to_owned(), ledger: Arc::clone(ledger) })
 }
 
-/// Returns an application with this module, without state.
+/// Returns an application in which the module is stateless.
 #[must_use]
 pub fn stateless_app(node: &str, ledger: &Arc<Ledger>) -> App {
     App::new("deliveries", "1.0.0").add(module(node, ledger).stateless())
 }
 
-/// Returns an application with this module, whose kept answers move with it.
+/// Returns an application in which the module's dedupe cache is transferred during moves.
 #[must_use]
 pub fn app(node: &str, ledger: &Arc<Ledger>) -> App {
     App::new("deliveries", "1.0.0").add(module(node, ledger).state(StateClass::Ephemeral))

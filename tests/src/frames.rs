@@ -1,4 +1,4 @@
-//! Reads and writes single HTTP/2 frames, for clients that behave as no library does.
+//! A frame-level HTTP/2 client for simulating behavior that real client libraries never exhibit.
 
 use std::io;
 
@@ -7,10 +7,10 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The first bytes of every client.
+/// The HTTP/2 client connection preface.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The types of frames.
+/// Frame types.
 pub mod kind {
     #![allow(missing_docs, reason = "named as in RFC 9113")]
     pub const DATA: u8 = 0;
@@ -22,7 +22,7 @@ pub mod kind {
     pub const CONTINUATION: u8 = 9;
 }
 
-/// The flag that marks a SETTINGS or PING frame as an answer.
+/// The flag that marks a SETTINGS or PING frame as an acknowledgement.
 pub const ACK: u8 = 1;
 /// The flag that marks a HEADERS or DATA frame as the last of its stream.
 pub const END_STREAM: u8 = 1;
@@ -32,13 +32,13 @@ pub const END_HEADERS: u8 = 4;
 /// A received frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// The type of the frame: a constant of [`kind`].
+    /// The frame type, one of the constants in [`kind`].
     pub kind: u8,
     /// The flags.
     pub flags: u8,
-    /// The id of the stream. 0 is the connection itself.
+    /// The stream ID, or 0 for connection-level frames.
     pub stream: u32,
-    /// The content of the frame.
+    /// The frame payload.
     pub payload: Vec<u8>,
 }
 
@@ -47,21 +47,21 @@ impl Frame {
     #[must_use]
     pub fn setting(&self, id: u16) -> Option<u32> {
         let entry = self.payload.chunks_exact(6).find(|entry| entry[..2] == id.to_be_bytes())?;
-        Some(u32::from_be_bytes(entry[2..].try_into().expect("six bytes")))
+        Some(u32::from_be_bytes(entry[2..].try_into().expect("each setting is 6 bytes long")))
     }
 
     /// Returns the error code of an RST_STREAM or GOAWAY frame.
     #[must_use]
     pub fn error_code(&self) -> Option<u32> {
         let at = if self.kind == kind::GOAWAY { 4 } else { 0 };
-        Some(u32::from_be_bytes(self.payload.get(at..at + 4)?.try_into().expect("four bytes")))
+        Some(u32::from_be_bytes(self.payload.get(at..at + 4)?.try_into().expect("slice is 4 bytes long")))
     }
 }
 
 /// Encodes a frame.
 #[must_use]
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).expect("a small frame");
+    let length = u32::try_from(payload.len()).expect("frame too large");
     let mut bytes = length.to_be_bytes()[1..].to_vec();
     bytes.extend([kind, flags]);
     bytes.extend(stream.to_be_bytes());
@@ -69,13 +69,13 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Encodes the headers of a gRPC call, in HPACK without compression.
+/// Encodes gRPC request headers as uncompressed HPACK.
 #[must_use]
 pub fn grpc_headers(path: &str) -> Vec<u8> {
     headers_of(path, "application/grpc")
 }
 
-/// Encodes the headers of a call with this type of content.
+/// Encodes request headers with the given content type.
 #[must_use]
 pub fn headers_of(path: &str, content_type: &str) -> Vec<u8> {
     let fields = [
@@ -88,34 +88,34 @@ pub fn headers_of(path: &str, content_type: &str) -> Vec<u8> {
     ];
     let mut block = Vec::new();
     for (name, value) in fields {
-        block.push(0); // literal, not indexed, with its name
+        block.push(0); // literal header field without indexing, new name
         for text in [name, value] {
-            block.push(u8::try_from(text.len()).ok().filter(|len| *len < 127).expect("a short text"));
+            block.push(u8::try_from(text.len()).ok().filter(|len| *len < 127).expect("header too long"));
             block.extend(text.as_bytes());
         }
     }
     block
 }
 
-/// A connection that has sent its preface and settings, and does nothing by itself.
+/// An HTTP/2 connection that sends no frames automatically after the handshake.
 #[derive(Debug)]
-pub struct Raw {
+pub struct RawConnection {
     stream: TcpStream,
 }
 
-impl Raw {
+impl RawConnection {
     /// Connects, and waits for the server's settings, which show that the server has accepted the connection.
     ///
     /// # Errors
-    /// Errors of the socket.
+    /// Returns an error if socket I/O fails.
     pub async fn connect(address: std::net::SocketAddr) -> io::Result<(Self, Frame)> {
         Self::begin(TcpStream::connect(address).await?).await
     }
 
-    /// Begins HTTP/2 on an open connection, like [`Self::connect`].
+    /// Performs the HTTP/2 handshake on an existing socket. See [`Self::connect`].
     ///
     /// # Errors
-    /// Errors of the socket.
+    /// Returns an error if socket I/O fails.
     pub async fn begin(stream: TcpStream) -> io::Result<(Self, Frame)> {
         let mut raw = Self { stream };
         raw.send(PREFACE).await?;
@@ -129,7 +129,7 @@ impl Raw {
     /// Sends bytes.
     ///
     /// # Errors
-    /// Errors of the socket.
+    /// Returns an error if socket I/O fails.
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await
     }
@@ -137,7 +137,7 @@ impl Raw {
     /// Reads the next frame.
     ///
     /// # Errors
-    /// Errors of the socket, and the end of the connection.
+    /// Returns an error if socket I/O fails or the connection is closed.
     pub async fn next(&mut self) -> io::Result<Frame> {
         let mut head = [0; 9];
         self.stream.read_exact(&mut head).await?;
@@ -148,10 +148,10 @@ impl Raw {
         Ok(Frame { kind: head[3], flags: head[4], stream, payload })
     }
 
-    /// Reads frames until one satisfies `wanted`, and returns that one.
+    /// Reads frames until one satisfies `wanted`, and returns it.
     ///
     /// # Errors
-    /// Errors of the socket, and the end of the connection.
+    /// Returns an error if socket I/O fails or the connection is closed.
     pub async fn find(&mut self, wanted: impl Fn(&Frame) -> bool) -> io::Result<Frame> {
         loop {
             let frame = self.next().await?;
@@ -161,10 +161,10 @@ impl Raw {
         }
     }
 
-    /// Sends a PING, and waits for its answer.
+    /// Sends a PING and waits for the acknowledgement.
     ///
     /// # Errors
-    /// Errors of the socket, and the end of the connection.
+    /// Returns an error if socket I/O fails or the connection is closed.
     pub async fn ping(&mut self) -> io::Result<()> {
         self.send(&frame(kind::PING, 0, 0, b"are you?")).await?;
         self.find(|frame| frame.kind == kind::PING && frame.flags == ACK).await.map(|_| ())

@@ -1,11 +1,11 @@
-//! Runs callers of `store` that record each call with its outcome, and checks the promises that must hold for all calls
-//! together, whatever happened to the nodes.
+//! Records the outcome of every call to the `store` module and checks invariants that must hold across the whole
+//! history, regardless of node failures.
 //!
 //! ```text
 //! Callers ─ append, put, get, add ─▶ nodes of a Fleet
-//!    └─▶ History ─┬─ one_owner_at_a_time    by epoch, by the clocks of callers, by the clock of the machine
-//!                 ├─ registers_are_right    each register is linearizable
-//!                 └─ kept(list)             lost, twice, or there although it has not run
+//!    └─▶ History ─┬─ one_owner_at_a_time    checked by epoch, caller time and wall-clock time
+//!                 ├─ check_linearizable     each register is linearizable
+//!                 └─ kept(list)             no lost, duplicate or phantom entries
 //! ```
 
 use std::{
@@ -32,20 +32,20 @@ use crate::{
 
 pub use linear::Deed;
 
-/// The pause after each call. A stopped node refuses calls at once, so failures need a pause too.
+/// Delay between calls. Failed calls use a longer delay, because a stopped node rejects them immediately.
 const PAUSE: Duration = Duration::from_millis(2);
 const LONGER_PAUSE: Duration = Duration::from_millis(20);
-/// The time that a caller waits for an answer after the deadline, since a frozen node sends none.
+/// How long to wait for a response after the deadline. This is needed because a frozen node never responds.
 const RESPONSE_GRACE: Duration = Duration::from_secs(2);
-/// The number of calls to one register. It is small, so that the checker can find their order.
-const CALLS_OF_A_REGISTER: u64 = 48;
+/// Number of calls per register, kept small so that the linearizability check stays fast.
+const CALLS_PER_REGISTER: u64 = 48;
 
-/// The reason of an unknown outcome, if there was no statement about the call at all.
-const NO_WORD: &str = "no word";
+/// Reason recorded for an unknown outcome when the error has no outcome metadata.
+const NO_OUTCOME: &str = "no word";
 
-/// The purpose of a call.
+/// The operation performed by a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
+pub enum CallOperation {
     /// A call that adds a unique entry to the list.
     Entry(String),
     /// A call that reads or changes a register.
@@ -57,11 +57,11 @@ pub enum What {
 pub struct Call {
     /// The name of the client.
     pub client: String,
-    /// The purpose of the call.
-    pub what: What,
+    /// The operation performed by the call.
+    pub what: CallOperation,
     /// The time when the call was sent.
     pub sent: Instant,
-    /// The time when the call had ended.
+    /// The time when the call completed.
     pub ended: Instant,
     /// The outcome of the call.
     pub outcome: Outcome,
@@ -70,11 +70,11 @@ pub struct Call {
 /// The known outcome of a call.
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    /// An acknowledged call, with the place of the entry or the value, and the owner that served it.
+    /// The call was acknowledged. Contains the entry position or register value, and the owner that served the call.
     Done(i64, Served),
-    /// A call that has not run, with the reason.
+    /// The call was not executed, for the given reason.
     NotExecuted(String),
-    /// A call that may have run, with the reason.
+    /// The call failed for the given reason and may or may not have been executed.
     Unknown(String),
 }
 
@@ -89,16 +89,16 @@ impl Outcome {
         match (told("outpost-outcome"), told("outpost-reason")) {
             (Some("not-executed"), reason) => Self::NotExecuted(why(reason.unwrap_or("no reason"))),
             (Some(_), reason) => Self::Unknown(why(reason.unwrap_or("no reason"))),
-            // The module itself says so: its database has rejected the write.
+            // The module returns `ABORTED` only if the database rejected the write.
             (None, _) if status.code() == Code::Aborted => Self::NotExecuted(why("refused")),
             (None, _) if was_not_read(&status) => Self::NotExecuted(why("not read by a node")),
-            (None, _) => Self::Unknown(why(NO_WORD)),
+            (None, _) => Self::Unknown(why(NO_OUTCOME)),
         }
     }
 }
 
 impl Call {
-    /// Returns the owner that acknowledged the call, if one did.
+    /// Returns the owner that acknowledged the call, if any.
     #[must_use]
     pub fn served(&self) -> Option<&Served> {
         match &self.outcome {
@@ -108,7 +108,7 @@ impl Call {
     }
 }
 
-/// Clients that call continuously until they are stopped. Dropping this value ends them.
+/// A group of clients that make calls until they are stopped or dropped.
 #[derive(Debug)]
 pub struct Callers {
     calls: Arc<Mutex<Vec<Call>>>,
@@ -121,8 +121,9 @@ pub struct Callers {
 }
 
 impl Callers {
-    /// Returns a group without clients. The names of its entries and registers begin with `name`, which must be unique.
-    /// `limit` is the deadline of its calls.
+    /// Creates an empty group whose calls use `limit` as their deadline.
+    ///
+    /// `name` is used as a prefix for entries and registers, and must be unique.
     #[must_use]
     pub fn new(name: &str, limit: Duration) -> Self {
         Self {
@@ -151,13 +152,13 @@ impl Callers {
                     return;
                 }
                 let what = match round % 2 {
-                    0 => What::Entry(format!("{name} {round}")),
-                    // The last argument is a value that no other call uses.
-                    _ => about_a_register(&of, turns.fetch_add(1, Ordering::Relaxed), round * 1000 + number),
+                    0 => CallOperation::Entry(format!("{name} {round}")),
+                    // The last argument is unique to this call.
+                    _ => register_operation(&of, turns.fetch_add(1, Ordering::Relaxed), round * 1000 + number),
                 };
                 let sent = Instant::now();
                 let told = timeout(limit + RESPONSE_GRACE, make(channel.clone(), &what, limit)).await;
-                let told = told.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer, and no end")));
+                let told = told.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response after the deadline")));
                 let outcome = Outcome::of(told);
                 let pause = if matches!(outcome, Outcome::Done(..)) { PAUSE } else { LONGER_PAUSE };
                 let call = Call { client: name.clone(), what, sent, ended: Instant::now(), outcome };
@@ -174,10 +175,10 @@ impl Callers {
         calls.iter().filter(|call| call.served().is_some()).count()
     }
 
-    /// Waits until `calls` more calls were acknowledged.
+    /// Waits until `calls` more calls have been acknowledged.
     ///
     /// # Panics
-    /// When the calls take longer than `limit`.
+    /// Panics if this takes longer than `limit`.
     pub async fn more(&self, calls: usize, limit: Duration) {
         let wanted = self.acknowledged() + calls;
         let end = Instant::now() + limit;
@@ -187,31 +188,31 @@ impl Callers {
         }
     }
 
-    /// Waits until the running calls have ended. Returns all calls.
+    /// Stops the clients, waits for in-flight calls and returns the history.
     pub async fn finish(mut self) -> History {
         self.stop.cancel();
         while let Some(ended) = self.clients.join_next().await {
-            ended.expect("a client gave up");
+            ended.expect("client task panicked");
         }
         let calls = std::mem::take(&mut *self.calls.lock().unwrap_or_else(PoisonError::into_inner));
         History { calls, began: self.began }
     }
 }
 
-/// Returns a call of a register or of a counter, in turns.
-fn about_a_register(of: &str, turn: u64, value: i64) -> What {
-    let pair = turn / (2 * CALLS_OF_A_REGISTER);
-    let turn = turn % (2 * CALLS_OF_A_REGISTER);
+/// Returns the next operation, alternating between a register and a counter.
+fn register_operation(of: &str, turn: u64, value: i64) -> CallOperation {
+    let pair = turn / (2 * CALLS_PER_REGISTER);
+    let turn = turn % (2 * CALLS_PER_REGISTER);
     let (key, deed) = match turn % 4 {
         0 => (format!("{of}register {pair}"), Deed::Put(value)),
         1 => (format!("{of}counter {pair}"), Deed::Add(1)),
         2 => (format!("{of}register {pair}"), Deed::Get),
         _ => (format!("{of}counter {pair}"), if turn % 8 == 3 { Deed::Get } else { Deed::Add(1) }),
     };
-    What::Register(key, deed)
+    CallOperation::Register(key, deed)
 }
 
-async fn make(channel: Channel, what: &What, limit: Duration) -> Result<(i64, Option<Served>), Status> {
+async fn make(channel: Channel, what: &CallOperation, limit: Duration) -> Result<(i64, Option<Served>), Status> {
     fn within<T>(message: T, limit: Duration) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(limit);
@@ -219,33 +220,33 @@ async fn make(channel: Channel, what: &What, limit: Duration) -> Result<(i64, Op
     }
     let mut client = StoreClient::new(channel);
     Ok(match what.clone() {
-        What::Entry(id) => {
+        CallOperation::Entry(id) => {
             let told =
                 client.append(within(AppendRequest { id, take_ms: 0 }, limit)).await.map(Response::into_inner)?;
             (i64::try_from(told.length).unwrap_or(i64::MAX), told.served)
         }
-        What::Register(key, Deed::Put(value)) => {
+        CallOperation::Register(key, Deed::Put(value)) => {
             (0, client.put(within(PutRequest { key, value }, limit)).await?.into_inner().served)
         }
-        What::Register(key, Deed::Get) => {
+        CallOperation::Register(key, Deed::Get) => {
             let told = client.get(within(GetRequest { key }, limit)).await?.into_inner();
             (told.value, told.served)
         }
-        What::Register(key, Deed::Add(by)) => {
+        CallOperation::Register(key, Deed::Add(by)) => {
             let told = client.add(within(AddRequest { key, by }, limit)).await?.into_inner();
             (told.value, told.served)
         }
     })
 }
 
-/// The losses that a check allows.
+/// The data loss that a check tolerates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Losses {
-    /// No losses.
+    /// No entries may be lost.
     None,
-    /// The loss of everything up to some epoch, whose owner crashed.
+    /// All entries may be lost up to an epoch whose owner crashed.
     WholeEpochs,
-    /// The loss of the last entries that each owner acknowledged.
+    /// The most recent entries acknowledged by each owner may be lost.
     EndsOfEpochs,
 }
 
@@ -257,7 +258,7 @@ pub struct History {
 }
 
 impl History {
-    /// Returns all calls, in the order in which they ended.
+    /// Returns all calls in order of completion.
     #[must_use]
     pub fn calls(&self) -> &[Call] {
         &self.calls
@@ -270,21 +271,21 @@ impl History {
         })
     }
 
-    /// Describes the calls that were not acknowledged, one line for each.
+    /// Returns a one-line description of each unacknowledged call.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let failed = self.calls.iter().filter(|call| call.served().is_none());
         failed.map(|call| self.tell(call)).collect()
     }
 
-    /// Describes the calls whose error does not say whether they have run, one line for each.
+    /// Returns a one-line description of each failed call that has no outcome metadata.
     #[must_use]
     pub fn unmarked(&self) -> Vec<String> {
-        let unmarked = |call: &&Call| matches!(&call.outcome, Outcome::Unknown(why) if why.starts_with(NO_WORD));
+        let unmarked = |call: &&Call| matches!(&call.outcome, Outcome::Unknown(why) if why.starts_with(NO_OUTCOME));
         self.calls.iter().filter(unmarked).map(|call| self.tell(call)).collect()
     }
 
-    /// Describes a call for people.
+    /// Returns a human-readable description of a call.
     #[must_use]
     pub fn tell(&self, call: &Call) -> String {
         let sent = call.sent - self.began;
@@ -292,23 +293,24 @@ impl History {
         format!("{} at {sent:?} for {took:?}: {:?} {:?}", call.client, call.what, call.outcome)
     }
 
-    /// Checks INV-1 in three ways. An epoch belongs to one process. The epoch of a call is not lower than that of any
-    /// call that had ended before it was sent. And by the machine's clock, no call runs at an epoch after another call
-    /// has run at a later one.
+    /// Checks INV-1 in three ways:
+    ///
+    /// - Each epoch belongs to a single process.
+    /// - A call never sees a lower epoch than a call that completed before it was sent.
+    /// - In wall-clock order, the epochs of executed calls never decrease.
     ///
     /// # Errors
-    /// Two calls that contradict each other.
+    /// Returns a description of two conflicting calls.
     pub fn one_owner_at_a_time(&self) -> Result<(), String> {
         let mut owners: BTreeMap<u64, &Call> = BTreeMap::new();
         for (call, _, served) in self.done() {
             let first = owners.entry(served.epoch).or_insert(call);
             if first.served().is_some_and(|first| first.node != served.node) {
-                return Err(format!("two owners of one epoch:\n{}\n{}", self.tell(first), self.tell(call)));
+                return Err(format!("two owners in the same epoch:\n{}\n{}", self.tell(first), self.tell(call)));
             }
         }
         let in_order = |mut marks: Vec<(u64, bool, &Call)>, what: &str| {
-            // At equal times, the marks that are checked come before those that they are checked against, so only
-            // certain violations count.
+            // Break ties in favor of the call being checked, so that only definite violations are reported.
             marks.sort_by_key(|(at, seen, _)| (*at, *seen));
             let mut latest: Option<&Call> = None;
             let epoch = |call: &Call| call.served().map_or(0, |served| served.epoch);
@@ -327,22 +329,22 @@ impl History {
         let us = |at: Instant| u64::try_from((at - self.began).as_micros()).unwrap_or(u64::MAX);
         let by_callers =
             self.done().flat_map(|(call, ..)| [(us(call.sent), false, call), (us(call.ended), true, call)]);
-        in_order(by_callers.collect(), "an answer of an owner of before")?;
+        in_order(by_callers.collect(), "response from a stale owner")?;
         let by_machine = self.done().flat_map(|(call, _, told)| [(told.at_us, false, call), (told.at_us, true, call)]);
-        in_order(by_machine.collect(), "two owners at a time")
+        in_order(by_machine.collect(), "two concurrent owners")
     }
 
     /// Checks that each register is linearizable. Returns the number of registers.
     ///
     /// # Errors
-    /// The calls of a register that is not linearizable.
-    pub fn registers_are_right(&self) -> Result<usize, String> {
+    /// Returns the calls of the first register found not to be linearizable.
+    pub fn check_linearizable(&self) -> Result<usize, String> {
         let mut registers: HashMap<&str, Vec<(&Call, Operation)>> = HashMap::new();
         for call in &self.calls {
-            let What::Register(key, deed) = &call.what else { continue };
+            let CallOperation::Register(key, deed) = &call.what else { continue };
             let response = match &call.outcome {
                 Outcome::Done(number, _) => Some((call.ended, *number)),
-                // A read whose answer was lost has no visible effect.
+                // A read whose response was lost has no observable effect.
                 Outcome::Unknown(_) if *deed != Deed::Get => None,
                 Outcome::Unknown(_) | Outcome::NotExecuted(_) => continue,
             };
@@ -359,11 +361,13 @@ impl History {
         Ok(registers.len())
     }
 
-    /// Checks INV-3. Each acknowledged entry is in the list, at the acknowledged place, except for the allowed losses.
-    /// No entry is there twice, and none whose call was reported as not executed.
+    /// Checks INV-3.
+    ///
+    /// Every acknowledged entry must be in the list at its acknowledged position, apart from the tolerated `losses`.
+    /// The list must not contain duplicates or entries whose call was reported as not executed.
     ///
     /// # Errors
-    /// The contradictions.
+    /// Returns a description of the violations.
     pub fn kept(&self, list: &ListResponse, losses: Losses) -> Result<HistoryStats, String> {
         let places: HashMap<&str, i64> = list.ids.iter().map(String::as_str).zip(1..).collect();
         let mut stats = HistoryStats { sent: self.calls.len(), ..HistoryStats::default() };
@@ -372,13 +376,13 @@ impl History {
         let mut wrong = Vec::new();
         for call in &self.calls {
             let place = match &call.what {
-                What::Entry(id) => places.get(id.as_str()),
-                What::Register(..) => None,
+                CallOperation::Entry(id) => places.get(id.as_str()),
+                CallOperation::Register(..) => None,
             };
             match &call.outcome {
                 Outcome::Done(number, served) => {
                     stats.acknowledged += 1;
-                    if matches!(call.what, What::Register(..)) {
+                    if matches!(call.what, CallOperation::Register(..)) {
                         continue;
                     }
                     let (there, gone) = epochs.entry(served.epoch).or_default();
@@ -388,13 +392,13 @@ impl History {
                         gone.push(*number)
                     }
                     if place.is_some_and(|place| place != number) {
-                        wrong.push(format!("it is at {place:?}: {}", self.tell(call)));
+                        wrong.push(format!("entry found at {place:?}: {}", self.tell(call)));
                     }
                 }
                 Outcome::NotExecuted(_) => {
                     stats.not_executed += 1;
                     if place.is_some() {
-                        wrong.push(format!("it has run: {}", self.tell(call)));
+                        wrong.push(format!("unexpectedly executed: {}", self.tell(call)));
                     }
                 }
                 Outcome::Unknown(_) => stats.unknown += 1,
@@ -409,16 +413,16 @@ impl History {
                 Losses::EndsOfEpochs => gone.iter().min().is_none_or(|gone| there.iter().max() < Some(gone)),
             };
             if !allowed {
-                wrong.push(format!("of epoch {epoch} {} are lost and {} are there", gone.len(), there.len()));
+                wrong.push(format!("epoch {epoch}: {} entries lost, {} present", gone.len(), there.len()));
             }
         }
         if stats.twice > 0 {
             let known: HashSet<&str> = list.repeated.iter().map(String::as_str).collect();
-            wrong.push(format!("twice: {:?}", known.iter().take(5).collect::<Vec<_>>()));
+            wrong.push(format!("duplicates: {:?}", known.iter().take(5).collect::<Vec<_>>()));
         }
         match wrong.len() {
             0 => Ok(stats),
-            count => Err(format!("{count} wrongs, of which:\n{}\n{stats}", wrong[..count.min(10)].join("\n"))),
+            count => Err(format!("{count} violations, including:\n{}\n{stats}", wrong[..count.min(10)].join("\n"))),
         }
     }
 
@@ -426,12 +430,14 @@ impl History {
     #[must_use]
     pub fn lost(&self, list: &ListResponse) -> Vec<&Call> {
         let there: HashSet<&str> = list.ids.iter().map(String::as_str).collect();
-        let gone = |call: &&Call| matches!(&call.what, What::Entry(id) if !there.contains(id.as_str()));
+        let gone = |call: &&Call| matches!(&call.what, CallOperation::Entry(id) if !there.contains(id.as_str()));
         self.calls.iter().filter(|call| call.served().is_some()).filter(gone).collect()
     }
 
-    /// Returns how long clients went without an acknowledgement around these times. For each client and time, this is
-    /// the longest wait that was still going on at that time, or began within `span` after it.
+    /// Returns how long clients went without an acknowledgement around the given instants.
+    ///
+    /// For each client and instant, this is the longest wait that was in progress at that instant or started within
+    /// `span` of it.
     #[must_use]
     pub fn stalls(&self, at: &[Instant], span: Duration) -> Stalls {
         let mut clients: HashMap<&str, Vec<Instant>> = HashMap::new();
@@ -495,7 +501,7 @@ impl std::fmt::Display for HistoryStats {
     }
 }
 
-/// The clients' waits, the shortest first.
+/// Client stall durations, in ascending order.
 #[derive(Debug)]
 pub struct Stalls(Vec<Duration>);
 

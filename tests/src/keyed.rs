@@ -1,4 +1,4 @@
-//! Modules with keys: `counter`, whose keys are entities, and `visits`, a plain service.
+//! Keyed test modules: `counter`, which uses entities, and `visits`, which is a plain sharded service.
 
 use std::{
     collections::BTreeMap,
@@ -33,7 +33,7 @@ use v1::{
     visits_server::{Visits, VisitsServer},
 };
 
-/// A place where code waits while a test keeps it shut.
+/// A barrier that blocks tasks for as long as the test keeps it closed.
 #[derive(Debug, Default)]
 pub struct Latch {
     shut: watch::Sender<bool>,
@@ -41,25 +41,26 @@ pub struct Latch {
 }
 
 impl Latch {
-    /// Shuts or opens the latch.
+    /// Closes or opens the latch.
     pub fn shut(&self, shut: bool) {
         self.shut.send_replace(shut);
     }
 
-    /// Returns how many have come to the latch.
+    /// Returns the number of tasks that have reached the latch.
     pub fn arrivals(&self) -> usize {
         *self.arrivals.borrow()
     }
 
-    /// Waits until nobody is at the latch, since a node has ended.
-    pub async fn deserted(&self) {
-        outpost_testkit::within("the end of all who wait at a latch", self.shut.closed()).await;
+    /// Waits until no task is blocked on the latch, for example after a node has been killed.
+    pub async fn wait_until_empty(&self) {
+        outpost_testkit::within("all latch waiters to be dropped", self.shut.closed()).await;
     }
 
-    /// Waits until so many have come to the latch.
+    /// Waits until at least `count` tasks have reached the latch.
     pub async fn reached(&self, count: usize) {
         drop(
-            outpost_testkit::within("arrivals at a latch", self.arrivals.subscribe().wait_for(|it| *it >= count)).await,
+            outpost_testkit::within("tasks to reach the latch", self.arrivals.subscribe().wait_for(|it| *it >= count))
+                .await,
         );
     }
 
@@ -69,26 +70,26 @@ impl Latch {
     }
 }
 
-/// All that a test shares with the counters of its nodes.
+/// State shared between a test and the `counter` instances on its nodes.
 #[derive(Debug, Default)]
-pub struct Rig {
-    /// The latch of calls that wait.
+pub struct CounterControls {
+    /// The latch that blocks calls with `waits` set.
     pub calls: Latch,
-    /// The number of firings that are yet to fail.
+    /// The number of upcoming reminder calls that should fail.
     pub refusals: AtomicUsize,
-    /// The idempotency key of the last firing.
+    /// The idempotency key of the most recent reminder call.
     pub last_firing: Mutex<String>,
-    /// Whether factories fail.
+    /// Whether the module factory should fail.
     pub refuses_to_start: AtomicBool,
     /// The number of calls that reminders have made.
     pub firings: AtomicUsize,
 }
 
-/// Changes the settings of a test's entities.
+/// A function that customizes the entity settings for a test.
 pub type Tune = fn(Entities<i64>) -> Entities<i64>;
 
-/// Returns module `counter`.
-pub fn counter(rig: &Arc<Rig>, tune: Tune) -> Module {
+/// Returns the `counter` module.
+pub fn counter(rig: &Arc<CounterControls>, tune: Tune) -> Module {
     let rig = Arc::clone(rig);
     let new = move |ctx: Context, entities: Entities<i64>, others: CounterHandle| {
         let server = CounterServer::new(tune(entities).serve(Counters { rig: Arc::clone(&rig), ctx, others }));
@@ -98,7 +99,7 @@ pub fn counter(rig: &Arc<Rig>, tune: Tune) -> Module {
 }
 
 struct Counters {
-    rig: Arc<Rig>,
+    rig: Arc<CounterControls>,
     ctx: Context,
     others: CounterHandle,
 }
@@ -119,7 +120,7 @@ impl KeyedCounter for Counters {
             **counter += first;
         }
         let before = self.get(counter, step).await?;
-        // Two writers at once would lose an addition here.
+        // Yield between the read and the write, so that concurrent writers would lose an update.
         tokio::task::yield_now().await;
         **counter = before.value + amount;
         if crashes {
@@ -155,7 +156,7 @@ impl KeyedCounter for Counters {
     }
 }
 
-/// Returns module `visits`.
+/// Returns the `visits` module.
 #[must_use]
 pub fn visits() -> Module {
     Module::new("visits", async |ctx: Context, book: State<SerdeState<BTreeMap<i64, i64>>>| {

@@ -1,5 +1,6 @@
-//! Shared code of the scenarios: a service with all four kinds of methods, which does what each request asks for and
-//! counts its calls.
+//! Support code for the integration tests.
+//!
+//! The crate root provides a scriptable service that covers all four gRPC call types and counts its calls.
 
 pub mod authority;
 pub mod clients;
@@ -68,36 +69,36 @@ use v1::{
     relay_server::{Relay, RelayServer},
 };
 
-/// Reports that a test can't run on this machine.
+/// Reports that a test cannot run on this machine.
 ///
 /// # Panics
-/// When the test must run: `TEST_NETWORK` is `required`, as in `.ci/run`. (The name is not `OUTPOST_..`, since nodes
-/// take such variables for settings.)
+/// Panics if `TEST_NETWORK` is set to `required`, as it is in `.ci/run`. The variable has no `OUTPOST_` prefix because
+/// nodes would interpret it as a setting.
 pub fn skipped(needs: &str, problem: &str) {
     let why = format!("this test needs {needs}: {problem}");
     assert!(std::env::var("TEST_NETWORK").as_deref() != Ok("required"), "{why}");
     eprintln!("SKIPPED: {why}");
 }
 
-/// The counters of the service. Tests can wait for their values.
+/// Call counters that tests can wait on.
 #[derive(Debug, Default)]
 pub struct CallCounters {
     running: AtomicUsize,
-    /// The number of requests of `ClientStream`.
+    /// The number of request messages received by `ClientStream`.
     requests: AtomicUsize,
-    /// The number of `ClientStream` calls whose requests came to their end.
+    /// The number of `ClientStream` calls that read their request stream to the end.
     uploads: AtomicUsize,
     changed: Notify,
     last_task: Mutex<Option<task::Id>>,
 }
 
 impl CallCounters {
-    /// Waits until `wanted` calls run in the service.
+    /// Waits until exactly `wanted` calls are in flight.
     pub async fn running(&self, wanted: usize) {
         self.until(&self.running, wanted, "running calls").await;
     }
 
-    /// Waits until the calls of `ClientStream` have received `wanted` requests together.
+    /// Waits until `ClientStream` has received `wanted` messages in total.
     pub async fn requests(&self, wanted: usize) {
         self.until(&self.requests, wanted, "requests").await;
     }
@@ -107,9 +108,9 @@ impl CallCounters {
         self.uploads.load(Ordering::SeqCst)
     }
 
-    /// Returns the task in which the last call has begun.
+    /// Returns the ID of the task that started the most recent call.
     pub fn last_task(&self) -> Option<task::Id> {
-        *self.last_task.lock().expect("nothing panics with the lock")
+        *self.last_task.lock().expect("lock is never poisoned")
     }
 
     async fn until(&self, count: &AtomicUsize, wanted: usize, what: &str) {
@@ -125,7 +126,7 @@ impl CallCounters {
         let now = || count.load(Ordering::SeqCst);
         tokio::time::timeout(std::time::Duration::from_secs(20), waited)
             .await
-            .unwrap_or_else(|_| panic!("waited for {wanted} {what}, there are {}", now()));
+            .unwrap_or_else(|_| panic!("timed out waiting for {wanted} {what}; found {}", now()));
     }
 
     fn count(&self, count: &AtomicUsize) {
@@ -134,14 +135,14 @@ impl CallCounters {
     }
 
     fn enter(self: &Arc<Self>) -> RunningCall {
-        *self.last_task.lock().expect("nothing panics with the lock") = task::try_id();
+        *self.last_task.lock().expect("lock is never poisoned") = task::try_id();
         self.running.fetch_add(1, Ordering::SeqCst);
         self.changed.notify_waiters();
         RunningCall(Arc::clone(self))
     }
 }
 
-/// A call that runs in the service. Dropping this value ends the count.
+/// A guard that counts a call as in flight until it is dropped.
 #[derive(Debug)]
 struct RunningCall(Arc<CallCounters>);
 
@@ -152,20 +153,20 @@ impl Drop for RunningCall {
     }
 }
 
-/// A service that does what each request asks for.
+/// A service whose behavior is selected by each request.
 #[derive(Debug, Clone, Default)]
-pub struct Obedient {
-    /// The counters of the service.
+pub struct ScriptedService {
+    /// The call counters.
     pub seen: Arc<CallCounters>,
-    /// Whether the service answers each request with UNAVAILABLE.
+    /// Whether to fail every request with `UNAVAILABLE`.
     pub is_sick: Arc<AtomicBool>,
 }
 
-/// Returns the status of [`Deed::Fail`], except for its metadata.
+/// Returns the error status used for [`Deed::Fail`].
 #[must_use]
 pub fn failure() -> Status {
     let mut metadata = MetadataMap::new();
-    metadata.insert("why", "because".parse().expect("ASCII"));
+    metadata.insert("why", "because".parse().expect("value is valid ASCII"));
     metadata.insert_bin("proof-bin", tonic::metadata::MetadataValue::from_bytes(&[0, 159, 146, 150]));
     Status::with_details_and_metadata(Code::Aborted, "asked to fail: ünïcödé", vec![1, 2, 3].into(), metadata)
 }
@@ -178,13 +179,13 @@ fn with_details(detail: Answer) -> Status {
     Status::with_details(Code::NotFound, "gone", details.encode_to_vec().into())
 }
 
-/// Returns the machine's clock, which all of its processes share, in microseconds since 1970.
-#[expect(clippy::disallowed_methods, reason = "it is told, and nothing is decided by it")]
+/// Returns the wall-clock time in microseconds since the Unix epoch, which is comparable across processes.
+#[expect(clippy::disallowed_methods, reason = "only used for timestamps in tests")]
 fn wall_clock_us() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros())
 }
 
-/// Describes a caller: `certificate CN, token SUBJECT (SCOPES), through relay`, as far as these exist, or `nobody`.
+/// Formats a caller as `certificate CN, token SUBJECT (SCOPES), through relay`, omitting missing parts, or as `nobody`.
 fn describe(caller: &Caller) -> String {
     let client = caller.client();
     let certificate = client.and_then(ClientIdentity::certificate).map(|name| format!("certificate {name}"));
@@ -195,7 +196,7 @@ fn describe(caller: &Caller) -> String {
     if all.is_empty() { "nobody".to_owned() } else { all.join(", ") }
 }
 
-impl Obedient {
+impl ScriptedService {
     async fn respond(&self, ask: Ask) -> Result<Answer, Status> {
         if self.is_sick.load(Ordering::SeqCst) {
             return Err(Status::unavailable("sick"));
@@ -225,7 +226,7 @@ impl Obedient {
         Ok(Answer { text: text.unwrap_or(ask.text), number, payload: ask.payload })
     }
 
-    /// Streams `ask.count` answers, and then performs the deed.
+    /// Streams `ask.count` responses and then performs the requested action.
     fn responses(self, ask: Ask) -> impl Stream<Item = Result<Answer, Status>> + Send {
         let count = ask.count;
         let plain = Ask { deed: Deed::Unspecified.into(), ..ask.clone() };
@@ -239,7 +240,7 @@ impl Obedient {
     }
 }
 
-/// Copies metadata from a request to its response, if the key begins with `echo-`.
+/// Copies metadata entries prefixed with `echo-` from the request to the response.
 fn echo<T, U>(request: &Request<T>, response: &mut Response<U>) {
     for entry in request.metadata().iter() {
         match entry {
@@ -254,16 +255,16 @@ fn echo<T, U>(request: &Request<T>, response: &mut Response<U>) {
     }
 }
 
-/// A boxed stream of answers.
+/// A boxed response stream.
 pub type Answers = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Kinds for Obedient {
+impl Kinds for ScriptedService {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         let _running = self.seen.enter();
         let mut response = Response::new(Answer::default());
         echo(&request, &mut response);
-        // Extensions of the caller's request must not arrive, on any path.
+        // The caller's request extensions must never reach the service, regardless of the call path.
         let leaked = request.extensions().get::<Marker>().is_some();
         response.extensions_mut().insert(Marker);
         let caller = request.remote_addr().map_or_else(|| "none".to_owned(), |address| address.ip().to_string());
@@ -336,37 +337,38 @@ impl Relay for Forwarder {
     }
 }
 
-/// Builds the module `relay`.
+/// Builds the `relay` module.
 ///
 /// # Errors
-/// Never.
+/// This function never fails.
 pub async fn relay(kinds: KindsHandle) -> Result<RelayServer<impl Relay>, BoxError> {
     Ok(RelayServer::new(Forwarder { kinds }))
 }
 
 #[tonic::async_trait]
-impl Everywhere for Obedient {
+impl Everywhere for ScriptedService {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         let _running = self.seen.enter();
         self.respond(request.into_inner()).await.map(Response::new)
     }
 }
 
-/// Returns an application for several nodes: [`app`] with the module `everywhere`, which every node hosts.
+/// Returns the multi-node test application, which is [`app`] plus an `everywhere` module on every node.
 #[must_use]
 pub fn fleet() -> App {
-    let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(Obedient::default())) };
-    // Raise the version when the services change. Else `tests/e2e/upgrade.sh` can't roll back to the last release.
-    app_of_version("1.1.0", Obedient::default()).add(Module::new("everywhere", everywhere).public().on_every_node())
+    let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(ScriptedService::default())) };
+    // Bump the version when the services change, or `tests/e2e/upgrade.sh` cannot roll back to the last release.
+    app_of_version("1.1.0", ScriptedService::default())
+        .add(Module::new("everywhere", everywhere).public().on_every_node())
 }
 
 /// Returns an application with the modules `kinds` and `relay`.
 #[must_use]
-pub fn app(kinds: Obedient) -> App {
+pub fn app(kinds: ScriptedService) -> App {
     app_of_version("1.0.0", kinds)
 }
 
-fn app_of_version(version: &'static str, kinds: Obedient) -> App {
+fn app_of_version(version: &'static str, kinds: ScriptedService) -> App {
     let kinds = move || {
         let kinds = kinds.clone();
         async move { Ok::<_, BoxError>(KindsServer::new(kinds)) }

@@ -1,5 +1,6 @@
-//! A service that answers with the bytes of its request. So a JSON client sees only what the ingress does to a message.
-//! A call with the header `refuse` gets an error with that reason.
+//! A service that echoes the raw request bytes, so that JSON clients observe only the ingress's transcoding.
+//!
+//! If the request has a `refuse` header, the call fails with the header value as the error reason.
 
 use std::{
     convert::Infallible,
@@ -13,7 +14,7 @@ use outpost::{App, Module};
 use tonic::{Code, Status, body::Body, server::NamedService};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::Obedient;
+use crate::ScriptedService;
 
 #[derive(Clone)]
 struct Library;
@@ -44,13 +45,13 @@ impl tower::Service<Request<Body>> for Library {
     }
 }
 
-/// Returns the module `library`.
+/// Returns the `library` module.
 #[must_use]
 pub fn module() -> Module {
     private_module().public()
 }
 
-/// Returns the module `library`, closed to clients.
+/// Returns the `library` module without exposing it to clients.
 #[must_use]
 pub fn private_module() -> Module {
     Module::new("library", async || Ok::<_, Infallible>(Library))
@@ -58,8 +59,8 @@ pub fn private_module() -> Module {
         .stateless()
 }
 
-/// Returns [`crate::app`] with the module `library`.
+/// Returns [`crate::app`] with the `library` module.
 #[must_use]
-pub fn app(kinds: Obedient) -> App {
+pub fn app(kinds: ScriptedService) -> App {
     crate::app(kinds).add(module())
 }

@@ -1,17 +1,16 @@
-//! Checks whether the answers of a register are linearizable. The algorithm is by Wing and Gong, with Lowe's memory: a
-//! configuration that has failed is not tried again.
+//! A linearizability checker for registers, based on the Wing and Gong algorithm with Lowe's memoization of failed
+//! configurations.
 //!
 //! ```text
-//! put 1 ├────────┤              1 was there between these ends at some moment,
-//! get      ├────────┤ 0         so that this is right,
-//! get                 ├──┤ 0    and this is not
+//! put 1 ├────────┤              the write takes effect somewhere in this interval
+//! get      ├────────┤ 0         valid: overlaps the write
+//! get                 ├──┤ 0    invalid: starts after the write completed
 //! ```
 //!
-//! Each register is checked by itself: registers are linearizable together if each one is ([Herlihy and Wing, 1990],
-//! theorem 1).
+//! Registers are checked independently, because linearizability is compositional ([Herlihy and Wing, 1990], theorem 1).
 //!
-//! The testers that come with model checkers have no such memory and try all orders. After a fault, many calls are
-//! open, and each of them may have run at any time since. With these, such a tester does not end.
+//! The checkers that ship with model checkers try every ordering without memoization. They do not finish on histories
+//! with faults, where many calls never complete and could have taken effect at any later point.
 //!
 //! [Herlihy and Wing, 1990]: https://doi.org/10.1145/78969.78972
 
@@ -19,33 +18,33 @@ use std::collections::HashSet;
 
 use tokio::time::Instant;
 
-/// The largest number of operations of one register that can be checked.
+/// Maximum number of operations per register that can be checked.
 pub const MAX_OPERATIONS: usize = 128;
 
-/// An operation of a register, whose first value is zero.
+/// An operation on a register whose initial value is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deed {
     /// Sets the value.
     Put(i64),
     /// Reads the value.
     Get,
-    /// Adds to the value, and returns the value before.
+    /// Adds to the value and returns the previous value.
     Add(i64),
 }
 
 /// A call that may have run.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation {
-    /// The operation of the call.
+    /// The requested operation.
     pub deed: Deed,
-    /// The time when the call was sent. It did not run earlier.
+    /// The time when the call was sent, which is the earliest it could have taken effect.
     pub sent: Instant,
-    /// The time and value of the answer. A call without an answer may run at any later time, or never.
+    /// The time and value of the response. A call without a response may take effect at any later time, or never.
     pub response: Option<(Instant, i64)>,
 }
 
 impl Operation {
-    /// Returns the value after this operation, or `None` if the answer contradicts the value before.
+    /// Returns the value after this operation, or `None` if the response is inconsistent with `value`.
     fn after(&self, value: i64) -> Option<i64> {
         let told = self.response.map(|(_, response)| response);
         match self.deed {
@@ -56,16 +55,18 @@ impl Operation {
     }
 }
 
-/// Returns whether there is a valid order of all answered calls and some of the unanswered ones. In a valid order, each
-/// call follows those that had ended before it was sent, and each answer is right.
+/// Returns `true` if all completed calls and some subset of the incomplete ones can be put in a valid order.
+///
+/// An order is valid if every call comes after the calls that completed before it was sent, and every response matches
+/// the register's value.
 ///
 /// # Panics
-/// When there are more than [`MAX_OPERATIONS`].
+/// Panics if there are more than [`MAX_OPERATIONS`] operations.
 #[must_use]
 pub fn is_linearizable(operations: &[Operation]) -> bool {
-    assert!(operations.len() <= MAX_OPERATIONS, "{} operations of one register are too many", operations.len());
+    assert!(operations.len() <= MAX_OPERATIONS, "too many operations for one register: {}", operations.len());
     let mut search = Search { operations, seen: HashSet::new() };
-    search.goes_on(0, 0)
+    search.search(0, 0)
 }
 
 struct Search<'a> {
@@ -75,7 +76,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn goes_on(&mut self, run: u128, value: i64) -> bool {
+    fn search(&mut self, run: u128, value: i64) -> bool {
         let left = || (0..self.operations.len()).filter(|at| run & (1 << at) == 0).map(|at| (at, self.operations[at]));
         let Some(first_end) = left().filter_map(|(_, operation)| Some(operation.response?.0)).min() else {
             return true;
@@ -86,7 +87,7 @@ impl Search<'_> {
             .collect();
         next.into_iter().any(|(at, value)| {
             let run = run | (1 << at);
-            self.seen.insert((run, value)) && self.goes_on(run, value)
+            self.seen.insert((run, value)) && self.search(run, value)
         })
     }
 }
@@ -97,13 +98,13 @@ mod tests {
 
     use super::*;
 
-    /// Returns an operation. Times are in milliseconds after `began`. `response` has the time and value of the answer.
+    /// Creates an operation. All times are in milliseconds from a common start.
     fn operation(began: Instant, deed: Deed, sent: u64, response: Option<(u64, i64)>) -> Operation {
         let at = |ms: u64| began + Duration::from_millis(ms);
         Operation { deed, sent: at(sent), response: response.map(|(ended, response)| (at(ended), response)) }
     }
 
-    /// A deed, the time when it was sent, and the time and value of its answer.
+    /// An operation, its send time, and the time and value of its response.
     type TimedDeed = (Deed, u64, Option<(u64, i64)>);
 
     fn check(operations: &[TimedDeed]) -> bool {
@@ -126,7 +127,7 @@ mod tests {
     fn stale_read_is_not_linearizable() {
         assert!(!check(&[(Put(5), 0, Some((1, 0))), (Get, 2, Some((3, 0)))]));
         assert!(!check(&[(Put(5), 0, Some((1, 0))), (Put(6), 2, Some((3, 0))), (Get, 4, Some((5, 5)))]));
-        assert!(!check(&[(Get, 0, Some((1, 7)))]), "nobody has put that");
+        assert!(!check(&[(Get, 0, Some((1, 7)))]), "the value was never written");
     }
 
     #[test]
@@ -140,7 +141,10 @@ mod tests {
     fn duplicate_or_lost_addition_is_found() {
         assert!(!check(&[(Add(1), 0, Some((1, 0))), (Get, 2, Some((3, 2)))]));
         assert!(!check(&[(Add(1), 0, Some((1, 0))), (Add(1), 2, Some((3, 0)))]));
-        assert!(!check(&[(Add(1), 0, Some((5, 0))), (Add(1), 0, Some((5, 0)))]), "both at a time");
+        assert!(
+            !check(&[(Add(1), 0, Some((5, 0))), (Add(1), 0, Some((5, 0)))]),
+            "concurrent adds must not see the same value"
+        );
     }
 
     #[test]
@@ -151,7 +155,7 @@ mod tests {
         assert!(check(&[lost, (Get, 1, Some((2, 0))), (Get, 3, Some((4, 1)))]));
         assert!(!check(&[lost, (Get, 1, Some((2, 1))), (Get, 3, Some((4, 0)))]));
         assert!(!check(&[lost, (Get, 1, Some((2, 2)))]));
-        assert!(!check(&[(Get, 0, Some((1, 5))), (Put(5), 2, None)]), "not before it was sent");
+        assert!(!check(&[(Get, 0, Some((1, 5))), (Put(5), 2, None)]), "a write cannot apply before it is sent");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! WebSockets that show the messages of a live topic, and what becomes of them when their entities move and crash.
+//! WebSocket clients that follow a broadcast while the publishing entities move and crash.
 
 use std::{
     net::SocketAddr,
@@ -23,18 +23,19 @@ use wallets::v1::{Balance, DepositRequest, WalletHandle};
 
 use crate::cluster::nodes;
 
-/// The read buffer of each socket, at both ends.
+/// Read buffer size for both ends of each socket.
 pub const BUFFER: usize = 1024;
-/// The text that tells a client of a gap. Any other text is a balance.
+/// The message that notifies a client of a gap. All other messages are balances.
 const GAP: &str = "gap";
-/// The shard of the wallet of `OWNER`.
+/// The shard that contains `OWNER`'s wallet.
 const SHARD: &str = "wallets/105";
 const OWNER: &str = "ada";
 
 /// The client's end of a socket.
 pub type Socket = WebSocketStream<TcpStream>;
 
-/// Returns a web module. `/live/KEY` is a socket with the balances of a key, and a POST to `/send/KEY/CENTS` sends one.
+/// Returns a web module that streams balances over a WebSocket at `/live/KEY` and broadcasts a balance on
+/// `POST /send/KEY/CENTS`.
 #[must_use]
 pub fn site() -> Module {
     let send = async |State(topic): State<Broadcast<Balance>>, Path((key, free)): Path<(String, u64)>| {
@@ -69,59 +70,62 @@ async fn relay(mut balances: Subscription<Balance>, mut socket: WebSocket) {
 /// Opens a socket for the balances of a key.
 ///
 /// # Panics
-/// When the server refuses it.
+/// Panics if the connection or the handshake fails.
 pub async fn connect(at: SocketAddr, key: &str) -> Socket {
-    let stream = TcpStream::connect(at).await.expect("a connection");
+    let stream = TcpStream::connect(at).await.expect("failed to connect");
     let config = WebSocketConfig::default().read_buffer_size(BUFFER);
-    client_async_with_config(format!("ws://localhost/live/{key}"), stream, Some(config)).await.expect("a socket").0
+    client_async_with_config(format!("ws://localhost/live/{key}"), stream, Some(config))
+        .await
+        .expect("failed to set up socket")
+        .0
 }
 
-/// The next thing that a client sees.
+/// An event observed by a WebSocket client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum News {
+pub enum SocketEvent {
     /// A balance, in cents.
     Balance(u64),
     /// Balances may have been missed.
     Gap,
-    /// The socket has ended.
+    /// The socket was closed.
     Closed,
 }
 
-/// Waits for the next thing that a client sees.
-pub async fn news(socket: &mut Socket) -> News {
+/// Waits for the next event on the socket.
+pub async fn news(socket: &mut Socket) -> SocketEvent {
     match socket.next().await {
-        Some(Ok(Message::Text(text))) => text.parse().map_or(News::Gap, News::Balance),
-        _ => News::Closed,
+        Some(Ok(Message::Text(text))) => text.parse().map_or(SocketEvent::Gap, SocketEvent::Balance),
+        _ => SocketEvent::Closed,
     }
 }
 
-/// What one socket has seen of a balance that grows by a cent at a time.
+/// Statistics for one socket following a balance that grows one cent at a time.
 #[derive(Debug, Default)]
-pub struct Sightings {
-    /// The balances that have come.
+pub struct SocketStats {
+    /// The number of balances received.
     pub balances: u64,
-    /// The gaps that the client was told of.
+    /// The number of gap notifications received.
     pub told_gaps: u64,
-    /// The balances that did not follow the last one, although no gap was told.
+    /// The number of times that balances were skipped without a gap notification.
     pub silent_gaps: u64,
-    /// Whether the socket has ended before the last balance.
+    /// Whether the socket was closed before the final balance arrived.
     pub is_closed: bool,
 }
 
-/// The last deposit. No other balance is as large.
+/// Amount of the final deposit, which is larger than any earlier balance.
 const LAST: u32 = 1 << 30;
 
-async fn follow(mut socket: Socket) -> Sightings {
-    let mut seen = Sightings::default();
+async fn follow(mut socket: Socket) -> SocketStats {
+    let mut seen = SocketStats::default();
     let mut last = Some(0);
     loop {
         match news(&mut socket).await {
-            News::Closed => return Sightings { is_closed: true, ..seen },
-            News::Gap => {
+            SocketEvent::Closed => return SocketStats { is_closed: true, ..seen },
+            SocketEvent::Gap => {
                 seen.told_gaps += 1;
                 last = None;
             }
-            News::Balance(free) => {
+            SocketEvent::Balance(free) => {
                 let step = if free < LAST.into() { 1 } else { LAST.into() };
                 seen.balances += 1;
                 seen.silent_gaps += u64::from(last.is_some_and(|last| free != last + step));
@@ -134,11 +138,11 @@ async fn follow(mut socket: Socket) -> Sightings {
     }
 }
 
-/// Deposits into a wallet all the time, while its shard moves and its node crashes. The sockets are at a third node.
+/// Makes continuous deposits while the wallet's shard moves and its host crashes. The sockets connect to a third node.
 ///
 /// # Panics
-/// When the cluster does not recover.
-pub async fn through_faults(sockets: usize, moves: usize, crashes: usize) -> Vec<Sightings> {
+/// Panics if the cluster does not recover.
+pub async fn through_faults(sockets: usize, moves: usize, crashes: usize) -> Vec<SocketStats> {
     let setup = nodes(3).voters(3).set("store.url", "sqlite:{dir}/store.db").set("cluster.lease_duration", "2s");
     let mut cluster = setup.start(|| wallets::app().add(site())).await;
     let wallets: WalletHandle = cluster.handle("n1");
@@ -154,7 +158,7 @@ pub async fn through_faults(sockets: usize, moves: usize, crashes: usize) -> Vec
         pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !is_over.load(Ordering::Relaxed) {
             pace.tick().await;
-            // A crash fails some.
+            // Some deposits are expected to fail during a crash.
             let _ = deposit(1).await;
         }
     };

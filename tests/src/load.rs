@@ -1,4 +1,4 @@
-//! Runs callers that call continuously, with stock clients and with handles, and record the outcomes.
+//! Generates continuous load through gRPC clients and handles, and records the outcomes.
 
 use std::{
     sync::{
@@ -20,7 +20,7 @@ use crate::{
 };
 use outpost_testkit::{until, within};
 
-/// The pause between two calls of a caller.
+/// Delay between a caller's consecutive calls.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// Running callers.
@@ -37,12 +37,12 @@ struct Log {
     failed: Mutex<Vec<FailedCall>>,
 }
 
-/// A call that ended with an error.
+/// A call that failed.
 #[derive(Debug, Clone)]
 pub struct FailedCall {
     /// The text of the call.
     pub call: String,
-    /// The time when the call ended.
+    /// The time when the call failed.
     pub at: Instant,
     /// The error.
     pub status: Status,
@@ -51,7 +51,7 @@ pub struct FailedCall {
 /// The outcome of all calls.
 #[derive(Debug)]
 pub struct Report {
-    /// The texts of calls that were answered.
+    /// The request texts of the successful calls.
     pub responded: Vec<String>,
     /// The calls that failed.
     pub failed: Vec<FailedCall>,
@@ -98,12 +98,12 @@ impl Load {
                 if stop.load(Ordering::Relaxed) {
                     return;
                 }
-                // A call within the process may never wait, so this pause lets other tasks run.
+                // In-process calls may complete without yielding, so sleep to let other tasks run.
                 sleep(PAUSE).await;
                 let text = format!("{name} {number}");
                 match call(Ask { text: text.clone(), ..Ask::default() }).await {
                     Ok(response) => {
-                        assert_eq!(response.get_ref().text, text, "an answer to another call");
+                        assert_eq!(response.get_ref().text, text, "response should match the request");
                         log.responded.lock().unwrap_or_else(PoisonError::into_inner).push(text);
                     }
                     Err(status) => {
@@ -115,18 +115,18 @@ impl Load {
         });
     }
 
-    /// Counts the answered calls.
+    /// Returns the number of successful calls.
     #[must_use]
     pub fn responded(&self) -> usize {
         self.log.responded.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Waits until `calls` more calls were answered.
+    /// Waits until `calls` more calls have succeeded.
     pub async fn more(&self, calls: usize) {
         let wanted = self.responded() + calls;
-        until("more calls to be answered", async || match self.responded() {
+        until("more calls to succeed", async || match self.responded() {
             responded if responded >= wanted => Ok(()),
-            responded => Err(format!("{responded} of {wanted} calls were answered")),
+            responded => Err(format!("{responded} of {wanted} calls succeeded")),
         })
         .await;
     }
@@ -134,11 +134,11 @@ impl Load {
     /// Stops the callers after their current calls. Returns the outcome.
     ///
     /// # Panics
-    /// When a caller gets no answer in time, or got a wrong one.
+    /// Panics if a caller times out or received a mismatched response.
     pub async fn stop(mut self) -> Report {
         self.stop.store(true, Ordering::Relaxed);
-        while let Some(ended) = within("each caller to have its answer", self.tasks.join_next()).await {
-            ended.expect("a caller gave up");
+        while let Some(ended) = within("in-flight calls to complete", self.tasks.join_next()).await {
+            ended.expect("caller task panicked");
         }
         let take =
             |list: &Mutex<Vec<String>>| std::mem::take(&mut *list.lock().unwrap_or_else(PoisonError::into_inner));
@@ -148,10 +148,10 @@ impl Load {
 }
 
 impl Report {
-    /// Checks that no call has failed.
+    /// Asserts that all calls succeeded.
     ///
     /// # Panics
-    /// When a call has failed. The message has the first errors.
+    /// Panics with the first few errors if any call failed.
     pub fn assert_all_responded(&self) {
         let first: Vec<_> = self.failed.iter().take(5).collect();
         assert!(first.is_empty(), "{} of {} calls failed: {first:#?}", self.failed.len(), self.responded.len());

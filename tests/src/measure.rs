@@ -1,5 +1,4 @@
-//! Shared code of the benchmarks: a module that does next to nothing, processes whose use of resources is measured, and
-//! stock clients.
+//! Benchmark support: a minimal echo module, child processes with resource accounting, and plain gRPC clients.
 
 use std::{
     env,
@@ -35,7 +34,7 @@ use crate::{
 pub struct Echo {
     /// The value of `Answer.number`, which distinguishes instances.
     pub number: i64,
-    /// The delay of each answer.
+    /// Delay before each response.
     pub delay: Duration,
 }
 
@@ -43,7 +42,7 @@ pub struct Echo {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EchoConfig {
-    /// The delay of each answer, in milliseconds.
+    /// Delay before each response, in milliseconds.
     pub delay_ms: u64,
 }
 
@@ -62,8 +61,7 @@ impl Relay for Echo {
     }
 }
 
-/// Returns an application with the stateless module `echo`, which has one host at a time unless the placement says
-/// otherwise.
+/// Returns an application with a stateless `echo` module, which is exclusive unless the placement overrides it.
 #[must_use]
 pub fn echo_app(echo: Echo) -> App {
     let new = move |config: Config<EchoConfig>| async move {
@@ -82,14 +80,14 @@ pub fn ask(bytes: usize) -> Ask {
 /// Returns a runtime with a single thread if `threads` is 1, and otherwise with one thread for each core.
 ///
 /// # Panics
-/// When the system gives no threads.
+/// Panics if the runtime cannot be created.
 #[must_use]
 pub fn runtime(threads: usize) -> tokio::runtime::Runtime {
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
-    builder.enable_all().build().expect("a runtime")
+    builder.enable_all().build().expect("failed to build runtime")
 }
 
 /// Returns the median, or NaN if there are no values.
@@ -107,32 +105,32 @@ pub fn quantile(values: impl IntoIterator<Item = f64>, part: f64) -> f64 {
     values.get(at.min(values.len().saturating_sub(1))).copied().unwrap_or(f64::NAN)
 }
 
-/// Connects as a stock client does.
+/// Connects with a plain tonic client.
 ///
 /// # Panics
-/// When nobody listens there.
+/// Panics if the connection fails.
 pub async fn connect(address: impl std::fmt::Display) -> Channel {
-    let endpoint = Endpoint::try_from(format!("http://{address}")).expect("a URI");
+    let endpoint = Endpoint::try_from(format!("http://{address}")).expect("URI should be valid");
     endpoint.tcp_nodelay(true).connect().await.unwrap_or_else(|error| panic!("{address}: {error}"))
 }
 
-/// Connects with TLS to a server that has a certificate of [`Authority::server_files`].
+/// Connects over TLS to a server whose certificate was issued by [`Authority::server_files`].
 ///
 /// # Panics
-/// When nobody listens there, or shows another certificate.
-pub async fn connect_by_tls(address: impl std::fmt::Display, authority: &Authority) -> Channel {
+/// Panics if the connection or certificate verification fails.
+pub async fn connect_tls(address: impl std::fmt::Display, authority: &Authority) -> Channel {
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem())).domain_name("localhost");
     let endpoint = Endpoint::try_from(format!("https://{address}")).and_then(|endpoint| endpoint.tls_config(tls));
-    let endpoint = endpoint.expect("a URI, and an authority").tcp_nodelay(true);
+    let endpoint = endpoint.expect("URI and CA certificate should be valid").tcp_nodelay(true);
     endpoint.connect().await.unwrap_or_else(|error| panic!("{address}: {error}"))
 }
 
-/// The results of clients that called for a while.
+/// Throughput and latency results of a load run.
 #[derive(Debug, Clone, Copy)]
-pub struct Loaded {
+pub struct LoadStats {
     /// The number of calls.
     pub calls: u32,
-    /// The number of calls a second.
+    /// Calls per second.
     pub rate: f64,
     /// The median latency, in microseconds.
     pub p50: f64,
@@ -142,44 +140,42 @@ pub struct Loaded {
     pub p999: f64,
 }
 
-/// Calls [`Relay`] for a while. `in_flight` calls run at the same time and share these connections.
+/// Calls [`Relay`] for the given duration, with `in_flight` concurrent calls spread across `channels`.
 ///
 /// # Panics
-/// When a call fails.
-pub async fn load(channels: &[Channel], in_flight: usize, bytes: usize, time: Duration) -> Loaded {
+/// Panics if a call fails.
+pub async fn load(channels: &[Channel], in_flight: usize, bytes: usize, time: Duration) -> LoadStats {
     let channels = channels.to_vec();
     let call = move |which: usize| {
         let mut client = RelayClient::new(channels[which % channels.len()].clone());
         async move {
-            client.unary(ask(bytes)).await.expect("an answer");
+            client.unary(ask(bytes)).await.expect("request failed");
         }
     };
     drive(in_flight, time, call).await
 }
 
-/// Makes calls for a while. Each of `in_flight` tasks makes one call at a time, as modules do. `make` gets the number
-/// of the task.
+/// Makes sequential calls from each of `in_flight` tasks for the given duration. `make` receives the task index.
 ///
 /// # Panics
-/// When a call panics.
-pub async fn drive<F>(in_flight: usize, time: Duration, make: impl Fn(usize) -> F + Send + Sync + 'static) -> Loaded
+/// Panics if a call panics.
+pub async fn drive<F>(in_flight: usize, time: Duration, make: impl Fn(usize) -> F + Send + Sync + 'static) -> LoadStats
 where
     F: Future<Output = ()> + Send + 'static,
 {
     drive_at(f64::INFINITY, in_flight, time, make).await
 }
 
-/// Makes calls like [`drive`], but at most `rate` calls a second. The latency of a late call counts from the time when
-/// it was due.
+/// Like [`drive`], but limited to `rate` calls per second. Latency of a late call is measured from its scheduled start.
 ///
 /// # Panics
-/// When a call panics.
+/// Panics if a call panics.
 pub async fn drive_at<F>(
     rate: f64,
     in_flight: usize,
     time: Duration,
     make: impl Fn(usize) -> F + Send + Sync + 'static,
-) -> Loaded
+) -> LoadStats
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -198,8 +194,8 @@ where
                 }
                 if due > now {
                     sleep_until(due).await;
-                    // The latency counts from here and not from the timer's due time, since the timer has a resolution
-                    // of milliseconds.
+                    // Measure from here instead of the scheduled time, because the timer only has millisecond
+                    // resolution.
                     from = Instant::now();
                 }
                 make(which).await;
@@ -214,10 +210,16 @@ where
     let elapsed = began.elapsed();
     let calls = took.len() as u32;
     let part = |part| quantile(took.iter().copied(), part);
-    Loaded { calls, rate: f64::from(calls) / elapsed.as_secs_f64(), p50: part(0.5), p99: part(0.99), p999: part(0.999) }
+    LoadStats {
+        calls,
+        rate: f64::from(calls) / elapsed.as_secs_f64(),
+        p50: part(0.5),
+        p99: part(0.99),
+        p999: part(0.999),
+    }
 }
 
-/// A process that ends with the benchmark.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(pub Child);
 
@@ -225,25 +227,27 @@ impl Process {
     /// Starts a process.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn start(command: &mut Command) -> Self {
         Self(command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")))
     }
 
-    /// Starts this program again as a server, with TLS if there is a certificate (see [`Files::from_words`]). Returns
-    /// the addresses that the process prints on its first line.
+    /// Re-executes the current binary as a server and returns the addresses it prints on its first line. TLS is enabled
+    /// if `files` is set (see [`Files::from_words`]).
     ///
     /// # Panics
-    /// When the process does not start, or prints anything else.
+    /// Panics if the process cannot be spawned or prints something other than addresses.
     #[must_use]
     pub fn serving(what: &str, files: Option<&Files>) -> (Self, Vec<SocketAddr>) {
-        let mut command = Command::new(env::current_exe().expect("this program"));
+        let mut command = Command::new(env::current_exe().expect("failed to locate current executable"));
         command.args(["--serve", what]).args(files.into_iter().flat_map(|files| [&files.certificate, &files.key]));
         let mut process = Self::start(command.stdout(Stdio::piped()));
         let mut line = String::new();
-        BufReader::new(process.0.stdout.take().expect("it is piped")).read_line(&mut line).expect("addresses");
-        (process, line.split_whitespace().map(|address| address.parse().expect("an address")).collect())
+        BufReader::new(process.0.stdout.take().expect("stdout is piped"))
+            .read_line(&mut line)
+            .expect("failed to read addresses");
+        (process, line.split_whitespace().map(|address| address.parse().expect("invalid address")).collect())
     }
 
     /// Returns the CPU time of the process, like [`cpu_of`].
@@ -269,24 +273,24 @@ impl Drop for Process {
 /// Returns the user and system time of all threads of a process.
 ///
 /// # Panics
-/// When it does not run.
+/// Panics if the process is not running.
 #[must_use]
 pub fn cpu_of(pid: u32) -> Duration {
     let stat = proc(pid, "stat");
-    let fields: Vec<&str> = stat.rsplit(')').next().expect("a name").split_whitespace().collect();
-    let ticks: u64 = fields[11..13].iter().map(|field| field.parse::<u64>().expect("a number")).sum();
-    Duration::from_millis(ticks * 10) // Linux has 100 ticks a second here, whatever the kernel's own rate
+    let fields: Vec<&str> = stat.rsplit(')').next().expect("name should be valid").split_whitespace().collect();
+    let ticks: u64 = fields[11..13].iter().map(|field| field.parse::<u64>().expect("expected a number")).sum();
+    Duration::from_millis(ticks * 10) // USER_HZ is 100, regardless of the kernel's tick rate
 }
 
 /// Returns the resident memory of a process, in KiB.
 ///
 /// # Panics
-/// When it does not run.
+/// Panics if the process is not running.
 #[must_use]
 pub fn resident_kib_of(pid: u32) -> u64 {
     let status = proc(pid, "status");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a size");
-    line.split_whitespace().nth(1).expect("a number").parse().expect("a number")
+    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("missing VmRSS");
+    line.split_whitespace().nth(1).expect("expected a number").parse().expect("expected a number")
 }
 
 fn proc(pid: u32, file: &str) -> String {

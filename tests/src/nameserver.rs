@@ -1,5 +1,7 @@
-//! A DNS server that answers as CoreDNS does for a headless Service. The answer has the address of each pod, in a new
-//! order each time. Without pods, the name does not exist. Over UDP, a long answer is truncated.
+//! A DNS server that mimics CoreDNS for a headless Service.
+//!
+//! Responses list the pod addresses in random order and are truncated over UDP if they are too long. If there are no
+//! pods, the server returns NXDOMAIN.
 
 use std::{
     collections::BTreeSet,
@@ -25,12 +27,12 @@ use tokio::{
 
 /// The only name that exists.
 pub const NAME: &str = "shop-nodes.shop.svc.cluster.local";
-/// The lifetime of an answer, in seconds.
+/// Record TTL in seconds.
 const TTL: u32 = 5;
-/// The longest UDP answer for a client that does not ask for more, in bytes.
+/// Maximum UDP response size in bytes for clients that do not use EDNS.
 const PLAIN_UDP: usize = 512;
 
-/// A running DNS server. Dropping this value ends it.
+/// A running DNS server, which shuts down when dropped.
 #[derive(Debug)]
 pub struct NameServer {
     /// The address of the server.
@@ -44,26 +46,26 @@ struct Zone {
     pods: BTreeSet<IpAddr>,
     /// The port in the SRV record `_grpc._tcp` of the name.
     service: Option<u16>,
-    /// The number of answers that the name does not exist.
+    /// The number of NXDOMAIN responses sent.
     unknown: usize,
     /// The number of queries over TCP.
     by_tcp: usize,
 }
 
 impl NameServer {
-    /// Starts the server on port 53, where resolvers ask, at a loopback address that no other process uses.
+    /// Starts the server on port 53 of a loopback address that is unique to this process.
     ///
     /// # Errors
-    /// The system's error, for example if the process may not use port 53.
+    /// Returns an error if binding fails, for example because the process is not allowed to use port 53.
     pub async fn start() -> io::Result<Self> {
         let [.., high, low] = std::process::id().to_be_bytes();
         Self::at((Ipv4Addr::new(127, 53, high, low), 53).into()).await
     }
 
-    /// Starts the server for a client that is told its address.
+    /// Starts the server on a free port, for clients that are configured with its address.
     ///
     /// # Panics
-    /// Without a free port.
+    /// Panics if no port is available.
     pub async fn on_free_port() -> Self {
         Self::at(crate::ports::reserve()).await.expect("the port is reserved")
     }
@@ -95,31 +97,32 @@ impl NameServer {
         self.zone.send_modify(|zone| zone.service = Some(port));
     }
 
-    /// Waits until a client has got the answer that the name does not exist.
-    pub async fn told_nobody(&self) {
-        self.until("somebody to ask in vain", |zone| zone.unknown > 0).await;
+    /// Waits until the server has sent an NXDOMAIN response.
+    pub async fn wait_for_nxdomain(&self) {
+        self.until("an NXDOMAIN response", |zone| zone.unknown > 0).await;
     }
 
-    /// Waits until a client has asked over TCP.
-    pub async fn asked_by_tcp(&self) {
-        self.until("a question by TCP", |zone| zone.by_tcp > 0).await;
+    /// Waits until a client has sent a query over TCP.
+    pub async fn wait_for_tcp_query(&self) {
+        self.until("a query over TCP", |zone| zone.by_tcp > 0).await;
     }
 
     async fn until(&self, reason: &str, fact: impl FnMut(&Zone) -> bool) {
         let mut zone = self.zone.subscribe();
         let waited = tokio::time::timeout(Duration::from_secs(20), zone.wait_for(fact)).await;
-        assert!(waited.is_ok(), "waited for {reason}");
+        assert!(waited.is_ok(), "timed out waiting for {reason}");
     }
 }
 
 async fn serve_udp(socket: UdpSocket, zone: watch::Sender<Zone>) {
     let mut buffer = [0; 4096];
-    // An error belongs to the previous client, whose port is closed.
+    // Receive errors only indicate that an earlier client closed its port, so they are ignored.
     loop {
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
         let Some((answer, max)) = answer(&zone, &buffer[..length]) else { continue };
-        let bytes = answer.to_vec().expect("a message");
-        let bytes = if bytes.len() > max { answer.truncate().to_vec().expect("a message") } else { bytes };
+        let bytes = answer.to_vec().expect("failed to encode response");
+        let bytes =
+            if bytes.len() > max { answer.truncate().to_vec().expect("failed to encode response") } else { bytes };
         let _ = socket.send_to(&bytes, client).await;
     }
 }
@@ -139,15 +142,15 @@ async fn serve_client(mut stream: TcpStream, zone: watch::Sender<Zone>) {
             return;
         }
         let Some((answer, _)) = answer(&zone, &question) else { return };
-        let bytes = answer.to_vec().expect("a message");
-        let length = u16::try_from(bytes.len()).expect("few pods");
+        let bytes = answer.to_vec().expect("failed to encode response");
+        let length = u16::try_from(bytes.len()).expect("response too large");
         if stream.write_all(&[&length.to_be_bytes(), &bytes[..]].concat()).await.is_err() {
             return;
         }
     }
 }
 
-/// Returns an answer, and its longest size over UDP.
+/// Returns the response to a query and the maximum size that the client accepts over UDP.
 fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize)> {
     let question = Message::from_vec(question).ok()?;
     let max = question.edns.as_ref().map_or(PLAIN_UDP, |edns| edns.max_payload().into());
@@ -172,7 +175,7 @@ fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize
     });
     let service = zone.borrow().service.filter(|_| name == format!("_grpc._tcp.{NAME}."));
     if let Some(port) = service {
-        let record = SRV::new(0, 0, port, Name::from_ascii(format!("{NAME}.")).expect("a name"));
+        let record = SRV::new(0, 0, port, Name::from_ascii(format!("{NAME}.")).expect("name should be valid"));
         answer.add_answer(Record::from_rdata(query.name().clone(), TTL, RData::SRV(record)));
     } else if known {
         answer.add_answers(records.map(|data| Record::from_rdata(query.name().clone(), TTL, data)));
@@ -180,10 +183,10 @@ fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize
         answer.metadata.response_code = ResponseCode::NXDomain;
         zone.send_modify(|zone| zone.unknown += 1);
     }
-    // The SOA record says that the name has no such record, or does not exist, and for how long.
+    // Negative responses carry an SOA record, which determines how long they may be cached.
     if answer.answers.is_empty() {
-        let zone = Name::from_ascii("cluster.local.").expect("a name");
-        let server = Name::from_ascii("ns.dns.cluster.local.").expect("a name");
+        let zone = Name::from_ascii("cluster.local.").expect("name should be valid");
+        let server = Name::from_ascii("ns.dns.cluster.local.").expect("name should be valid");
         let soa = SOA::new(server.clone(), server, 1, 7200, 1800, 86400, TTL);
         answer.add_authority(Record::from_rdata(zone, TTL, RData::SOA(soa)));
     }

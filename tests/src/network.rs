@@ -1,11 +1,11 @@
-//! Gives each node a network of its own, and the test another one. A bridge joins them.
+//! Runs each node and the test in separate network namespaces, connected by a bridge.
 //!
 //! ```text
 //! test, in PREFIX-hub: 10.77.0.254 ── bridge ─┬─ PREFIX-0: 10.77.0.1, node-1
 //!                                             ├─ PREFIX-1: 10.77.0.2, node-2
 //!                                             └─ PREFIX-2: 10.77.0.3, node-3
 //! ```
-//! The test always reaches every node: only connections between nodes are cut.
+//! Partitions only affect traffic between nodes, so the test can always reach every node.
 
 use std::{
     collections::BTreeMap,
@@ -34,11 +34,11 @@ pub const HUB: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 const PORTS: [u16; 3] = [7000, 7001, 7002];
 /// The number of the netfilter queue that holds delayed packets.
 const QUEUE: u16 = 7;
-/// The largest number of packets in that queue.
+/// Maximum length of the netfilter queue.
 const WAITING: u32 = 20_000;
 
 fn ip(index: usize) -> Ipv4Addr {
-    Ipv4Addr::new(10, 77, 0, u8::try_from(index + 1).expect("few nodes"))
+    Ipv4Addr::new(10, 77, 0, u8::try_from(index + 1).expect("too many nodes"))
 }
 
 /// Runs a command. Returns its error output if it fails.
@@ -53,28 +53,28 @@ fn run(line: &str) -> Result<(), String> {
 
 fn enter(space: &File) -> Result<(), String> {
     move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))
-        .map_err(|error| format!("can't go into another network: {error}"))
+        .map_err(|error| format!("failed to enter network namespace: {error}"))
 }
 
-/// The networks of the nodes. The test's thread is in the hub's network until this value is dropped.
+/// The network namespaces of the nodes. The test thread stays in the hub namespace until this is dropped.
 #[derive(Debug)]
 pub struct Network {
     prefix: String,
     nodes: usize,
-    /// The thread's original network.
+    /// The thread's original network namespace.
     outside: File,
-    /// The commands that undo all changes, each with the index of the node's network.
+    /// Commands that revert the injected faults, each with the index of the node to run it on.
     undo: Mutex<Vec<(usize, String)>>,
-    late: Mutex<Vec<Late>>,
+    late: Mutex<Vec<PacketDelayer>>,
 }
 
 impl Network {
-    /// Makes networks for `nodes` nodes. Returns `None` and prints the reason if this machine can't.
+    /// Creates namespaces for `nodes` nodes. If this machine does not support it, prints the reason and returns `None`.
     ///
-    /// Only the test's own thread enters the network, so the test needs a runtime without other threads.
+    /// Only the calling thread enters the namespace, so the test must use a current-thread runtime.
     ///
     /// # Panics
-    /// When the test must run: see [`skipped`].
+    /// Panics if the test is not allowed to be skipped. See [`skipped`].
     #[must_use]
     pub fn of(nodes: usize) -> Option<Self> {
         Self::make(nodes).map_err(|problem| skipped("root, `ip netns` and `iptables`", &problem)).ok()
@@ -100,7 +100,7 @@ impl Network {
             run(&format!("ip -n {here} addr add {}/24 dev eth0", ip(index)))?;
             run(&format!("ip -n {here} link set eth0 up"))?;
             run(&format!("ip -n {here} link set lo up"))?;
-            // A node's admin API accepts only local connections, so those of the test are redirected.
+            // The admin API only accepts local connections, so redirect the test's connections to loopback.
             run(&format!("ip netns exec {here} sysctl -qw net.ipv4.conf.eth0.route_localnet=1"))?;
             run(&format!(
                 "ip netns exec {here} iptables -t nat -A PREROUTING -s {HUB} -p tcp --dport {} -j DNAT \
@@ -116,13 +116,13 @@ impl Network {
         format!("{}-{}", self.prefix, of.to_string())
     }
 
-    /// Moves this thread into one of the networks.
+    /// Moves the current thread into a namespace.
     fn go(&self, to: impl ToString) -> Result<(), String> {
         let path = format!("/run/netns/{}", self.name(to));
         enter(&File::open(&path).map_err(|error| format!("{path}: {error}"))?)
     }
 
-    /// Runs a function in the network of a node.
+    /// Runs a closure in a node's namespace.
     fn within<T, E: ToString>(&self, node: usize, act: impl FnOnce() -> Result<T, E>) -> T {
         let done = self.go(node).and_then(|()| act().map_err(|error| error.to_string()));
         self.go("hub").and(done).unwrap_or_else(|problem| panic!("{problem}"))
@@ -134,7 +134,7 @@ impl Network {
         self.undo.lock().unwrap_or_else(PoisonError::into_inner).push((node, undo.to_owned()));
     }
 
-    /// Sends the matching packets that arrive at a node to a target of iptables.
+    /// Routes a node's matching inbound packets to an iptables target.
     fn divert(&self, node: usize, such: &str, there: &str) {
         self.change(
             node,
@@ -147,7 +147,7 @@ impl Network {
         (0..self.nodes).filter(move |index| *index != than)
     }
 
-    /// Returns nodes that each run in their own network.
+    /// Returns a fleet in which each node runs in its own namespace.
     pub fn fleet(&self, program: &str, settings: &[&str]) -> Fleet {
         let open = ["ingress.allow_plaintext=true", "cluster.allow_plaintext=true"];
         let places = (0..self.nodes).map(|index| (IpAddr::V4(ip(index)), PORTS)).collect();
@@ -164,7 +164,7 @@ impl Network {
         self.divert(to, &format!("-s {}", ip(from)), "DROP");
     }
 
-    /// Cuts the connection between two nodes. Both still reach the others.
+    /// Partitions two nodes from each other. Both can still reach the remaining nodes.
     pub fn cut_between(&self, one: usize, other: usize) {
         self.lose(one, other);
         self.lose(other, one);
@@ -210,11 +210,15 @@ impl Network {
         }
     }
 
-    /// Delays each packet between nodes by a random time in the range `by`, and drops the share `lost` of them.
+    /// Delays each packet between nodes by a random duration in `by`, and drops packets with probability `lost`.
     pub fn delay(&self, by: &Range<Duration>, lost: f64) {
         for node in 0..self.nodes {
             let queue = self.within(node, queue);
-            self.late.lock().unwrap_or_else(PoisonError::into_inner).push(Late::start(queue, by.clone(), lost));
+            self.late.lock().unwrap_or_else(PoisonError::into_inner).push(PacketDelayer::start(
+                queue,
+                by.clone(),
+                lost,
+            ));
             for other in self.others(node) {
                 self.divert(node, &format!("-s {}", ip(other)), &format!("NFQUEUE --queue-num {QUEUE} --queue-bypass"));
             }
@@ -232,7 +236,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // These calls fail if the network was never made or entered.
+        // Errors are ignored because setup may have failed before the namespaces were created or entered.
         let _ = enter(&self.outside);
         for index in 0..self.nodes {
             let _ = run(&format!("ip netns del {}", self.name(index)));
@@ -245,22 +249,21 @@ impl Drop for Network {
 fn queue() -> io::Result<Queue> {
     let mut queue = Queue::open()?;
     queue.bind(QUEUE)?;
-    // The content of the packets is not needed.
+    // We don't need the packet contents.
     queue.set_copy_range(QUEUE, 0)?;
     queue.set_queue_max_len(QUEUE, WAITING)?;
     queue.set_nonblocking(true);
     Ok(queue)
 }
 
-/// Delayed packets, each of which is released at its time. The kernel's `netem` would do the same, but not every kernel
-/// has it.
+/// Holds packets and releases each one after its delay. We don't use `netem` because some kernels are built without it.
 #[derive(Debug)]
-struct Late {
+struct PacketDelayer {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<io::Result<()>>>,
 }
 
-impl Late {
+impl PacketDelayer {
     fn start(queue: Queue, by: Range<Duration>, lost: f64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&stop);
@@ -268,11 +271,14 @@ impl Late {
     }
 }
 
-impl Drop for Late {
+impl Drop for PacketDelayer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.thread.take().map(JoinHandle::join);
-        assert!(matches!(ended, Some(Ok(Ok(()))) | None) || thread::panicking(), "packets were not let go: {ended:?}");
+        assert!(
+            matches!(ended, Some(Ok(Ok(()))) | None) || thread::panicking(),
+            "packet delay thread failed: {ended:?}"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! A stock tonic server outside any node, for external modules.
+//! A standalone tonic server for testing external modules.
 
 use std::{
     convert::Infallible,
@@ -17,38 +17,38 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tower::{ServiceExt as _, service_fn};
 
 use crate::{
-    Obedient,
+    ScriptedService,
     deliveries::{self, Ledger},
     v1::kinds_server::KindsServer,
 };
 
-/// A running server of `Kinds`, `Deliveries` and gRPC's health service. Dropping this value is a crash.
+/// A server for `Kinds`, `Deliveries` and the gRPC health service. Dropping it simulates a crash.
 #[derive(Debug)]
-pub struct Outside {
+pub struct ExternalServer {
     /// The address of the server.
     pub address: SocketAddr,
-    /// The service `Kinds`.
-    pub kinds: Obedient,
-    /// The health that the server reports.
+    /// The `Kinds` implementation.
+    pub kinds: ScriptedService,
+    /// Controls the health status that the server reports.
     pub health: HealthReporter,
     calls: Arc<Mutex<Vec<HeaderMap>>>,
     runtime: Option<Runtime>,
 }
 
-impl Outside {
+impl ExternalServer {
     /// Starts a server without TLS on a free port.
     #[must_use]
     pub fn start() -> Self {
         Self::at(crate::ports::reserve(), Server::builder(), &Arc::default())
     }
 
-    /// Starts a server at an address. Its runs of `Deliveries` enter the ledger under that address.
+    /// Starts a server on `address`, which is also the name that its `Deliveries` runs are recorded under.
     ///
     /// # Panics
-    /// When the address is in use.
+    /// Panics if the address is in use.
     #[must_use]
     pub fn at(address: SocketAddr, server: Server, ledger: &Arc<Ledger>) -> Self {
-        let kinds = Obedient::default();
+        let kinds = ScriptedService::default();
         let health = HealthReporter::new();
         let calls = Arc::<Mutex<Vec<_>>>::default();
         let checks =
@@ -64,38 +64,40 @@ impl Outside {
                     kinds.oneshot(request).boxed()
                 }
                 Some("/delivery") => deliveries.oneshot(request).boxed(),
-                // This server answers reflection with UNIMPLEMENTED.
+                // Reflection requests end up here and fail with `UNIMPLEMENTED`.
                 _ => checks.oneshot(request).boxed(),
             }
         });
         let listener = TcpListener::bind(address).unwrap_or_else(|error| panic!("{address}: {error}"));
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a thread");
+        let runtime =
+            Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("failed to build runtime");
         runtime.spawn(async move {
-            listener.set_nonblocking(true).expect("a socket");
-            let incoming = TcpIncoming::from(tokio::net::TcpListener::from_std(listener).expect("a socket"));
+            listener.set_nonblocking(true).expect("failed to set up socket");
+            let incoming =
+                TcpIncoming::from(tokio::net::TcpListener::from_std(listener).expect("failed to set up socket"));
             let router = router.map_err(|never: Infallible| never);
             server.serve_with_incoming(router, incoming.with_nodelay(Some(true))).await
         });
         Self { address, kinds, health, calls, runtime: Some(runtime) }
     }
 
-    /// Returns the address for a placement.
+    /// Returns the URL to use in a placement document.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Returns the headers of each call of `Kinds` so far.
+    /// Returns the headers of every `Kinds` call received so far.
     #[must_use]
     pub fn calls(&self) -> Vec<HeaderMap> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl Drop for Outside {
+impl Drop for ExternalServer {
     fn drop(&mut self) {
-        // A runtime may be dropped only outside of another one. The port is closed once this returns.
+        // A runtime cannot be dropped from async context, so use a thread. Joining it ensures that the port is closed.
         let runtime = self.runtime.take();
-        std::thread::spawn(move || drop(runtime)).join().expect("the server ends");
+        std::thread::spawn(move || drop(runtime)).join().expect("failed to shut down server");
     }
 }

@@ -1,4 +1,4 @@
-//! A hundred modules, each with a service and a state of its own, for tests that need many modules on one node.
+//! An application with 100 stateful modules, for tests that need many modules on one node.
 
 use std::{
     convert::Infallible,
@@ -115,7 +115,7 @@ const NAMES: [&str; PARTS] = [
     "parts.v1.P99",
 ];
 
-/// The service with the number `N`. It counts its calls, and answers with an empty message.
+/// The `N`th service, which counts its calls and returns an empty response.
 #[derive(Clone)]
 struct Part<const N: usize>(State<SerdeState<u64>>);
 

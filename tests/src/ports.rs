@@ -1,10 +1,10 @@
-//! Reserves ports for the life of the process.
+//! Port reservations that last for the lifetime of the process.
 
 use std::net::SocketAddr;
 
 use outpost_testkit::Port;
 
-/// Returns a loopback address that no other test gets while this process runs.
+/// Reserves a loopback address that no other test can use until this process exits.
 #[must_use]
 pub fn reserve() -> SocketAddr {
     Box::leak(Box::new(Port::reserve())).address

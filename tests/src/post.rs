@@ -1,4 +1,4 @@
-//! Modules with events: `source` publishes, and `sink` and `journal` subscribe.
+//! Event test modules: `source` publishes notes, and `sink` and `journal` subscribe to them.
 
 use std::{
     collections::BTreeSet,
@@ -31,37 +31,37 @@ use v1::{
     source_server::{KeyedSource, SourceCall, SourceServer},
 };
 
-/// A call that the journal has had.
+/// A call received by the journal.
 #[derive(Debug, Clone)]
 pub struct Arrival {
     /// The request.
     pub note: Note,
-    /// The metadata `idempotency-key`.
+    /// The value of the `idempotency-key` header.
     pub id: String,
-    /// Whether the method has succeeded.
+    /// Whether the call succeeded.
     pub is_taken: bool,
-    /// The time at which the method began.
+    /// The time when the call started.
     pub at: Instant,
 }
 
-/// All that a test shares with the subscribers of its nodes.
+/// State shared between a test and the subscribers on its nodes.
 #[derive(Debug, Default)]
 pub struct Desk {
-    /// The latch of the journal's calls.
+    /// The latch that blocks journal calls.
     pub latch: Latch,
-    /// The calls of the journal, while somebody has subscribed to them.
+    /// Calls received by the journal. They are only recorded while the channel has a receiver.
     pub arrivals: watch::Sender<Vec<Arrival>>,
     taken: AtomicI64,
     refused: Mutex<BTreeSet<(String, i64)>>,
 }
 
 impl Desk {
-    /// Returns the key and the number of each note that both subscribers refuse.
+    /// Returns the set of notes, by key and number, that both subscribers reject.
     pub fn refused(&self) -> MutexGuard<'_, BTreeSet<(String, i64)>> {
         self.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the number of notes that the journal has taken.
+    /// Returns the number of notes that the journal has accepted.
     pub fn taken(&self) -> i64 {
         self.taken.load(SeqCst)
     }
@@ -74,13 +74,13 @@ impl Desk {
     }
 }
 
-/// Returns a program with all three modules.
+/// Returns an application with all three modules.
 #[must_use]
 pub fn app(desk: &Arc<Desk>) -> App {
     App::new("post", "1.0.0").add(source()).add(sink(desk)).add(journal(desk))
 }
 
-/// Returns module `source`, which needs a `sink`.
+/// Returns the `source` module, which needs a `sink`.
 #[must_use]
 pub fn source() -> Module {
     let new = async |numbers: Entities<i64>, notes: Topic<Note>, outbox: Outbox, _: SinkHandle| {
@@ -117,7 +117,7 @@ impl KeyedSource for Source {
             return Ok(Last { number: **last });
         }
         let first = **last + 1;
-        // A batch without notes is a write too.
+        // Even an empty batch marks the entity as modified.
         **last += i64::from(batch.notes);
         for number in first..=**last {
             let note = Note { key: batch.key.clone(), number, padding: vec![0; batch.padding as usize] };
@@ -134,7 +134,7 @@ impl KeyedSource for Source {
     }
 }
 
-/// Returns module `sink`.
+/// Returns the `sink` module.
 pub fn sink(desk: &Arc<Desk>) -> Module {
     let desk = Arc::clone(desk);
     let new = move |numbers: Entities<i64>| {
@@ -154,7 +154,7 @@ impl KeyedSink for Sink {
 
     async fn on_note(&self, last: &mut Entity<i64>, note: Note) -> Result<(), Status> {
         **last = if **last == note.number - 1 { note.number } else { -1 };
-        // The error comes after the change, and must undo it.
+        // Fail after modifying the state, to check that the change is rolled back.
         self.0.check(&note)
     }
 
@@ -163,7 +163,7 @@ impl KeyedSink for Sink {
     }
 }
 
-/// Returns module `journal`.
+/// Returns the `journal` module.
 pub fn journal(desk: &Arc<Desk>) -> Module {
     let desk = Arc::clone(desk);
     Module::new("journal", move || std::future::ready(Ok::<_, BoxError>(journal_server(&desk))))

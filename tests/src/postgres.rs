@@ -1,6 +1,6 @@
-//! Runs a real PostgreSQL for one test, and PgBouncer in front of it.
+//! Runs a dedicated PostgreSQL server for a test, optionally behind PgBouncer.
 //!
-//! The programs come from `PATH`, or from Debian's folders. `.ci/run` installs them.
+//! The binaries are looked up in `PATH` and in Debian's install directories. `.ci/run` installs them.
 
 use std::{
     fs::{self, File},
@@ -16,10 +16,11 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use crate::ports;
 
-/// The user `nobody`. Neither program runs as root.
+/// UID of the `nobody` user, needed because PostgreSQL and PgBouncer refuse to run as root.
 const NOBODY: u32 = 65534;
 
-/// A server whose database `shop` belongs to the ordinary role `shop`. Dropping the value ends the server, and deletes its data.
+/// A server with a `shop` database owned by the unprivileged `shop` role. Dropping it stops the server and deletes its
+/// data.
 #[derive(Debug)]
 pub struct Postgres {
     /// The port on 127.0.0.1.
@@ -28,13 +29,13 @@ pub struct Postgres {
     dir: TempDir,
 }
 
-/// A process that ends at once when the value is dropped.
+/// A child process that is terminated immediately on drop.
 #[derive(Debug)]
 pub struct Daemon(Child);
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // Both programs take this signal for a crash, and PostgreSQL ends its other processes too.
+        // SIGQUIT makes both programs exit immediately, and PostgreSQL also terminates its child processes.
         let _ = Command::new("kill").args(["-s", "QUIT", &self.0.id().to_string()]).status();
         let _ = self.0.wait();
     }
@@ -63,7 +64,7 @@ fn run(command: &mut Command) {
 }
 
 impl Postgres {
-    /// Starts a server that syncs nothing. Returns `None` and says so if PostgreSQL is not installed.
+    /// Starts a server with fsync disabled. If PostgreSQL is not installed, prints a notice and returns `None`.
     pub async fn start() -> Option<Self> {
         Self::with("fsync = off").await
     }
@@ -71,9 +72,9 @@ impl Postgres {
     /// Starts a server with these lines in its configuration.
     ///
     /// # Panics
-    /// When the server does not start.
+    /// Panics if the server does not start.
     pub async fn with(settings: &str) -> Option<Self> {
-        let mut server = Self::unborn();
+        let mut server = Self::uninitialized();
         run(server.command("initdb")?.args([
             "--pgdata=data",
             "--username=admin",
@@ -84,34 +85,41 @@ impl Postgres {
         ]));
         server.configure(settings);
         server.resume().await;
-        server.as_role("admin", "postgres", "CREATE ROLE shop LOGIN").await.expect("a role");
-        server.as_role("admin", "postgres", "CREATE DATABASE shop OWNER shop").await.expect("a database");
+        server.as_role("admin", "postgres", "CREATE ROLE shop LOGIN").await.expect("failed to create role");
+        server
+            .as_role("admin", "postgres", "CREATE DATABASE shop OWNER shop")
+            .await
+            .expect("failed to create database");
         Some(server)
     }
 
     /// Starts a standby that streams from this server, under the name `standby`.
     ///
     /// # Panics
-    /// When the standby does not start.
+    /// Panics if the standby does not start.
     pub async fn standby(&self) -> Self {
-        let mut standby = Self::unborn();
+        let mut standby = Self::uninitialized();
         let source = format!("--dbname=host=127.0.0.1 port={} user=admin application_name=standby", self.port);
-        let mut copy = standby.command("pg_basebackup").expect("it comes with the server");
+        let mut copy = standby.command("pg_basebackup").expect("PostgreSQL client tools not found");
         run(copy.args(["--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync", &source]));
         standby.configure("synchronous_standby_names = ''");
         standby.resume().await;
         standby
     }
 
-    fn unborn() -> Self {
-        let server = Self { port: ports::reserve().port(), server: None, dir: tempfile::tempdir().expect("a folder") };
-        server.give_away(server.dir.path());
+    fn uninitialized() -> Self {
+        let server = Self {
+            port: ports::reserve().port(),
+            server: None,
+            dir: tempfile::tempdir().expect("failed to create temp dir"),
+        };
+        server.chown_to_nobody(server.dir.path());
         server
     }
 
-    fn give_away(&self, path: &Path) {
+    fn chown_to_nobody(&self, path: &Path) {
         if is_root() {
-            std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).expect("root may give a file away");
+            std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).expect("failed to change file owner");
         }
     }
 
@@ -125,44 +133,49 @@ impl Postgres {
     }
 
     fn spawn(&self, command: &mut Command) -> Daemon {
-        let log = File::options().create(true).append(true).open(self.dir.path().join("log")).expect("a log");
-        Daemon(command.stdout(Stdio::null()).stderr(log).spawn().expect("the program starts"))
+        let log =
+            File::options().create(true).append(true).open(self.dir.path().join("log")).expect("failed to open log");
+        Daemon(command.stdout(Stdio::null()).stderr(log).spawn().expect("failed to spawn process"))
     }
 
-    /// Adds lines to the configuration, for the next start.
+    /// Appends settings to the configuration file. They take effect on the next start.
     ///
     /// # Panics
-    /// When the file can't be written.
+    /// Panics if the file cannot be written.
     pub fn configure(&self, settings: &str) {
-        let mut file = File::options().append(true).open(self.dir.path().join("data/postgresql.conf")).expect("a file");
+        let mut file = File::options()
+            .append(true)
+            .open(self.dir.path().join("data/postgresql.conf"))
+            .expect("failed to open file");
         let own = format!("port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''", self.port);
-        writeln!(file, "{own}\n{settings}").expect("room on the disk");
+        writeln!(file, "{own}\n{settings}").expect("failed to write file");
     }
 
-    /// Writes a file into the data folder, which only the server may read.
+    /// Writes a file to the data directory, readable only by the server.
     ///
     /// # Panics
-    /// When the file can't be written.
+    /// Panics if the file cannot be written.
     pub fn write(&self, name: &str, content: &[u8]) {
         let path = self.dir.path().join("data").join(name);
-        fs::write(&path, content).expect("room on the disk");
-        fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("it is ours");
-        self.give_away(&path);
+        fs::write(&path, content).expect("failed to write file");
+        fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
+            .expect("failed to set permissions");
+        self.chown_to_nobody(&path);
     }
 
-    /// Ends the server as a crash would.
+    /// Stops the server immediately to simulate a crash.
     pub fn crash(&mut self) {
         self.server = None;
     }
 
-    /// Starts the server after a crash, and waits until it answers.
+    /// Restarts the server after a crash and waits until it accepts queries.
     ///
     /// # Panics
-    /// When it does not.
+    /// Panics if the server does not become ready in time.
     pub async fn resume(&mut self) {
-        self.server = Some(self.spawn(self.command("postgres").expect("it comes with initdb").args(["-D", "data"])));
+        self.server = Some(self.spawn(self.command("postgres").expect("postgres not found").args(["-D", "data"])));
         let log = || fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-        until("PostgreSQL to answer", async || self.as_role("admin", "postgres", "").await.map_err(|it| it + &log()))
+        until("PostgreSQL to start", async || self.as_role("admin", "postgres", "").await.map_err(|it| it + &log()))
             .await;
     }
 
@@ -170,13 +183,13 @@ impl Postgres {
     pub async fn bouncer(&self) -> Option<(Daemon, u16)> {
         let port = ports::reserve().port();
         let settings = format!(
-            "[databases]\nshop = host=127.0.0.1 port={} user=shop\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-             unix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 2\n",
+            "[databases]\nshop = host=127.0.0.1 port={} user=shop\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port \
+             = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 2\n",
             self.port
         );
         self.write("pgbouncer.ini", settings.as_bytes());
         let bouncer = self.spawn(self.command("pgbouncer")?.arg("data/pgbouncer.ini"));
-        until("PgBouncer to answer", async || query(&Self::url_at(port), "SELECT 1").await).await;
+        until("PgBouncer to start", async || query(&Self::url_at(port), "SELECT 1").await).await;
         Some((bouncer, port))
     }
 
@@ -186,7 +199,7 @@ impl Postgres {
         Self::url_at(self.port)
     }
 
-    /// Returns the URL of the database `shop` behind another port.
+    /// Returns the URL of the `shop` database on the given port.
     #[must_use]
     pub fn url_at(port: u16) -> String {
         format!("postgres://shop@127.0.0.1:{port}/shop")
@@ -195,21 +208,21 @@ impl Postgres {
     /// Runs statements in the database `shop`, as the superuser. Returns each row, with `|` between its columns.
     ///
     /// # Panics
-    /// When a statement fails.
+    /// Panics if a statement fails.
     pub async fn sql(&self, statements: &str) -> Vec<String> {
         self.as_role("admin", "shop", statements).await.unwrap_or_else(|error| panic!("{statements}: {error}"))
     }
 
-    /// Returns statements that [`Self::sql`] turns into a copy of the database `shop`.
+    /// Returns a SQL dump of the `shop` database that can be restored with [`Self::sql`].
     ///
     /// # Panics
-    /// When `pg_dump` fails.
+    /// Panics if `pg_dump` fails.
     #[must_use]
     pub fn dump(&self) -> String {
-        let mut dump = self.command("pg_dump").expect("it comes with the server");
-        let output = dump.args(["--inserts", &self.url()]).output().expect("the program starts");
+        let mut dump = self.command("pg_dump").expect("PostgreSQL client tools not found");
+        let output = dump.args(["--inserts", &self.url()]).output().expect("failed to spawn process");
         assert!(output.status.success(), "{dump:?}: {}", String::from_utf8_lossy(&output.stderr));
-        // Only psql knows the lines that begin with a backslash.
+        // Lines starting with a backslash are psql meta-commands, which the server doesn't understand.
         String::from_utf8_lossy(&output.stdout).split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
     }
 

@@ -1,9 +1,9 @@
 //! Runs nodes as processes, watches them, and injects faults.
 //!
 //! ```text
-//! Fleet ─ start, kill, freeze, restart ─▶ processes ─ log ─▶ a file each, printed when a test fails
+//! Fleet ─ start, kill, freeze, restart ─▶ processes ─ log ─▶ one file each, printed when a test fails
 //!   ├─ until(reason, fact) ◀─ Admin.Watch ── ┤
-//!   └─ terms: who led which term ◀───────────┘
+//!   └─ terms: leader of the term ◀───────────┘
 //! ```
 
 use std::{
@@ -36,31 +36,31 @@ use crate::{skipped, wall_clock_us};
 
 /// The number of lines of each log that are printed when a test fails.
 const TAIL: usize = 60;
-/// The time limit from a node's start until it serves.
+/// Maximum time to wait for a node to start serving.
 pub const START: Duration = Duration::from_secs(30);
 
-/// A node and its process, which may have ended.
+/// A node and its process, which may have exited.
 #[derive(Debug)]
 pub struct Process {
     /// The node's name in the cluster.
     pub name: String,
-    /// The address for clients.
+    /// The ingress address.
     pub ingress: SocketAddr,
-    /// The address for operators.
+    /// The admin API address.
     pub admin: SocketAddr,
-    /// The address for other nodes.
+    /// The address for node-to-node traffic.
     pub cluster: SocketAddr,
     /// The data directory. Empty for a node without one.
     pub data_dir: PathBuf,
     log: PathBuf,
-    /// The node's own program, if it differs from that of the other nodes: an earlier version, for example.
+    /// Overrides the binary for this node, for example to run an earlier version.
     pub program: Option<PathBuf>,
-    /// The first words of the command, which may put the process into another network.
+    /// A command prefix, for example to run the process in another network namespace.
     pub wrapper: Vec<String>,
-    /// The node's own settings, in addition to those of all nodes.
+    /// Node-specific settings, applied after the fleet-wide settings.
     pub settings: Vec<String>,
     child: Option<Child>,
-    /// The time of the last start, in milliseconds since 1970. The node's generation is at least this.
+    /// Time of the last start in milliseconds since the Unix epoch, which is a lower bound on the node's generation.
     since: u64,
 }
 
@@ -68,28 +68,28 @@ impl Process {
     /// Returns the id of the process.
     ///
     /// # Panics
-    /// When it does not run.
+    /// Panics if the process is not running.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().and_then(Child::id).unwrap_or_else(|| panic!("{} does not run", self.name))
+        self.child.as_ref().and_then(Child::id).unwrap_or_else(|| panic!("{} is not running", self.name))
     }
 
-    /// Returns a client's connection to this node. The connection opens at its first use, and again after it was lost.
+    /// Returns a channel to this node's ingress that connects lazily and reconnects automatically.
     #[must_use]
     pub fn channel(&self) -> Channel {
         connect_lazily(self.ingress)
     }
 
-    /// Returns the log of all processes of this node.
+    /// Returns this node's log, including earlier runs.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Returns the node's id in the placement log, which was created with its data directory.
+    /// Returns the Raft ID stored in the node's data directory.
     ///
     /// # Panics
-    /// When the node has no data directory.
+    /// Panics if the node has no data directory.
     #[must_use]
     pub fn raft_id(&self) -> u64 {
         let path = self.data_dir.join("identity.json");
@@ -102,25 +102,25 @@ impl Process {
     /// Returns the resident memory of the process, in bytes.
     ///
     /// # Panics
-    /// When the node does not run, or the system does not report its memory.
+    /// Panics if the node is not running or its memory usage is unavailable.
     #[must_use]
     pub fn memory(&self) -> u64 {
         let path = format!("/proc/{}/status", self.pid());
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        kib.unwrap_or_else(|| panic!("{path} does not tell")) * 1024
+        kib.unwrap_or_else(|| panic!("no VmRSS in {path}")) * 1024
     }
 
-    /// Limits the process to `percent` hundredths of a core until the returned value is dropped. Returns `None` and
-    /// prints the reason if this machine can't.
+    /// Limits the process to `percent` percent of one core until the guard is dropped. If this machine does not support
+    /// it, prints the reason and returns `None`.
     ///
     /// # Panics
-    /// When the test must run: see [`skipped`].
+    /// Panics if the test is not allowed to be skipped. See [`skipped`].
     #[must_use]
     pub fn starve(&self, percent: u32) -> Option<CpuLimit> {
         CpuLimit::new(self.pid(), percent)
-            .map_err(|error| skipped("root, and control groups for the time of processors", &error.to_string()))
+            .map_err(|error| skipped("root and the cgroup CPU controller", &error.to_string()))
             .ok()
     }
 
@@ -141,7 +141,7 @@ pub struct CpuLimit {
 impl CpuLimit {
     fn new(pid: u32, percent: u32) -> io::Result<Self> {
         let quota = percent * 1000;
-        // The file depends on the version of control groups.
+        // The file layout differs between cgroup v2 and v1.
         let (all, file, limit) = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
             ("/sys/fs/cgroup", "cpu.max", format!("{quota} 100000"))
         } else {
@@ -157,27 +157,27 @@ impl CpuLimit {
 
 impl Drop for CpuLimit {
     fn drop(&mut self) {
-        // These calls fail if the process has ended, or never was in the group.
+        // Errors are ignored because the process may have exited or never joined the cgroup.
         let _ = fs::write(self.group.with_file_name("cgroup.procs"), self.pid.to_string());
         let _ = fs::remove_dir(&self.group);
     }
 }
 
-/// Returns a connection that opens at its first use.
+/// Returns a channel that connects on first use.
 ///
 /// # Panics
-/// Never: an address is a URI.
+/// Panics if `address` does not form a valid URI.
 #[must_use]
 pub fn connect_lazily(address: SocketAddr) -> Channel {
-    let endpoint = Endpoint::try_from(format!("http://{address}")).expect("an address is a URI");
+    let endpoint = Endpoint::try_from(format!("http://{address}")).expect("a socket address is a valid URI");
     endpoint.connect_timeout(Duration::from_secs(1)).connect_lazy()
 }
 
-/// The nodes of one program. Dropping this value ends their processes.
+/// A set of node processes running the same program. Dropping the fleet kills them.
 #[derive(Debug)]
 pub struct Fleet {
     program: PathBuf,
-    /// The settings of all nodes, which precede a node's own settings.
+    /// Fleet-wide settings, applied before each node's own settings.
     settings: Vec<String>,
     nodes: Vec<Process>,
     terms: Arc<Mutex<BTreeMap<u64, BTreeSet<String>>>>,
@@ -186,11 +186,12 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Returns `count` nodes that do not run yet: `node-1` and so on. The first three begin a cluster, or the first one
-    /// if there are fewer than three.
+    /// Creates `count` nodes named `node-1`, `node-2` and so on, without starting them.
+    ///
+    /// The first three nodes are the initial voters. In a smaller fleet, only the first node is.
     ///
     /// # Panics
-    /// When there are no free ports, or the files can't be written.
+    /// Panics if no ports are available or the files cannot be written.
     #[must_use]
     pub fn of(program: &str, count: usize, settings: &[&str]) -> Self {
         let here = (0..count)
@@ -199,14 +200,13 @@ impl Fleet {
         Self::at(program, here, settings)
     }
 
-    /// Returns nodes like [`Fleet::of`], each at an address of its own, with its ports for clients, operators and
-    /// nodes.
+    /// Like [`Fleet::of`], but with an explicit IP address and ingress, admin and cluster ports for each node.
     ///
     /// # Panics
-    /// When there are no free ports, or the files can't be written.
+    /// Panics if no ports are available or the files cannot be written.
     #[must_use]
     pub fn at(program: &str, places: Vec<(IpAddr, [u16; 3])>, settings: &[&str]) -> Self {
-        let dir = tempfile::Builder::new().prefix("fleet-").tempdir().expect("a folder for the test");
+        let dir = tempfile::Builder::new().prefix("fleet-").tempdir().expect("failed to create temp dir");
         let nodes = places.into_iter().enumerate().map(|(index, (ip, [ingress, admin, cluster]))| {
             let name = format!("node-{}", index + 1);
             Process {
@@ -233,7 +233,7 @@ impl Fleet {
         }
     }
 
-    /// Returns running nodes that serve their modules.
+    /// Starts a fleet and waits until all modules are being served.
     pub async fn started(program: &str, count: usize, settings: &[&str]) -> Self {
         let mut fleet = Self::of(program, count, settings);
         fleet.start_all().await;
@@ -266,7 +266,7 @@ impl Fleet {
         &self.nodes[index]
     }
 
-    /// Returns the node with this index, for changes before its start.
+    /// Returns a mutable reference to a node, so that it can be configured before it starts.
     pub fn node_mut(&mut self, index: usize) -> &mut Process {
         &mut self.nodes[index]
     }
@@ -280,11 +280,11 @@ impl Fleet {
     /// Returns the index of the node with this name.
     ///
     /// # Panics
-    /// When no node has this name.
+    /// Panics if no node has this name.
     #[must_use]
     pub fn index(&self, name: &str) -> usize {
         let found = self.nodes.iter().position(|node| node.name == name);
-        found.unwrap_or_else(|| panic!("`{name}` is no node of ours"))
+        found.unwrap_or_else(|| panic!("unknown node `{name}`"))
     }
 
     /// Returns the command that runs a node.
@@ -295,7 +295,7 @@ impl Fleet {
         words.push(node.program.as_ref().unwrap_or(&self.program).display().to_string());
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).env_clear().current_dir(self.dir.path());
-        // `ip` must be found if the node runs in another network.
+        // Keep `PATH` so that wrappers such as `ip` can be found.
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         let quoted = |texts: Vec<String>| texts.iter().map(|text| format!("\"{text}\"")).collect::<Vec<_>>().join(", ");
         let seeds = quoted(self.nodes.iter().map(|node| node.cluster.to_string()).collect());
@@ -330,28 +330,28 @@ impl Fleet {
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 
-    /// Starts a node, and does not wait until it serves.
+    /// Starts a node without waiting for it to become ready.
     ///
     /// # Panics
-    /// When the node runs already, or can't start.
+    /// Panics if the node is already running or cannot be spawned.
     pub fn start(&mut self, index: usize) {
         let started = u64::try_from(wall_clock_us() / 1000).unwrap_or(u64::MAX);
         let child = self.command(index).spawn();
         let node = &mut self.nodes[index];
-        assert!(node.child.is_none(), "{} runs", node.name);
+        assert!(node.child.is_none(), "{} is already running", node.name);
         node.since = started;
         node.child = Some(child.unwrap_or_else(|error| panic!("{}: {error}", node.name)));
         self.watching.spawn(note_leaders(node.admin, Arc::clone(&self.terms)));
     }
 
-    /// Kills a process, and waits until it is gone.
+    /// Kills a process and waits for it to exit.
     pub async fn kill(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        let mut child = node.child.take().unwrap_or_else(|| panic!("{} does not run", node.name));
+        let mut child = node.child.take().unwrap_or_else(|| panic!("{} is not running", node.name));
         child.kill().await.unwrap_or_else(|error| panic!("{}: {error}", node.name));
     }
 
-    /// Asks a process to stop.
+    /// Sends SIGTERM to a process.
     pub fn terminate(&self, index: usize) {
         self.nodes[index].signal("TERM");
     }
@@ -366,30 +366,29 @@ impl Fleet {
         self.nodes[index].signal("CONT");
     }
 
-    /// Waits until a process has ended by itself.
+    /// Waits for a process to exit on its own.
     ///
     /// # Panics
-    /// When the process does not end within `limit`, or did not run.
+    /// Panics if the process was not started or does not exit within `limit`.
     pub async fn ended(&mut self, index: usize, limit: Duration) -> ExitStatus {
         let node = &mut self.nodes[index];
-        let mut child = node.child.take().unwrap_or_else(|| panic!("{} does not run", node.name));
+        let mut child = node.child.take().unwrap_or_else(|| panic!("{} is not running", node.name));
         let ended = timeout(limit, child.wait()).await;
-        let ended =
-            ended.unwrap_or_else(|_| panic!("waited {limit:?} for {} to end; it goes on:\n{}", node.name, node.log()));
+        let ended = ended.unwrap_or_else(|_| panic!("{} did not exit within {limit:?}:\n{}", node.name, node.log()));
         ended.unwrap_or_else(|error| panic!("{}: {error}", node.name))
     }
 
     /// Removes the data directory of a stopped node.
     ///
     /// # Panics
-    /// When the node runs, or the files can't be removed.
+    /// Panics if the node is running or the files cannot be removed.
     pub fn wipe(&self, index: usize) {
         let node = &self.nodes[index];
-        assert!(node.child.is_none(), "{} runs", node.name);
+        assert!(node.child.is_none(), "{} is still running", node.name);
         fs::remove_dir_all(&node.data_dir).unwrap_or_else(|error| panic!("{}: {error}", node.name));
     }
 
-    /// Returns a folder for files of the test, which is deleted with the fleet.
+    /// Returns a temporary directory that is deleted when the fleet is dropped.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -404,14 +403,14 @@ impl Fleet {
     /// Waits until a node's view satisfies `fact`. Returns that view.
     ///
     /// # Panics
-    /// When no view does so within `limit`. The message has the reason and the last view.
+    /// Panics with `reason` and the last view if the condition is not met within `limit`.
     pub async fn until(&self, at: usize, reason: &str, limit: Duration, fact: impl FnMut(&Cluster) -> bool) -> Cluster {
         seen(self.nodes[at].admin, limit, fact).await.unwrap_or_else(|last| {
             panic!("waited {limit:?} for {reason} at {}; last seen: {last}", self.nodes[at].name)
         })
     }
 
-    /// Moves a module, and waits until the target serves it. Returns the time that this took.
+    /// Moves a module, waits until the target is serving it, and returns the elapsed time.
     pub async fn move_module(&self, at: usize, module: &str, to: usize) -> Duration {
         let began = Instant::now();
         let node = self.nodes[to].name.clone();
@@ -420,20 +419,20 @@ impl Fleet {
         began.elapsed()
     }
 
-    /// Requests a move, and does not wait for its end.
+    /// Starts a move without waiting for it to complete.
     ///
     /// # Errors
-    /// The admin API's error.
+    /// Returns an error if the admin call fails.
     pub async fn start_move(&self, at: usize, module: &str, to: usize) -> Result<Changed, Status> {
         let node = self.nodes[to].name.clone();
         let request = MoveRequest { module: module.to_owned(), node, ..MoveRequest::default() };
         Ok(self.admin(at).r#move(request).await?.into_inner())
     }
 
-    /// Returns the events of a module since an entry of the log, as this node knows them.
+    /// Returns a module's events after the log index `after`, as seen by node `at`.
     ///
     /// # Panics
-    /// When the node does not answer.
+    /// Panics if the admin call fails.
     pub async fn events(&self, at: usize, module: &str, after: u64) -> Vec<Event> {
         events(self.nodes[at].admin, module, after).await.unwrap_or_else(|status| panic!("{status}"))
     }
@@ -454,10 +453,10 @@ impl Fleet {
     /// Checks that no term had two leaders in any node's view.
     ///
     /// # Panics
-    /// When a term had two leaders.
-    pub fn one_leader_a_term(&self) {
+    /// Panics if a term had two leaders.
+    pub fn assert_one_leader_per_term(&self) {
         let terms = self.terms.lock().unwrap_or_else(PoisonError::into_inner);
-        assert!(!terms.is_empty(), "nobody was seen to lead");
+        assert!(!terms.is_empty(), "no leader was observed");
         for (term, leaders) in terms.iter() {
             assert!(leaders.len() == 1, "term {term} had {} leaders: {leaders:?}", leaders.len());
         }
@@ -473,11 +472,11 @@ impl Drop for Fleet {
             let log = node.log();
             let lines: Vec<&str> = log.lines().collect();
             let tail = &lines[lines.len().saturating_sub(TAIL)..];
-            eprintln!("---- the end of the log of {}:\n{}", node.name, tail.join("\n"));
+            eprintln!("---- log tail of {}:\n{}", node.name, tail.join("\n"));
         }
         if std::env::var_os("TEST_KEEP").is_some() {
             self.dir.disable_cleanup(true);
-            eprintln!("---- all that the nodes have written is in {}", self.dir.path().display());
+            eprintln!("---- node logs and data are preserved in {}", self.dir.path().display());
         }
     }
 }
@@ -485,7 +484,7 @@ impl Drop for Fleet {
 /// Polls the cluster through one node until its view satisfies `fact`.
 ///
 /// # Errors
-/// The last view, if none satisfied `fact` within `limit`.
+/// Returns a summary of the last view if the condition is not met within `limit`.
 pub async fn seen(
     admin: SocketAddr,
     limit: Duration,
@@ -518,7 +517,7 @@ pub async fn seen(
 /// Moves a module with a node's admin API, and waits until that node sees the module served by the target.
 ///
 /// # Errors
-/// The admin API's error, or the last view.
+/// Returns the admin API error, or the last view if the move times out.
 pub async fn move_module(admin: SocketAddr, module: &str, node: &str, limit: Duration) -> Result<(), String> {
     let end = Instant::now() + limit;
     let request = MoveRequest { module: module.to_owned(), node: node.to_owned(), ..MoveRequest::default() };
@@ -527,8 +526,8 @@ pub async fn move_module(admin: SocketAddr, module: &str, node: &str, limit: Dur
             AdminClient::new(connect_lazily(admin)).r#move(request.clone()).await.map(tonic::Response::into_inner);
         match moved {
             Ok(_) => break,
-            Err(status) if Instant::now() >= end => return Err(format!("can't move {module} to {node}: {status}")),
-            // The node may refuse a move, for example because the module is already moving to another node.
+            Err(status) if Instant::now() >= end => return Err(format!("failed to move {module} to {node}: {status}")),
+            // The move can be rejected temporarily, for example while the module is already moving to another node.
             Err(_) => sleep(Duration::from_millis(20)).await,
         }
     }
@@ -545,7 +544,7 @@ pub async fn move_module(admin: SocketAddr, module: &str, node: &str, limit: Dur
     }
 }
 
-/// Returns the events of a module since an entry of the log.
+/// Returns a module's events after the log index `after`.
 async fn events(admin: SocketAddr, module: &str, after: u64) -> Result<Vec<Event>, Status> {
     let request = EventsRequest { after, follow: false };
     let mut stream = AdminClient::new(connect_lazily(admin)).events(request).await?.into_inner();
@@ -581,19 +580,19 @@ pub fn ready_nodes(view: &Cluster) -> BTreeSet<&str> {
     view.nodes.iter().filter(|node| node.state == "ready").map(|node| node.name.as_str()).collect()
 }
 
-/// Returns whether there are modules, and each one has the number of hosts that it should have.
+/// Returns `true` if the cluster has a leader and at least one module, and all modules are serving.
 #[must_use]
 pub fn all_served(view: &Cluster) -> bool {
     !view.leader.is_empty() && !view.modules.is_empty() && view.modules.iter().all(|module| module.state == "serving")
 }
 
-/// Returns a module of a view.
+/// Looks up a module by name.
 #[must_use]
 pub fn module<'a>(view: &'a Cluster, name: &str) -> Option<&'a ClusterModule> {
     view.modules.iter().find(|module| module.name == name)
 }
 
-/// Returns a node of a view.
+/// Looks up a node by name.
 #[must_use]
 pub fn node<'a>(view: &'a Cluster, name: &str) -> Option<&'a ClusterNode> {
     view.nodes.iter().find(|node| node.name == name)
@@ -606,7 +605,7 @@ pub fn owner<'a>(view: &'a Cluster, name: &str) -> Option<&'a str> {
     module.hosts.first().map(|host| host.node.as_str())
 }
 
-/// Formats a view in a few lines.
+/// Formats a short summary of a cluster view.
 fn brief(view: &Cluster) -> String {
     let nodes = view.nodes.iter().map(|node| format!("{} {} {}", node.name, node.state, node.role));
     let voters = view.voters.iter().map(|voter| format!("{} ({}) {}", voter.node, voter.raft_id, voter.state));

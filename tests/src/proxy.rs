@@ -1,4 +1,4 @@
-//! A proxy in front of a node. It can lose or delay what the node sends to others.
+//! A proxy in front of a node that can drop or delay the node's responses.
 //!
 //! ```text
 //! other nodes ══ TCP, UDP ══▶ proxy ═════▶ node
@@ -24,33 +24,33 @@ use tokio::{
     time::sleep,
 };
 
-/// A running proxy. Dropping this value ends all connections.
+/// A running proxy. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Proxy {
     /// The address for other nodes.
     pub address: SocketAddr,
-    /// The value of `cut` up to which connections lose the node's answers.
+    /// Connections opened at or before this value of `cut` have their responses dropped.
     losing: Arc<AtomicU64>,
-    /// The number of cuts so far, plus 1.
+    /// Connection generation, which starts at 1 and is incremented by [`Proxy::cut`].
     cut: watch::Sender<u64>,
     held: Backlog,
     _tasks: JoinSet<()>,
 }
 
-/// The node's data that others have not received yet.
+/// Response data that has not been forwarded yet.
 #[derive(Debug, Clone, Default)]
 struct Backlog {
     pace: watch::Sender<Pace>,
-    /// The number of waiting bytes of one connection.
+    /// The largest number of bytes buffered on any one connection.
     bytes: watch::Sender<usize>,
 }
 
-/// The rate at which others receive the node's data.
+/// How quickly responses are forwarded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Pace {
     #[default]
     AtOnce,
-    /// Forwards one megabyte a second.
+    /// Forwards one megabyte per second.
     Slowly,
     /// Forwards everything after this delay.
     Delayed(Duration),
@@ -58,14 +58,14 @@ enum Pace {
 }
 
 impl Proxy {
-    /// Starts a proxy in front of a node, which need not run yet.
+    /// Starts a proxy for a node, which does not need to be running yet.
     ///
     /// # Panics
-    /// Without a free port.
+    /// Panics if no port is available.
     pub async fn before(node: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
-        let datagrams = UdpSocket::bind(address).await.expect("the same port for datagrams");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("failed to bind");
+        let address = listener.local_addr().expect("listener is bound");
+        let datagrams = UdpSocket::bind(address).await.expect("failed to bind UDP socket");
         let losing = Arc::default();
         let cut = watch::Sender::new(1);
         let held = Backlog::default();
@@ -75,33 +75,33 @@ impl Proxy {
         Self { address, losing, cut, held, _tasks: tasks }
     }
 
-    /// Drops what the node sends on the connections that others have opened, until the next cut.
+    /// Drops all responses on proxied connections until the next call to [`Self::cut`].
     pub fn drop_responses(&self) {
         self.losing.store(*self.cut.borrow(), Ordering::SeqCst);
     }
 
-    /// Holds what the node sends. Returns when `bytes` bytes of one connection wait.
+    /// Stops forwarding responses and waits until a connection has buffered `bytes` bytes.
     pub async fn hold_responses(&self, bytes: usize) {
         self.held.wait(Pace::Never, bytes).await;
     }
 
-    /// Forwards one megabyte a second of what the node sends on each connection. Returns when `bytes` bytes of one
-    /// connection wait.
+    /// Throttles responses to one megabyte per second on each connection, and waits until a connection has buffered
+    /// `bytes` bytes.
     pub async fn slow_responses(&self, bytes: usize) {
         self.held.wait(Pace::Slowly, bytes).await;
     }
 
-    /// Delays what the node sends, so that each round trip takes at least `delay`.
+    /// Delays responses so that each round trip takes at least `delay`.
     pub fn delay_responses(&self, delay: Duration) {
         self.held.pace.send_replace(Pace::Delayed(delay));
     }
 
-    /// Forwards the waiting data, and all later data at once.
+    /// Flushes the buffered data and resumes normal forwarding.
     pub fn release_responses(&self) {
         self.held.pace.send_replace(Pace::AtOnce);
     }
 
-    /// Ends all connections. Later connections lose nothing.
+    /// Closes all connections. Responses on new connections are no longer dropped.
     pub fn cut(&self) {
         self.cut.send_modify(|cuts| *cuts += 1);
     }
@@ -132,10 +132,10 @@ async fn streams(
             let (from_client, to_client) = client.into_split();
             let (from_server, to_server) = server.into_split();
             let made_at = *cut.borrow_and_update();
-            // The node's data arrives even if the node has closed the connection since.
+            // Wait for both directions, so that responses are still delivered after the node closes the connection.
             let both = join(
-                pass_on(from_client, to_server, Backlog::default(), || false),
-                pass_on(from_server, to_client, held, || losing.load(Ordering::SeqCst) >= made_at),
+                forward(from_client, to_server, Backlog::default(), || false),
+                forward(from_server, to_client, held, || losing.load(Ordering::SeqCst) >= made_at),
             );
             tokio::select! {
                 _ = both => {}
@@ -145,7 +145,7 @@ async fn streams(
     }
 }
 
-async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held: Backlog, loses: impl Fn() -> bool) {
+async fn forward(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held: Backlog, loses: impl Fn() -> bool) {
     let mut pace = held.pace.subscribe();
     let mut waiting = Vec::new();
     loop {
@@ -163,7 +163,8 @@ async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held
             Pace::Slowly => sleep(Duration::from_micros(waiting.len() as u64)).await,
             Pace::Delayed(delay) => {
                 sleep(delay).await;
-                // The rest of the response has waited too. The next read reports an error again.
+                // Pick up the rest of the response so that it isn't delayed twice. Any error resurfaces on the next
+                // read.
                 let _ = from.try_read_buf(&mut waiting);
             }
             Pace::Never => continue,
@@ -175,7 +176,7 @@ async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held
     }
 }
 
-/// Forwards datagrams. Each sender has a socket of its own towards the node, so that answers reach the right one.
+/// Forwards datagrams, using one upstream socket per sender so that replies can be routed back.
 async fn gossip(datagrams: Arc<UdpSocket>, node: SocketAddr) {
     let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut responses = JoinSet::new();
@@ -187,17 +188,17 @@ async fn gossip(datagrams: Arc<UdpSocket>, node: SocketAddr) {
                 let Ok(socket) = UdpSocket::bind("127.0.0.1:0").await else { return };
                 let socket = Arc::new(socket);
                 let back = Arc::clone(&datagrams);
-                responses.spawn(give_back(Arc::clone(&socket), back, from));
+                responses.spawn(forward_replies(Arc::clone(&socket), back, from));
                 senders.insert(from, Arc::clone(&socket));
                 socket
             }
         };
-        // A datagram may be lost.
+        // UDP is unreliable anyway, so send errors are ignored.
         let _ = socket.send_to(&buffer[..count], node).await;
     }
 }
 
-async fn give_back(responses: Arc<UdpSocket>, back: Arc<UdpSocket>, to: SocketAddr) {
+async fn forward_replies(responses: Arc<UdpSocket>, back: Arc<UdpSocket>, to: SocketAddr) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(count) = responses.recv(&mut buffer).await {
         let _ = back.send_to(&buffer[..count], to).await;

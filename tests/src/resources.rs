@@ -1,4 +1,4 @@
-//! A program with resources, a command, and modules without a service.
+//! An application with resources, a custom command and worker modules.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use outpost::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The settings of the resource `main-db`, and that resource itself. It can't be built without a URL.
+/// The `main-db` resource, which doubles as its own configuration. Creating it fails if the URL is empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Database {
-    /// Any text.
+    /// An arbitrary string.
     pub url: String,
 }
 
-/// The resource `ticks`: the metric `own_ticks_total`. It counts the runs of both modules' tasks.
+/// The `ticks` resource, which counts the task runs of both modules in the `own_ticks_total` metric.
 #[derive(Debug, Default)]
 struct Ticks(Counter);
 
@@ -37,7 +37,7 @@ async fn ticker(ctx: Context, ticks: Resource<Ticks>) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Fails if it has arguments, and names them.
+/// Succeeds without arguments, and otherwise fails with an error that lists them.
 async fn migrate(database: Resource<Database>, arguments: Arguments) -> Result<(), BoxError> {
     if arguments.is_empty() {
         Ok(())
@@ -46,7 +46,7 @@ async fn migrate(database: Resource<Database>, arguments: Arguments) -> Result<(
     }
 }
 
-/// Returns the program. Its modules are `tick` and `tock`.
+/// Returns the application, which contains the `tick` and `tock` modules.
 #[must_use]
 pub fn app() -> App {
     App::new("resources", "1.0.0")

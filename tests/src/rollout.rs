@@ -1,4 +1,4 @@
-//! The services of the program that `tests/it/rollouts` rolls forward and back.
+//! Generated services for the upgrade and rollback tests in `tests/it/rollouts`.
 
 #![allow(
     clippy::allow_attributes_without_reason,

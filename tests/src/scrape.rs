@@ -1,4 +1,4 @@
-//! Reads a node's metrics as Prometheus does.
+//! Scrapes and parses a node's Prometheus metrics.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,11 +14,11 @@ use tokio::{
     time::timeout,
 };
 
-/// The parsed answer to `GET /metrics`.
+/// A parsed `GET /metrics` response.
 #[derive(Debug)]
 pub struct Scrape {
     samples: Vec<Sample>,
-    /// The type of each metric, by the name that queries use.
+    /// The type of each metric, keyed by the name used in queries.
     pub families: BTreeMap<String, &'static str>,
 }
 
@@ -32,19 +32,19 @@ struct Sample {
 /// Returns the metrics of a node.
 ///
 /// # Panics
-/// When there are no metrics, or they are not in OpenMetrics' format.
+/// Panics if the request fails or the response is not valid OpenMetrics.
 pub async fn scrape(node: &Node) -> Scrape {
     let at = node.metrics_address().expect("`metrics.listen` is set");
-    let (head, page) = get(at, "/metrics", "application/openmetrics-text;version=1.0.0").await.expect("an answer");
+    let (head, page) = get(at, "/metrics", "application/openmetrics-text;version=1.0.0").await.expect("request failed");
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}\n{page}");
     assert!(head.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"), "{head}");
     Scrape::parse(&page)
 }
 
-/// Sends a request by plain HTTP. Returns the head and the text of the answer.
+/// Sends a plain HTTP GET request and returns the response headers and body.
 ///
 /// # Errors
-/// When there is no answer.
+/// Returns an error if the request fails or times out.
 pub async fn get(at: SocketAddr, path: &str, accept: &str) -> std::io::Result<(String, String)> {
     let asking = async {
         let mut stream = TcpStream::connect(at).await?;
@@ -57,20 +57,20 @@ pub async fn get(at: SocketAddr, path: &str, accept: &str) -> std::io::Result<(S
     timeout(Duration::from_secs(10), asking).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
 }
 
-/// Asks a node as an orchestrator's probe does. Returns the status and the text of the answer.
+/// Sends a health probe and returns the status code and response body.
 ///
 /// # Errors
-/// When there is no answer by HTTP.
+/// Returns an error if no valid HTTP response is received.
 pub async fn probe(at: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     let (head, text) = get(at, path, "*/*").await?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
     Ok((status.ok_or(std::io::ErrorKind::InvalidData)?, text))
 }
 
-/// Waits until a metric of a node has a value.
+/// Waits until the value of a metric satisfies `wanted`.
 ///
 /// # Panics
-/// When the metric does not get such a value in time.
+/// Panics on timeout.
 pub async fn until(node: &Node, name: &str, labels: &[(&str, &str)], wanted: impl Fn(f64) -> bool) {
     outpost_testkit::until(name, async || match scrape(node).await.get(name, labels) {
         Some(value) if wanted(value) => Ok(()),
@@ -101,10 +101,10 @@ impl Scrape {
             assert!(
                 described(|about| matches!(about, MetricDescriptor::Help { help, .. } if help.ends_with('.')))
                     .is_some(),
-                "{name} has no help, or no sentence"
+                "{name} should have help text that ends with a period"
             );
-            assert!(name.starts_with("outpost_") || name.starts_with("own_"), "{name} is neither ours nor a test's");
-            assert_eq!(names.insert(format!("{name}{suffix}"), kind), None, "{name} is there twice");
+            assert!(name.starts_with("outpost_") || name.starts_with("own_"), "{name} has an unexpected prefix");
+            assert_eq!(names.insert(format!("{name}{suffix}"), kind), None, "duplicate metric {name}");
             for sample in &family.samples {
                 assert!(sample.name().starts_with(name), "{} in {name}", sample.name());
                 let labels = sample.labels().iter().map(|label| (label.name.to_owned(), label.value.clone()));

@@ -1,4 +1,5 @@
-//! Module `actor`, whose entities run scripts: they change their state, send more scripts, and end as the test asks.
+//! The `actor` module, whose entities run scripts that update state, send further scripts and succeed or fail on
+//! demand.
 
 use std::{
     collections::BTreeMap,
@@ -34,16 +35,16 @@ type Labels = Vec<String>;
 
 /// The state that a test shares with the actors on its nodes.
 #[derive(Debug, Default)]
-pub struct Stage {
-    /// The latch of scripts that end with `WAIT`.
+pub struct ActorControls {
+    /// The latch that blocks scripts ending with `WAIT`.
     pub latch: Latch,
-    /// Whether all scripts succeed, whatever their ending.
+    /// Whether all scripts should succeed regardless of their ending.
     pub is_healed: AtomicBool,
     runs: Mutex<BTreeMap<(String, String), usize>>,
 }
 
-impl Stage {
-    /// Returns how often a script has started.
+impl ActorControls {
+    /// Returns the number of times a script has been started.
     pub fn runs(&self, script: &Script) -> usize {
         let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         runs.get(&(script.key.clone(), script.label.clone())).copied().unwrap_or_default()
@@ -61,14 +62,14 @@ pub fn append(key: &str, label: &str, via: Via) -> Script {
     Script { key: key.to_owned(), label: label.to_owned(), via: via.into(), ..Script::default() }
 }
 
-/// Returns a script that only sends others.
+/// Returns a script that does nothing but send other scripts.
 #[must_use]
 pub fn send(key: &str, sends: Vec<Script>) -> Script {
     Script { key: key.to_owned(), sends, ..Script::default() }
 }
 
-/// Returns module `actor` with durable entities.
-pub fn durable(stage: &Arc<Stage>) -> Module {
+/// Returns the `actor` module with durable entities.
+pub fn durable(stage: &Arc<ActorControls>) -> Module {
     let stage = Arc::clone(stage);
     let new = move |logs: Entities<Labels>, changes: Broadcast<String>, events: Topic<Script>, outbox: Outbox| {
         let actors = Actors { stage: Arc::clone(&stage), changes, events, outbox };
@@ -77,8 +78,8 @@ pub fn durable(stage: &Arc<Stage>) -> Module {
     Module::new("actor", new).public_methods(["Get", "Run"]).durable()
 }
 
-/// Returns module `actor` with entities in memory. They can't send events or one-way calls.
-pub fn in_memory(stage: &Arc<Stage>) -> Module {
+/// Returns the `actor` module with in-memory entities, which cannot publish events or make one-way calls.
+pub fn in_memory(stage: &Arc<ActorControls>) -> Module {
     let stage = Arc::clone(stage);
     let new = move |logs: Entities<Labels>, changes: Broadcast<String>| {
         let actors =
@@ -89,7 +90,7 @@ pub fn in_memory(stage: &Arc<Stage>) -> Module {
 }
 
 struct Actors {
-    stage: Arc<Stage>,
+    stage: Arc<ActorControls>,
     changes: Broadcast<String>,
     events: Topic<Script>,
     outbox: Outbox,

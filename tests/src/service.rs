@@ -1,4 +1,4 @@
-//! A stand-in for a Kubernetes Service: one address, behind which each new connection goes to a node that is ready.
+//! A stand-in for a Kubernetes Service that balances new connections across the ready nodes.
 
 use std::{
     net::SocketAddr,
@@ -11,7 +11,7 @@ use tokio::{
     task::JoinSet,
 };
 
-/// A running service address. Dropping this value ends all connections.
+/// A running load balancer. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Service {
     /// The address for clients.
@@ -21,20 +21,20 @@ pub struct Service {
 }
 
 impl Service {
-    /// Starts a service address for these nodes.
+    /// Starts a load balancer in front of the given nodes.
     ///
     /// # Panics
-    /// Without a free port.
+    /// Panics if no port is available.
     pub async fn before(nodes: Vec<SocketAddr>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("failed to bind");
+        let address = listener.local_addr().expect("listener is bound");
         let ready = Arc::new(Mutex::new(nodes));
         let mut tasks = JoinSet::new();
         tasks.spawn(serve(listener, Arc::clone(&ready)));
         Self { address, ready, _tasks: tasks }
     }
 
-    /// Sends new connections to these nodes. Existing connections stay.
+    /// Routes new connections to `nodes`. Existing connections are not affected.
     pub fn leads_to(&self, nodes: Vec<SocketAddr>) {
         *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }

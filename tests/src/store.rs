@@ -1,5 +1,7 @@
-//! A service with state of any class. Each acknowledged update must be there exactly once after a move. If the state is
-//! written to a [`Database`](crate::database::Database), the same holds after a crash.
+//! A stateful test service that supports every state class.
+//!
+//! Each acknowledged update must be present exactly once after a move. If the state is backed by a
+//! [`Database`](crate::database::Database), this must also hold after a crash.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -39,11 +41,11 @@ use crate::{database::Writer, wall_clock_us};
 /// The size of the pages that `Fill` creates, in bytes.
 const PAGE: usize = 64 << 10;
 
-/// A state that is copied in one piece while callers wait.
+/// State that is transferred in one piece while callers wait.
 #[derive(Debug, Default)]
 pub struct Whole(StoreContent);
 
-/// A state that is mostly copied before callers have to wait.
+/// State that is mostly transferred before callers have to wait.
 #[derive(Debug, Default)]
 pub struct PreCopied(StoreContent);
 
@@ -195,7 +197,7 @@ impl Snapshot for PreCopied {
         let content = content(from).await?;
         let mut inner = self.0.lock();
         for id in content.ids {
-            // The entry may be in the copy already.
+            // The entry may already have been included in the snapshot.
             if inner.known.insert(id.clone()) {
                 inner.ids.push(id);
             }
@@ -208,19 +210,19 @@ impl Snapshot for PreCopied {
     }
 }
 
-/// A state that the service can use.
-pub trait Keeps: Snapshot {
+/// A state type that wraps a [`StoreContent`].
+pub trait StoreState: Snapshot {
     /// Returns the content.
     fn kept(&self) -> &StoreContent;
 }
 
-impl Keeps for Whole {
+impl StoreState for Whole {
     fn kept(&self) -> &StoreContent {
         &self.0
     }
 }
 
-impl Keeps for PreCopied {
+impl StoreState for PreCopied {
     fn kept(&self) -> &StoreContent {
         &self.0
     }
@@ -230,19 +232,19 @@ struct Service<T> {
     node: String,
     state: State<T>,
     context: Context,
-    /// The database that stores each update before its acknowledgement.
+    /// The database that each update is written to before it is acknowledged.
     database: Option<Writer>,
-    /// The lock that keeps the updates of the database and of the memory in the same order.
+    /// Ensures that updates are applied to the database and to memory in the same order.
     turn: Arc<sync::Mutex<()>>,
 }
 
-impl<T: Keeps> Service<T> {
+impl<T: StoreState> Service<T> {
     fn served(&self) -> Option<Served> {
         let at_us = u64::try_from(wall_clock_us()).unwrap_or(u64::MAX);
         Some(Served { epoch: self.context.epoch(), node: self.node.clone(), at_us })
     }
 
-    /// Updates the database and the memory. Both updates happen even if the caller goes away.
+    /// Runs a write in a separate task, so that cancelling the call cannot leave the database and memory out of sync.
     async fn both<R: Send + 'static>(
         &self,
         write: impl Future<Output = Result<R, Status>> + Send + 'static,
@@ -251,13 +253,13 @@ impl<T: Keeps> Service<T> {
         let (done, response) = sync::oneshot::channel();
         self.context.spawn("write", async move {
             let _turn = turn.lock().await;
-            // The caller may be gone.
+            // The call may have been cancelled.
             let _ = done.send(write.await);
         });
         response.await.unwrap_or_else(|_| Err(Status::unavailable("the module has ended")))
     }
 
-    /// Changes a register with a function, and returns the value before.
+    /// Applies a function to a register and returns the previous value.
     async fn change(&self, key: String, become_: impl FnOnce(i64) -> i64 + Send + 'static) -> Result<i64, Status> {
         let kept = self.state.kept();
         let Some(database) = &self.database else {
@@ -281,7 +283,7 @@ impl<T: Keeps> Service<T> {
         .await
     }
 
-    /// Adds an entry, and returns its place.
+    /// Appends an entry and returns its position.
     async fn add_entry(&self, id: String) -> Result<u64, Status> {
         let kept = self.state.kept();
         let Some(database) = &self.database else {
@@ -307,7 +309,7 @@ impl<T: Keeps> Service<T> {
 type FollowResponses = Pin<Box<dyn Stream<Item = Result<FollowResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl<T: Keeps> Store for Service<T> {
+impl<T: StoreState> Store for Service<T> {
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
         let AppendRequest { id, take_ms } = request.into_inner();
         let served = self.served();
@@ -362,16 +364,16 @@ impl<T: Keeps> Store for Service<T> {
 
     async fn fill(&self, request: Request<FillRequest>) -> Result<Response<FillResponse>, Status> {
         let pages = usize::try_from(request.into_inner().bytes).unwrap_or(usize::MAX).div_ceil(PAGE);
-        // The pages differ, as those of a real state do.
+        // Give each page different contents, as in real state.
         let page = |number: usize| Bytes::from(number.to_le_bytes().repeat(PAGE / size_of::<usize>()));
         self.state.kept().lock().pages = (0..pages).map(page).collect();
         Ok(Response::new(FillResponse {}))
     }
 }
 
-/// Returns the module `store` for one node.
+/// Returns the `store` module for one node.
 #[must_use]
-pub fn store<T: Keeps>(node: &str) -> Module {
+pub fn store<T: StoreState>(node: &str) -> Module {
     let node = node.to_owned();
     Module::new("store", move |state: State<T>, context: Context| {
         let node = node.clone();
@@ -383,9 +385,9 @@ pub fn store<T: Keeps>(node: &str) -> Module {
     .public()
 }
 
-/// Returns the module `store`, which can be activated only while `there` returns true.
+/// Returns a `store` module whose activation fails unless `there` returns `true`.
 #[must_use]
-pub fn needy<T: Keeps>(node: &str, there: impl Fn() -> bool + Send + Sync + 'static) -> Module {
+pub fn needy<T: StoreState>(node: &str, there: impl Fn() -> bool + Send + Sync + 'static) -> Module {
     let node = node.to_owned();
     let there = Arc::new(there);
     Module::new("store", move |state: State<T>, context: Context| {
@@ -403,7 +405,7 @@ pub fn needy<T: Keeps>(node: &str, there: impl Fn() -> bool + Send + Sync + 'sta
     .public()
 }
 
-/// Returns the module `store` with a database. A crash loses nothing that is in the database.
+/// Returns a `store` module backed by a database, so that acknowledged writes survive a crash.
 #[must_use]
 pub fn durable(node: &str, database: &Endpoint) -> Module {
     let node = node.to_owned();
@@ -429,13 +431,13 @@ pub fn durable(node: &str, database: &Endpoint) -> Module {
     Module::new("store", factory).public().state(StateClass::Durable)
 }
 
-/// Returns an application with the module `store`.
+/// Returns an application with the `store` module.
 #[must_use]
-pub fn app<T: Keeps>(node: &str) -> App {
+pub fn app<T: StoreState>(node: &str) -> App {
     App::new("store", "1.0.0").add(store::<T>(node))
 }
 
-/// Returns shards by the keys of a store's registers, which need no change of its `.proto` file.
+/// Returns a sharding configuration for the store that requires no changes to its `.proto` file.
 pub fn shards(count: u16) -> Shards {
     Shards::new(count).key("key").method_key("Append", "id").any_shard("List").any_shard("Fill").each_shard("Follow")
 }

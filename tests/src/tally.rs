@@ -1,5 +1,7 @@
-//! Runs clients that each count in their own counter of `store`. A lost or repeated call shows in the answer to the
-//! next one, and the clients need no growing memory. So they suit runs of millions of calls.
+//! Clients that each increment their own counter in the `store` module.
+//!
+//! A lost or duplicated call is detected from the next response, so memory usage stays constant even over millions of
+//! calls.
 
 use std::{
     fmt,
@@ -19,9 +21,9 @@ use tonic::{Request, transport::Channel};
 
 use crate::store::v1::{AddRequest, store_client::StoreClient};
 
-/// The duration from which a call is recorded.
+/// Calls that take longer than this are recorded.
 const LONG: Duration = Duration::from_millis(20);
-/// The pause after a failed call.
+/// Delay after a failed call.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The outcomes of all calls.
@@ -48,12 +50,12 @@ impl Counts {
         self.lost.load(Relaxed)
     }
 
-    /// Returns the number of additions that happened twice.
+    /// Returns the number of additions that were applied twice.
     pub fn twice(&self) -> u64 {
         self.twice.load(Relaxed)
     }
 
-    /// Returns the duration of the longest call in each of these periods, the shortest first.
+    /// Returns the duration of the longest call in each time span, in ascending order.
     pub fn longest_in(&self, spans: &[(Instant, Instant)]) -> Vec<Duration> {
         let long = self.long.lock().unwrap_or_else(PoisonError::into_inner);
         let within = |(from, to): &(Instant, Instant)| {
@@ -65,13 +67,13 @@ impl Counts {
         longest
     }
 
-    /// Returns the reasons of the first failures.
+    /// Returns the errors of the first few failed calls.
     pub fn failures(&self) -> Vec<String> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// Running clients. Dropping this value ends them.
+/// A set of running clients, which are aborted on drop.
 #[derive(Debug)]
 pub struct Tally {
     clients: JoinSet<()>,
@@ -90,7 +92,7 @@ impl Tally {
             let stop = tally.stop.clone();
             tally.clients.spawn(async move {
                 let mut client = StoreClient::new(channel);
-                // The additions that have certainly run, and those that may have.
+                // Track the additions that definitely ran separately from those with an unknown outcome.
                 let mut sure = 0_i64;
                 let mut perhaps = 0_i64;
                 while !stop.is_cancelled() {
@@ -128,7 +130,7 @@ impl Tally {
         tally
     }
 
-    /// Waits until `calls` calls were acknowledged in total.
+    /// Waits until a total of `calls` calls have been acknowledged.
     pub async fn reach(&self, calls: u64) {
         while self.counts.acknowledged.load(Relaxed) < calls {
             sleep(Duration::from_millis(20)).await;
@@ -138,11 +140,11 @@ impl Tally {
     /// Stops the clients after their current calls. Returns the outcomes.
     ///
     /// # Panics
-    /// When a client has panicked.
+    /// Panics if a client has panicked.
     pub async fn finish(mut self) -> Arc<Counts> {
         self.stop.cancel();
         while let Some(ended) = self.clients.join_next().await {
-            ended.expect("a client gave up");
+            ended.expect("client task panicked");
         }
         self.counts
     }

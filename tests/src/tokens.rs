@@ -1,4 +1,4 @@
-//! Issues tokens for clients in tests.
+//! A JWT issuer for test clients.
 
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, jwk::Jwk};
 use rcgen::KeyPair;
@@ -11,7 +11,7 @@ use tonic::{
 
 use crate::authority::wall;
 
-/// The issuer that the tests' nodes trust.
+/// The issuer that test nodes trust.
 pub const ISSUER: &str = "https://id.example";
 /// The audience of the tokens.
 pub const AUDIENCE: &str = "shop";
@@ -29,37 +29,37 @@ impl std::fmt::Debug for TokenIssuer {
 }
 
 impl TokenIssuer {
-    /// Returns an issuer whose key has this name.
+    /// Creates an issuer with a new key, using `name` as the key ID.
     ///
     /// # Panics
-    /// When there is no randomness.
+    /// Panics if key generation fails.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        let key = KeyPair::generate().expect("a key").serialize_der();
+        let key = KeyPair::generate().expect("key should be valid").serialize_der();
         Self { key: EncodingKey::from_ec_der(&key), name: name.to_owned() }
     }
 
     /// Returns the public key that verifies the tokens.
     ///
     /// # Panics
-    /// Never: the issuer has a key of this kind.
+    /// Panics if the key is not a valid ES256 key.
     #[must_use]
     pub fn jwk(&self) -> Value {
-        let mut jwk = Jwk::from_encoding_key(&self.key, Algorithm::ES256).expect("a key of this kind");
+        let mut jwk = Jwk::from_encoding_key(&self.key, Algorithm::ES256).expect("key is a valid ES256 key");
         jwk.common.key_id = Some(self.name.clone());
-        serde_json::to_value(jwk).expect("a key is JSON")
+        serde_json::to_value(jwk).expect("a JWK is always serializable")
     }
 
-    /// Returns a token that expires in `seconds` seconds. A negative number makes an expired token.
+    /// Returns a token that expires in `seconds` seconds. Pass a negative value to get an expired token.
     ///
     /// # Panics
-    /// Never: the issuer has a key of this kind.
+    /// Panics if the key is not a valid ES256 key.
     #[must_use]
     pub fn token(&self, subject: &str, scopes: &str, seconds: i64) -> String {
         let expires = i64::try_from(wall().as_secs()).unwrap_or(i64::MAX).saturating_add(seconds);
         let claims = json!({ "iss": ISSUER, "aud": AUDIENCE, "sub": subject, "scope": scopes, "exp": expires });
         let header = Header { kid: Some(self.name.clone()), ..Header::new(Algorithm::ES256) };
-        encode(&header, &claims, &self.key).expect("a key of this kind")
+        encode(&header, &claims, &self.key).expect("key is a valid ES256 key")
     }
 }
 
@@ -77,10 +77,10 @@ impl Bearer {
     /// Returns an interceptor for this token.
     ///
     /// # Panics
-    /// When the token is not ASCII.
+    /// Panics if the token is not ASCII.
     #[must_use]
     pub fn new(token: &str) -> Self {
-        Self(format!("Bearer {token}").parse().expect("a token is ASCII"))
+        Self(format!("Bearer {token}").parse().expect("tokens are ASCII"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! An application that records its calls, on all nodes of a test, in one book.
+//! An application that records the calls on all of a test's nodes in a shared log.
 
 use std::{
     collections::HashMap,
@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    Answers, Obedient, relay,
+    Answers, ScriptedService, relay,
     v1::{
         Answer, Ask,
         kinds_server::{Kinds, KindsServer},
     },
 };
 
-/// The record of the calls on all nodes.
+/// A log of the calls on all nodes.
 #[derive(Debug, Default)]
 pub struct Book {
     admitted: Mutex<Vec<AdmittedCall>>,
@@ -34,9 +34,9 @@ pub struct AdmittedCall {
     pub at: Instant,
 }
 
-/// The metadata key for the name of the node that answered.
+/// Metadata key containing the name of the responding node.
 pub const SERVED_BY: &str = "served-by";
-/// The longest time that a thread may need from the gate to the book.
+/// Maximum tolerated delay between the gate admitting a call and the call being recorded.
 const LATE: Duration = Duration::from_millis(250);
 
 impl Book {
@@ -50,7 +50,7 @@ impl Book {
         *executed.entry(call.to_owned()).or_default() += 1;
     }
 
-    /// Returns how often a call ran. The text identifies a call.
+    /// Returns the number of times that the call with this text was executed.
     pub fn executed(&self, call: &str) -> usize {
         self.executed.lock().unwrap_or_else(PoisonError::into_inner).get(call).copied().unwrap_or(0)
     }
@@ -70,7 +70,7 @@ impl Book {
     /// Checks INV-1: only one node admits calls at a time, in the order of `owners`.
     ///
     /// # Errors
-    /// The first call that was admitted by a node other than the owner.
+    /// Returns an error describing the first call admitted by a node other than the owner.
     pub fn one_owner_at_a_time(&self, owners: &[String]) -> Result<(), String> {
         let admitted = self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
         let mut owner = 0;
@@ -84,23 +84,23 @@ impl Book {
                 owner += 1;
                 since = Some(*at);
             } else if !(late && owner > 0 && *node == owners[owner - 1]) {
-                return Err(format!("{node} let a call in while {} was owner number {owner}", owners[owner]));
+                return Err(format!("{node} admitted a call while {} was the owner (index {owner})", owners[owner]));
             }
         }
         Ok(())
     }
 }
 
-/// The service [`Kinds`] on one node, with a record of its calls.
+/// A [`Kinds`] implementation that records its calls.
 struct Witness {
     node: String,
     book: Arc<Book>,
-    obedient: Obedient,
+    obedient: ScriptedService,
 }
 
 impl Witness {
     fn sign<T>(&self, mut response: Response<T>) -> Response<T> {
-        response.metadata_mut().insert(SERVED_BY, self.node.parse().expect("a node's name is ASCII"));
+        response.metadata_mut().insert(SERVED_BY, self.node.parse().expect("node names are ASCII"));
         response
     }
 }
@@ -129,15 +129,15 @@ impl Kinds for Witness {
     }
 }
 
-/// Returns the module `kinds` for one node.
+/// Returns the `kinds` module for one node.
 #[must_use]
-pub fn kinds(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
+pub fn kinds(node: &str, book: &Arc<Book>, obedient: &ScriptedService) -> Module {
     kinds_without_class(node, book, obedient).stateless()
 }
 
-/// Returns the module `kinds`, before it has declared anything about its state.
+/// Returns the `kinds` module without a declared state class.
 #[must_use]
-pub fn kinds_without_class(node: &str, book: &Arc<Book>, obedient: &Obedient) -> Module {
+pub fn kinds_without_class(node: &str, book: &Arc<Book>, obedient: &ScriptedService) -> Module {
     let node = node.to_owned();
     let book = Arc::clone(book);
     let obedient = obedient.clone();
@@ -159,6 +159,6 @@ pub fn kinds_without_class(node: &str, book: &Arc<Book>, obedient: &Obedient) ->
 #[must_use]
 pub fn app(node: &str, book: &Arc<Book>) -> App {
     App::new("kinds", "1.0.0")
-        .add(kinds(node, book, &Obedient::default()))
+        .add(kinds(node, book, &ScriptedService::default()))
         .add(Module::new("relay", relay).public().stateless())
 }

@@ -1,6 +1,8 @@
-//! Starts actors of other libraries. Each function returns a function that asks the actor with a number.
+//! Baselines built on other actor libraries. Each function spawns `count` actors and returns a closure that calls the
+//! actor at a given index.
 //!
-//! The caller has each address at hand, and finds it by an index. A registry of keys would add to these figures.
+//! Actor addresses are looked up by index in a `Vec`. A real application would need a registry keyed by ID, which would
+//! add to these numbers.
 
 use ractor::{ActorProcessingErr, ActorRef, RpcReplyPort};
 
@@ -24,7 +26,7 @@ impl actix::Handler<Player> for Score {
 
 pub(super) fn actix(count: usize) -> impl AsyncFn(usize) -> u64 {
     let actors: Vec<_> = (0..count).map(|_| actix::Actor::start(Score::default())).collect();
-    async move |number: usize| actors[number].send(player(number)).await.expect("an answer")
+    async move |number: usize| actors[number].send(player(number)).await.expect("call failed")
 }
 
 impl xtra::Actor for Score {
@@ -43,7 +45,7 @@ impl xtra::Handler<Player> for Score {
 
 pub(super) fn xtra(count: usize) -> impl AsyncFn(usize) -> u64 {
     let actors: Vec<_> = (0..count).map(|_| xtra::spawn_tokio(Score::default(), xtra::Mailbox::unbounded())).collect();
-    async move |number: usize| actors[number].send(player(number)).await.expect("an answer")
+    async move |number: usize| actors[number].send(player(number)).await.expect("call failed")
 }
 
 struct Scorer;
@@ -71,9 +73,13 @@ impl ractor::Actor for Scorer {
 pub(super) async fn ractor(count: usize) -> impl AsyncFn(usize) -> u64 {
     let mut actors = Vec::with_capacity(count);
     for _ in 0..count {
-        actors.push(ractor::Actor::spawn(None, Scorer, ()).await.expect("it starts").0);
+        actors.push(ractor::Actor::spawn(None, Scorer, ()).await.expect("failed to spawn actor").0);
     }
     async move |number: usize| {
-        actors[number].call(|reply| (player(number), reply), None).await.expect("it runs").expect("an answer")
+        actors[number]
+            .call(|reply| (player(number), reply), None)
+            .await
+            .expect("failed to send message to actor")
+            .expect("call failed")
     }
 }

@@ -1,4 +1,4 @@
-//! Defines the program that is measured: module `score` has entities, and module `plain` does the same without.
+//! The application under test. Module `score` uses entities, and module `plain` implements the same logic without them.
 
 use std::{collections::HashMap, sync::Mutex};
 
@@ -36,13 +36,13 @@ pub(super) fn player(number: usize) -> Player {
 }
 
 pub(super) async fn add(scores: &ScoreHandle, number: usize) -> u64 {
-    scores.add(player(number)).await.expect("an answer").get_ref().points
+    scores.add(player(number)).await.expect("call failed").get_ref().points
 }
 
-/// The usual number of shards.
+/// Number of shards used in most measurements.
 pub(super) const SHARDS: u16 = 256;
 
-/// Returns the program.
+/// Builds the application with the given number of shards.
 pub(super) fn app(shards: u16) -> App {
     let score = Module::new("score", async |scores: Entities<Score>| {
         Ok::<_, BoxError>(ScoreServer::new(scores.memory_limit(4 << 30).serve(Scores)))
@@ -72,7 +72,8 @@ struct Map(Mutex<HashMap<String, Score>>);
 #[tonic::async_trait]
 impl Plain for Map {
     async fn add(&self, request: Request<Player>) -> Result<Response<Points>, Status> {
-        let points = self.0.lock().expect("nothing panics").entry(request.into_inner().id).or_default().add();
+        let points =
+            self.0.lock().expect("the lock is never poisoned").entry(request.into_inner().id).or_default().add();
         Ok(Response::new(Points { points }))
     }
 }

@@ -1,4 +1,4 @@
-//! Writes to the same engines without a node, as an application would by hand.
+//! Baselines that write directly to the database, as an application without Outpost would.
 
 use std::{
     path::Path,
@@ -8,7 +8,7 @@ use std::{
 
 use outpost::fence::{Dialect, Fence};
 use outpost_tests::{
-    measure::{Loaded, drive},
+    measure::{LoadStats, drive},
     postgres::Postgres,
 };
 use rusqlite::{Connection, TransactionBehavior};
@@ -17,14 +17,14 @@ use tokio_postgres::{Client, NoTls, Statement};
 
 use super::KEYS;
 
-/// The connections of the pool.
+/// Size of the connection pool.
 const POOL: usize = 16;
 const SHARDS: usize = 256;
 const TABLE: &str = "CREATE TABLE wallets (owner TEXT PRIMARY KEY, money TEXT)";
 const WRITE: &str = "INSERT INTO wallets VALUES ($1, $2) ON CONFLICT (owner) DO UPDATE SET money = excluded.money";
 
-pub(super) enum Peer {
-    /// A file with SQLite's stock journal for the fenced writes, and one with a write-ahead log for the plain ones.
+pub(super) enum Baseline {
+    /// Two databases: fenced writes use SQLite's default rollback journal, and plain writes use WAL mode.
     Sqlite([Arc<Mutex<Connection>>; 2]),
     Postgres {
         pool: Arc<[tokio::sync::Mutex<Session>]>,
@@ -38,25 +38,27 @@ pub(super) struct Session {
     write: Statement,
 }
 
-/// Returns the statements that create the tables, and raise the fences.
+/// Returns SQL that creates the tables and raises the fences.
 fn schema(dialect: Dialect) -> String {
-    let raise = |shard| Fence::detached(&format!("peer/{shard}"), "blue", 1).expect("a name").raise(dialect);
+    let raise =
+        |shard| Fence::detached(&format!("peer/{shard}"), "blue", 1).expect("invalid fence name").raise(dialect);
     let raises: Vec<String> = (0..SHARDS).map(raise).collect();
     format!("{}; {TABLE}; {}", dialect.table(), raises.join("; "))
 }
 
-/// Returns the shard, the key and the state of a write.
+/// Returns the shard, key and state for a random write.
 fn any_write() -> [String; 3] {
     let key = rand::random_range(0..KEYS);
     [format!("peer/{}", key % SHARDS), key.to_string(), format!(r#"{{"free":{},"holds":{{}}}}"#, rand::random::<u16>())]
 }
 
-impl Peer {
+impl Baseline {
     pub(super) fn sqlite(dir: &Path) -> Self {
         Self::Sqlite(["DELETE", "WAL"].map(|journal| {
-            let sql = Connection::open(dir.join(journal)).expect("a file");
+            let sql = Connection::open(dir.join(journal)).expect("failed to open database");
             let schema = schema(Dialect::Sqlite);
-            sql.execute_batch(&format!("PRAGMA journal_mode = {journal}; BEGIN; {schema}; COMMIT")).expect("tables");
+            sql.execute_batch(&format!("PRAGMA journal_mode = {journal}; BEGIN; {schema}; COMMIT"))
+                .expect("failed to create tables");
             Arc::new(Mutex::new(sql))
         }))
     }
@@ -65,29 +67,31 @@ impl Peer {
         let mut connections = JoinSet::new();
         let mut pool = Vec::new();
         for index in 0..POOL {
-            let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await.expect("a connection");
+            let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await.expect("failed to connect");
             connections.spawn(async { drop(connection.await) });
             if index == 0 {
-                client.batch_execute(&schema(Dialect::Postgres)).await.expect("tables");
+                client.batch_execute(&schema(Dialect::Postgres)).await.expect("failed to create tables");
             }
-            let fence =
-                client.prepare("SELECT epoch FROM outpost_fence WHERE shard = $1 FOR UPDATE").await.expect("SQL");
-            let write = client.prepare(WRITE).await.expect("SQL");
+            let fence = client
+                .prepare("SELECT epoch FROM outpost_fence WHERE shard = $1 FOR UPDATE")
+                .await
+                .expect("failed to prepare statement");
+            let write = client.prepare(WRITE).await.expect("failed to prepare statement");
             pool.push(tokio::sync::Mutex::new(Session { client, fence, write }));
         }
         Self::Postgres { pool: pool.into(), _connections: connections }
     }
 
-    /// Reads the fence and writes a row, in one transaction for each write.
-    pub(super) async fn fenced_transactions(&self, callers: usize, time: Duration) -> Loaded {
+    /// Runs one transaction per write, which reads the fence and then upserts a row.
+    pub(super) async fn fenced_transactions(&self, callers: usize, time: Duration) -> LoadStats {
         match self {
             Self::Sqlite([sql, _]) => on_sqlite(sql, callers, time, true).await,
             Self::Postgres { pool, .. } => on_postgres(pool, callers, time, true).await,
         }
     }
 
-    /// Writes one row after the other: the least that a durable change can cost.
-    pub(super) async fn plain_commits(&self, time: Duration) -> Loaded {
+    /// Commits one row at a time, which is the lower bound on the latency of a durable write.
+    pub(super) async fn plain_commits(&self, time: Duration) -> LoadStats {
         match self {
             Self::Sqlite([_, sql]) => on_sqlite(sql, 1, time, false).await,
             Self::Postgres { pool, .. } => on_postgres(pool, 1, time, false).await,
@@ -95,11 +99,11 @@ impl Peer {
     }
 }
 
-async fn on_sqlite(sql: &Arc<Mutex<Connection>>, callers: usize, time: Duration, is_fenced: bool) -> Loaded {
+async fn on_sqlite(sql: &Arc<Mutex<Connection>>, callers: usize, time: Duration, is_fenced: bool) -> LoadStats {
     let sql = Arc::clone(sql);
     let write = move || {
         let [shard, key, money] = any_write();
-        let mut sql = sql.lock().expect("nothing panics");
+        let mut sql = sql.lock().expect("the lock is never poisoned");
         let transaction = sql.transaction_with_behavior(TransactionBehavior::Immediate)?;
         if is_fenced {
             transaction.prepare_cached("SELECT epoch FROM outpost_fence WHERE shard = ?1")?.exists([shard])?;
@@ -109,7 +113,7 @@ async fn on_sqlite(sql: &Arc<Mutex<Connection>>, callers: usize, time: Duration,
     };
     let call = move |_| {
         let written = spawn_blocking(write.clone());
-        async { written.await.expect("no panic").expect("a commit") }
+        async { written.await.expect("write task panicked").expect("commit failed") }
     };
     drive(callers, time, call).await
 }
@@ -119,7 +123,7 @@ async fn on_postgres(
     callers: usize,
     time: Duration,
     is_fenced: bool,
-) -> Loaded {
+) -> LoadStats {
     let pool = Arc::clone(pool);
     let call = move |caller: usize| {
         let pool = Arc::clone(&pool);
@@ -127,13 +131,13 @@ async fn on_postgres(
             let [shard, key, money] = any_write();
             let Session { client, fence, write } = &mut *pool[caller % POOL].lock().await;
             if !is_fenced {
-                client.execute(&*write, &[&key, &money]).await.expect("a commit");
+                client.execute(&*write, &[&key, &money]).await.expect("commit failed");
                 return;
             }
-            let transaction = client.transaction().await.expect("a transaction");
-            transaction.query_one(&*fence, &[&shard]).await.expect("the fence");
-            transaction.execute(&*write, &[&key, &money]).await.expect("a write");
-            transaction.commit().await.expect("a commit");
+            let transaction = client.transaction().await.expect("failed to begin transaction");
+            transaction.query_one(&*fence, &[&shard]).await.expect("failed to read fence");
+            transaction.execute(&*write, &[&key, &money]).await.expect("write failed");
+            transaction.commit().await.expect("commit failed");
         }
     };
     drive(callers, time, call).await

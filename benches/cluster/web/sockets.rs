@@ -1,4 +1,4 @@
-//! Measures many WebSockets, beside one process of bare axum with a broadcast channel. It needs `ulimit -n 16000`.
+//! Compares WebSocket fan-out with a single axum process that uses a broadcast channel. Requires `ulimit -n 16000`.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use axum::{
 };
 use futures_util::{StreamExt as _, stream};
 use outpost_tests::{
-    live::{self, BUFFER, News, Sightings},
+    live::{self, BUFFER, SocketEvent, SocketStats},
     measure::{Process, median, quantile, runtime},
 };
 use tokio::{
@@ -22,22 +22,22 @@ use crate::{
     http_client::Client,
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
-    rounds::{middle, progress, ratio, turns},
+    rounds::{median_of, progress, ratio, rotation},
 };
 
 const SOCKETS: usize = 15_000;
-/// The messages of a round, one after the other.
+/// Number of messages sent sequentially in each round.
 const MESSAGES: u64 = 7;
-const SERVERS: [(&str, usize); 3] = [("axum", 0), ("one node", 1), ("three nodes", 3)];
+const SERVERS: [(&str, usize); 3] = [("axum", 0), ("Outpost, 1 node", 1), ("Outpost, 3 nodes", 3)];
 
-/// Returns the routes of [`live::site`] for bare axum.
+/// Returns the plain axum equivalent of the routes in [`live::site`].
 pub(super) fn router() -> Router {
     let open = async |State(topic): State<broadcast::Sender<u64>>, upgrade: WebSocketUpgrade| {
         let balances = topic.subscribe();
         upgrade.read_buffer_size(BUFFER).on_upgrade(|socket| relay(balances, socket))
     };
     let send = async |State(topic): State<broadcast::Sender<u64>>, Path((_, free)): Path<(String, u64)>| {
-        // There may be no socket.
+        // Sending only fails if no sockets are connected.
         let _ = topic.send(free);
     };
     let router = Router::new().route("/live/{key}", any(open)).route("/send/{key}/{cents}", post(send));
@@ -47,7 +47,7 @@ pub(super) fn router() -> Router {
 async fn relay(mut balances: broadcast::Receiver<u64>, mut socket: WebSocket) {
     loop {
         let text = tokio::select! {
-            balance = balances.recv() => balance.expect("no socket is behind").to_string(),
+            balance = balances.recv() => balance.expect("sockets never lag behind").to_string(),
             message = socket.recv() => match message {
                 Some(Ok(_)) => continue,
                 _ => return,
@@ -60,40 +60,48 @@ async fn relay(mut balances: broadcast::Receiver<u64>, mut socket: WebSocket) {
 }
 
 struct Round {
-    /// The growth of the servers' resident memory for each socket, after the messages.
+    /// Increase in server RSS per socket after all messages were sent, in KiB.
     kib: f64,
     p50_ms: f64,
     p99_ms: f64,
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    report.part("sockets", "WebSockets with a subscription, beside bare axum with a broadcast channel");
+    report.section("sockets", "WebSocket fan-out vs. plain axum with a broadcast channel");
     let mut rounds = [const { Vec::new() }; SERVERS.len()];
     for round in 0..plan.rounds {
         progress("sockets", round, plan.rounds);
-        for turn in turns(SERVERS.len(), round) {
+        for turn in rotation(SERVERS.len(), round) {
             rounds[turn].push(runtime(1).block_on(measure(SERVERS[turn].1)));
         }
     }
     let row = |((server, _), own): (&(&str, usize), &Vec<Round>)| {
         let p99 = |it: &Round| it.p99_ms;
-        let times =
-            [whole(middle(own, |it| it.p50_ms)), whole(middle(own, p99)), hundredths(ratio(own, &rounds[0], p99))];
-        [Cell::from(*server), tenths(middle(own, |it| it.kib))].into_iter().chain(times).collect()
+        let times = [
+            whole(median_of(own, |it| it.p50_ms)),
+            whole(median_of(own, p99)),
+            hundredths(ratio(own, &rounds[0], p99)),
+        ];
+        [Cell::from(*server), tenths(median_of(own, |it| it.kib))].into_iter().chain(times).collect()
     };
-    let columns = ["server", "KiB a socket", "p50 ms", "p99 ms", "p99, times axum"];
-    report.table("one message to 15,000 sockets", &columns, SERVERS.iter().zip(&rounds).map(row).collect());
+    let columns = ["server", "memory per socket (KiB)", "p50 (ms)", "p99 (ms)", "p99 vs. axum"];
+    report.table(
+        "Broadcasting one message to 15,000 sockets",
+        &columns,
+        SERVERS.iter().zip(&rounds).map(row).collect(),
+    );
 
     eprintln!("sockets: moves and crashes ...");
     let seen = runtime(2).block_on(live::through_faults(1_000, 100, 10));
-    let parts: [fn(&Sightings) -> u64; 4] =
+    let parts: [fn(&SocketStats) -> u64; 4] =
         [|it| it.balances, |it| it.told_gaps, |it| it.silent_gaps, |it| it.is_closed.into()];
     let sums = parts.map(|part| whole(seen.iter().map(part).sum::<u64>() as f64));
-    let columns = ["messages", "gaps that were told", "gaps that were not", "sockets closed"];
-    report.table("100 moves and 10 crashes of the entity behind 1,000 sockets", &columns, vec![sums.into()]);
+    let columns = ["messages", "reported gaps", "unreported gaps", "sockets closed"];
+    report.table("1,000 sockets following one entity through 100 moves and 10 crashes", &columns, vec![sums.into()]);
 }
 
-/// Starts bare axum, or this number of nodes. Returns each process with its address for clients.
+/// Starts the given number of nodes, or plain axum if `nodes` is zero. Returns each process with its client-facing
+/// address.
 fn start(nodes: usize) -> Vec<(Process, SocketAddr)> {
     let (first, addresses) = Process::serving(if nodes == 0 { "web axum" } else { "web node -" }, None);
     let others = (1..nodes).map(|_| Process::serving(&format!("web node {}", addresses[1]), None));
@@ -104,15 +112,16 @@ async fn measure(nodes: usize) -> Round {
     let servers = start(nodes);
     let send = async |cents: u64| {
         let mut client = Client::connect(servers[0].1, &format!("POST /send/all/{cents}"), "", "").await;
-        let began = Instant::now();
-        client.ask().await.expect("an answer");
-        began
+        let started_at = Instant::now();
+        client.ask().await.expect("call failed");
+        started_at
     };
-    // A node may have yet to follow the sender. It tells of a gap once it does.
+    // A node may not be following the sender yet. It reports a gap once it is, so keep sending until a message gets
+    // through.
     for (_, address) in &servers {
         let mut socket = live::connect(*address, "all").await;
         send(0).await;
-        while live::news(&mut socket).await == News::Gap {
+        while live::news(&mut socket).await == SocketEvent::Gap {
             send(0).await;
         }
     }
@@ -127,19 +136,21 @@ async fn measure(nodes: usize) -> Round {
         readers.spawn(async move {
             loop {
                 match live::news(&mut socket).await {
-                    News::Balance(1..) => arrivals.try_send(Instant::now()).expect("there is room for each socket"),
-                    News::Balance(0) | News::Gap => {}
-                    News::Closed => panic!("a server has closed a socket"),
+                    SocketEvent::Balance(1..) => {
+                        arrivals.try_send(Instant::now()).expect("the channel has capacity for every socket")
+                    }
+                    SocketEvent::Balance(0) | SocketEvent::Gap => {}
+                    SocketEvent::Closed => panic!("socket closed by the server"),
                 }
             }
         });
     }
     let mut messages = Vec::new();
     for cents in 1..=MESSAGES {
-        let began = send(cents).await;
+        let started_at = send(cents).await;
         let mut times = Vec::new();
         while times.len() < SOCKETS {
-            times.push((arrived.recv().await.expect("a reader") - began).as_secs_f64() * 1e3);
+            times.push((arrived.recv().await.expect("the channel is never closed") - started_at).as_secs_f64() * 1e3);
         }
         messages.push(times);
     }

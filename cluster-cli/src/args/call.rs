@@ -57,7 +57,7 @@ pub(crate) struct CallArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct TlsArgs {
-    /// Connect over TLS, like an https:// address does. Detected automatically for a node's ingress.
+    /// Connect over TLS, as with an https:// address. TLS is detected automatically for a node's ingress.
     #[arg(long)]
     pub(crate) tls: bool,
     /// Trust the CA certificates in this PEM file instead of the system roots. Implies --tls.

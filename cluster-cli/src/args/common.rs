@@ -15,8 +15,8 @@ pub(crate) struct NodeArgs {
     /// Context to use instead of the current one, or `none` to use no context (see `outpost context`).
     #[arg(long, env = "OUTPOST_CONTEXT", value_name = "NAME", global = true)]
     pub(crate) context: Option<String>,
-    /// Read the operator token from this file instead of the context's. The token is never sent to another machine in
-    /// plaintext.
+    /// Read the operator token from this file instead of using the context's token. The token is never sent to another
+    /// machine in plaintext.
     #[arg(long, env = "OUTPOST_TOKEN_FILE", value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
 }
@@ -91,12 +91,13 @@ pub(crate) enum DataOutput {
 
 /// Parses a duration of up to a year. The limit exists because a gRPC timeout has at most eight digits.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-    let wanted = humantime::parse_duration(text).map_err(|error| format!("{error}; write it like 500ms, 10s or 1m"))?;
-    if wanted < Duration::from_millis(1) || wanted > LONGEST {
-        return Err("must be from 1ms to 365d".to_owned());
+    const MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+    let parsed = humantime::parse_duration(text)
+        .map_err(|error| format!("{error}; expected a duration such as 500ms, 10s or 1m"))?;
+    if parsed < Duration::from_millis(1) || parsed > MAX {
+        return Err("must be between 1ms and 365d".to_owned());
     }
-    Ok(wanted)
+    Ok(parsed)
 }
 
 #[cfg(test)]
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_has_a_unit_and_a_bound() {
+    fn duration_requires_unit_and_valid_range() {
         assert_eq!(duration("1m 30s"), Ok(Duration::from_secs(90)));
         for bad in ["10", "0s", "1us", "1000y", ""] {
             assert!(duration(bad).is_err(), "{bad}");

@@ -53,7 +53,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct DeliveryListArgs {
-    /// List this module's reminders and jobs, and the failed events and one-way calls that it sent.
+    /// List this module's reminders and jobs, along with its outgoing events and one-way calls that have failed.
     pub(crate) module: Option<String>,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,

@@ -13,6 +13,9 @@ Examples:
   outpost dev --nodes 1 --set log.filter=debug -- --config shop.toml
   outpost dev --dir /tmp/a --base-port 8000 -- target/release/shop
 
+Nodes show your application's logs, but only Outpost's warnings and errors. To see more, set
+log.filter, such as with --set log.filter=info.
+
 While the cluster is running, type:
   r 2       Restart node-2 gracefully (or: restart node-2)
   k 2       Kill node-2 to simulate a crash; it stays down

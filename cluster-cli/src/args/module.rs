@@ -50,7 +50,7 @@ pub(crate) enum ModuleCommand {
     /// The module stays where it is until something else moves it.
     #[command(after_help = with_codes(UNPIN_EXAMPLES))]
     Unpin(UnpinArgs),
-    /// Split a module or a shard into shards, keeping its state, while it serves requests.
+    /// Split a module or shard into smaller shards. It keeps its state and continues to serve requests.
     ///
     /// A split can't be undone. After the first split, the cluster rejects program versions that don't support shards
     /// or lack this module's keys.
@@ -221,7 +221,7 @@ pub(crate) struct TopArgs {
 
 fn window(text: &str) -> Result<Duration, String> {
     let window = duration(text)?;
-    if (100..=5000).contains(&window.as_millis()) { Ok(window) } else { Err("must be from 100ms to 5s".to_owned()) }
+    if (100..=5000).contains(&window.as_millis()) { Ok(window) } else { Err("must be between 100ms and 5s".to_owned()) }
 }
 
 const SCALE_EXAMPLES: &str = "\

@@ -11,7 +11,7 @@ Examples:
   outpost move cart/17 --to node-2                         # Move one shard
   outpost move catalog --to node-2                         # Replicated: leaves all other nodes
   outpost move payment --to external --address https://pay.example
-  outpost move checkout --wait                             # Watch anyone's move in progress
+  outpost move checkout --wait                             # Watch the move in progress
   outpost move checkout --id 101 -o json                   # Watch only move 101
   outpost move checkout --abort --reason 'node-2 is slow'  # Keep the module where it is
   outpost move cart --to node-2 --discard-state            # Move without its in-memory state

@@ -1,4 +1,6 @@
-//! Makes the data of each page. Pure. The scripts only lay it out.
+//! Builds the JSON data for each dashboard page.
+//!
+//! These functions perform no I/O. The scripts in `assets/` only render their output.
 
 use std::time::Duration;
 
@@ -9,20 +11,21 @@ use crate::{
     text::time,
     traffic::{
         diagnosis::{explain, profiles},
-        rates::Rates,
+        rates::TrafficRates,
     },
 };
 
-/// The cluster at one moment.
+/// The state and traffic of the cluster at a point in time.
 #[derive(Debug, Default)]
-pub(super) struct Snapshot {
+pub(super) struct ClusterSnapshot {
     pub(super) cluster: Cluster,
-    pub(super) rates: Rates,
-    /// The time that the rates cover. The first snapshot has none: it covers the life of each node.
+    pub(super) rates: TrafficRates,
+    /// The period covered by `rates`. This is `None` for the first snapshot, whose rates cover each node's entire
+    /// uptime.
     pub(super) window: Option<Duration>,
 }
 
-impl Snapshot {
+impl ClusterSnapshot {
     fn head(&self) -> Value {
         let Cluster { application, seen_by, .. } = &self.cluster;
         json!({"application": application, "seen_by": seen_by, "window": self.window.map(|it| it.as_secs_f64())})
@@ -41,18 +44,20 @@ fn problems(module: &ClusterModule) -> Vec<&String> {
     module.problems.iter().chain(&module.runtime_problems).collect()
 }
 
-/// Describes the state that a module has lost within a day. That is history, and not a problem.
+/// Describes any state that the module lost in the last 24 hours.
+///
+/// Since the loss is in the past, the dashboard shows it as a note rather than a problem.
 fn loss(module: &ClusterModule) -> Option<String> {
     let lost = module.state_loss.as_ref()?;
     Some(format!("{}: {} ({})", module.name, lost.text, time(lost.at_ms)))
 }
 
-pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> Value {
+pub(super) fn cluster(snapshot @ ClusterSnapshot { cluster, rates, .. }: &ClusterSnapshot) -> Value {
     let profiles = profiles(rates);
     let slowest = profiles
         .iter()
-        .max_by(|a, b| a.1.inside().total_cmp(&b.1.inside()))
-        .filter(|(_, profile)| profile.inside() > 0.0);
+        .max_by(|a, b| a.1.attributable_time().total_cmp(&b.1.attributable_time()))
+        .filter(|(_, profile)| profile.attributable_time() > 0.0);
     let nodes = cluster.nodes.iter().filter(|it| it.state != "left" && !cluster.crashed.contains(&it.name)).map(|it| {
         json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version,
             "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name)})
@@ -70,14 +75,15 @@ pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> 
     })
 }
 
-pub(super) fn graph(snapshot: &Snapshot, program: &DescribeResponse) -> Value {
+pub(super) fn graph(snapshot: &ClusterSnapshot, program: &DescribeResponse) -> Value {
     let hosts: Value = snapshot.cluster.modules.iter().map(|it| (&*it.name, hosts(it))).collect();
     json!({"head": snapshot.head(), "graph": snapshot.rates.graph(program), "hosts": hosts})
 }
 
-pub(super) fn module(snapshot @ Snapshot { rates, .. }: &Snapshot, explained: &ExplainResponse) -> Value {
+pub(super) fn module(snapshot @ ClusterSnapshot { rates, .. }: &ClusterSnapshot, explained: &ExplainResponse) -> Value {
     let Some(module @ ClusterModule { name, .. }) = &explained.module else { return Value::Null };
-    let calls = rates.by(|it| (it.module == *name || it.from == *name).then_some((&it.module, &it.method, &it.from)));
+    let calls =
+        rates.group_by(|it| (it.module == *name || it.from == *name).then_some((&it.module, &it.method, &it.from)));
     let calls = calls.into_iter().map(|((to, method, from), sum)| {
         let traced = rates.flows.iter().find(|it| it.method == *method && it.from == *from && !it.trace_id.is_empty());
         json!({"from": from, "to": to, "method": method, "measured": sum.measured(), "errors": sum.errors(), "trace": traced.map(|it| &it.trace_id)})
@@ -97,17 +103,19 @@ pub(super) fn module(snapshot @ Snapshot { rates, .. }: &Snapshot, explained: &E
     })
 }
 
-/// Says what a move would do. The cluster checks the move again when it is asked for.
+/// Previews a move of the module to `node`.
+///
+/// The preview is only advisory, as the cluster validates the move again when it is requested.
 pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
     let Some(module @ ClusterModule { name, .. }) = &explained.module else { return Value::Null };
     let from: Vec<&String> = module.hosts.iter().map(|host| &host.node).filter(|host| *host != node).collect();
     let refusal = match (&module.pin, explained.nodes.iter().find(|it| it.node == node && !it.eligible)) {
         (Some(pin), _) => {
-            Some(format!("{name} is pinned to {} ({}). Use `outpost module unpin {name}` first.", pin.node, pin.reason))
+            Some(format!("{name} is pinned to {} ({}). Run `outpost module unpin {name}` first.", pin.node, pin.reason))
         }
-        (_, Some(verdict)) => Some(format!("{node} can't host {name}: {}", verdict.reason)),
+        (_, Some(verdict)) => Some(format!("{node} cannot host {name}: {}", verdict.reason)),
         _ if module.state_class == "fixed" => {
-            Some(format!("The state of {name} would be lost. Use `outpost move --discard-state`."))
+            Some(format!("Moving {name} would lose its state. Use `outpost move --discard-state` to move it anyway."))
         }
         _ => None,
     };
@@ -115,11 +123,11 @@ pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
         "from": from,
         "refusal": refusal,
         "state": match &*module.state_class {
-            "none" => "The module has no state. Calls under way finish where they are.",
-            "durable" => "The state stays in its store. Callers wait for a moment.",
-            _ => "The state moves with the module. Callers wait for a moment.",
+            "none" => "The module is stateless. In-flight calls will complete on the current node.",
+            "durable" => "The module's state remains in the store. Calls will be paused briefly.",
+            _ => "The module's state will be transferred. Calls will be paused briefly.",
         },
-        // Each shard has an index of its own.
+        // Each shard has its own index, so there is no single index to check for a sharded module.
         "check_index": module.shards.is_empty().then_some(module.index),
     })
 }
@@ -132,12 +140,14 @@ mod tests {
 
     #[test]
     fn lost_state_is_a_note_and_not_a_problem() {
-        let lost = StateLoss { at_ms: 1_700_000_000_000, text: "its memory is lost".to_owned() };
+        let lost = StateLoss { at_ms: 1_700_000_000_000, text: "in-memory state was lost".to_owned() };
         let module = ClusterModule { name: "presence".to_owned(), state_loss: Some(lost), ..ClusterModule::default() };
-        let snapshot =
-            Snapshot { cluster: Cluster { modules: vec![module], ..Cluster::default() }, ..Snapshot::default() };
+        let snapshot = ClusterSnapshot {
+            cluster: Cluster { modules: vec![module], ..Cluster::default() },
+            ..ClusterSnapshot::default()
+        };
         let page = cluster(&snapshot);
         assert_eq!(page["modules"][0]["problems"], json!([]));
-        assert_eq!(page["notes"], json!(["presence: its memory is lost (2023-11-14T22:13:20Z)"]));
+        assert_eq!(page["notes"], json!(["presence: in-memory state was lost (2023-11-14T22:13:20Z)"]));
     }
 }

@@ -1,4 +1,4 @@
-//! Lists the single deliveries of one module.
+//! Lists the individual deliveries of a module.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use outpost_proto::{
 };
 use serde_json::json;
 
-use super::{Selection, require_complete};
+use super::{DeliverySelection, require_complete};
 use crate::{
     admin::Admin,
     args::{common::DataOutput, delivery::DeliveryListArgs},
@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) async fn run(module: &str, args: &DeliveryListArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
-    let selection = Selection::resolve(&admin, &admin.cluster().await?, module, &args.filter).await?;
+    let selection = DeliverySelection::resolve(&admin, &admin.cluster().await?, module, &args.filter).await?;
     let mut listed = DeliveriesResponse::default();
     for module in selection.modules {
         let request = DeliveriesRequest {
@@ -28,35 +28,38 @@ pub(super) async fn run(module: &str, args: &DeliveryListArgs, out: &mut Output)
             only_dead_letters: args.dead_letters,
             limit: args.list.limit.into(),
         };
-        let response = admin.ask("the request for deliveries", admin.client().deliveries(request)).await?;
+        let response = admin.ask("the delivery list request", admin.client().deliveries(request)).await?;
         listed.deliveries.extend(response.deliveries);
         listed.total += response.total;
         listed.problems.extend(response.problems);
     }
+    // The limit was applied to each module separately, so apply it again to the merged list.
     listed.deliveries.sort_by_key(|delivery| delivery.due_ms);
     listed.deliveries.truncate(args.list.limit.into());
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(listed)).await?,
-        DataOutput::Table => out.print_told(&text(module, &listed, args.dead_letters)).await?,
+        DataOutput::Table => out.print_untrusted(&text(module, &listed, args.dead_letters)).await?,
     }
     require_complete("the list may be incomplete", &listed.problems)
 }
 
 fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> String {
     if listed.total == 0 {
-        let what = if only_dead_letters { "dead letter" } else { "reminder, job or failed call" };
-        let hint =
-            "`outpost delivery list` counts all calls by their sender, including those that have not reached a method";
-        return format!("found no {what} that {module} has sent; {hint}\n");
+        let what = if only_dead_letters { "dead letters" } else { "reminders, jobs or failed calls" };
+        let hint = "run `outpost delivery list` to count all pending calls by sender, including calls that have not reached \
+             a method yet";
+        return format!("no {what} found for {module}; {hint}\n");
     }
-    let heads = ["DUE", "KIND", "KEY", "NAME", "METHOD", "EVERY", "ATTEMPTS", "ERROR"];
-    let mut text = table(heads, listed.deliveries.iter().map(row));
+    let headers = ["DUE", "KIND", "KEY", "NAME", "METHOD", "SCHEDULE", "ATTEMPTS", "ERROR"];
+    let mut text = table(headers, listed.deliveries.iter().map(row));
     let more = listed.total.saturating_sub(listed.deliveries.len() as u64);
     if more > 0 {
-        text += &format!("and {more} more; see --limit and --key\n");
+        text += &format!("{more} more not shown; raise --limit or filter with --key\n");
     }
     if listed.deliveries.iter().any(|delivery| delivery.is_dead_letter) {
-        text += &format!("a dead letter waits for `outpost delivery retry {module}` or `discard`\n");
+        text += &format!(
+            "to resolve dead letters, run `outpost delivery retry {module}` or `outpost delivery discard {module}`\n"
+        );
     }
     text
 }
@@ -67,9 +70,9 @@ fn row(delivery: &Delivery) -> [String; 8] {
     } else {
         humantime::format_duration(Duration::from_millis(delivery.every_ms)).to_string()
     };
-    // The name of a call is its idempotency key, which `--name` does not select by.
+    // A call's name is its idempotency key. We hide it because `--name` matches calls by method instead.
     let name = if delivery.kind == DeliveryKind::Call.as_str() { "" } else { delivery.name.as_str() };
-    let dead = if delivery.is_dead_letter { ", dead" } else { "" };
+    let dead = if delivery.is_dead_letter { " (dead letter)" } else { "" };
     [
         time(delivery.due_ms),
         delivery.kind.clone(),

@@ -1,4 +1,4 @@
-//! Adds up the backlogs of all nodes.
+//! Aggregates the delivery backlogs of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +19,12 @@ use crate::{
     text::{dash, table},
 };
 
-/// The deliveries of a cluster.
+/// A cluster-wide summary of delivery backlogs and event subscriptions.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Summary {
+pub(crate) struct DeliverySummary {
     pub(crate) backlogs: Vec<ModuleBacklog>,
-    subscribers: Vec<Subscription>,
-    /// The nodes and modules whose backlogs are unknown.
+    subscribers: Vec<EventSubscription>,
+    /// Descriptions of the nodes and modules whose backlogs could not be determined.
     pub(crate) problems: Vec<String>,
 }
 
@@ -36,24 +36,24 @@ pub(crate) struct ModuleBacklog {
 }
 
 #[derive(Debug, Serialize)]
-struct Subscription {
+struct EventSubscription {
     event: String,
-    /// The module that delivers the event.
+    /// Name of the module that delivers the event.
     from: String,
     to: String,
     method: String,
 }
 
 pub(super) async fn run(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
-    let summary = Summary::fetch(&Admin::connect(&args.node).await?).await?;
+    let summary = DeliverySummary::fetch(&Admin::connect(&args.node).await?).await?;
     match args.output {
         DataOutput::Json => out.print_json(&json!(summary)).await?,
-        DataOutput::Table => out.print_told(&summary.text()).await?,
+        DataOutput::Table => out.print_untrusted(&summary.text()).await?,
     }
-    require_complete("more deliveries may be waiting", &summary.problems)
+    require_complete("the summary may be incomplete", &summary.problems)
 }
 
-impl Summary {
+impl DeliverySummary {
     pub(crate) async fn fetch(admin: &Admin) -> Result<Self, CliError> {
         let before = admin.cluster().await?;
         let mut summary = Self { subscribers: subscriptions(admin.describe().await?), ..Self::default() };
@@ -66,8 +66,8 @@ impl Summary {
                 parts.entry(module.name).or_default().extend(module.backlogs);
             }
         }
-        // A subscriber has a row even before its first event.
-        for Subscription { from, to, .. } in &summary.subscribers {
+        // Add an empty backlog for each subscriber so that it is listed even before its first event.
+        for EventSubscription { from, to, .. } in &summary.subscribers {
             let idle =
                 Backlog { kind: DeliveryKind::Call.as_str().to_owned(), target: to.clone(), ..Backlog::default() };
             parts.entry(from.clone()).or_default().push(idle);
@@ -77,7 +77,8 @@ impl Summary {
                 summary.backlogs.push(ModuleBacklog { module: module.clone(), backlog });
             }
         }
-        // Only an owner that serves has counted its backlog.
+        // A backlog is only counted by an owner that is serving, so a durable module that was not serving before or
+        // after the request may have been missed.
         let after = admin.cluster().await?;
         let modules = before.modules.iter().chain(&after.modules);
         summary.problems.extend(unserved(modules.filter(|module| module.state_class == "durable")));
@@ -86,17 +87,17 @@ impl Summary {
 
     fn text(&self) -> String {
         if self.backlogs.is_empty() {
-            return "found no subscriber, one-way call, due reminder or job\n".to_owned();
+            return "no subscribers, one-way calls, due reminders or jobs found\n".to_owned();
         }
-        let heads = ["MODULE", "KIND", "TARGET", "WAITING", "DEAD", "LAG", "ERROR"];
-        let mut text = table(heads, self.backlogs.iter().map(ModuleBacklog::row));
+        let headers = ["MODULE", "KIND", "TARGET", "PENDING", "DEAD-LETTERS", "LAG", "ERROR"];
+        let mut text = table(headers, self.backlogs.iter().map(ModuleBacklog::row));
         let rows = self.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
         for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
-            text += &format!("there are dead letters; see `outpost delivery list {module} --dead-letters`\n");
+            text += &format!("{module} has dead letters; see `outpost delivery list {module} --dead-letters`\n");
         }
         if !self.subscribers.is_empty() {
             text.push('\n');
-            text += &table(["EVENT", "FROM", "TO", "METHOD"], self.subscribers.iter().map(Subscription::row));
+            text += &table(["EVENT", "FROM", "TO", "METHOD"], self.subscribers.iter().map(EventSubscription::row));
         }
         text
     }
@@ -117,18 +118,18 @@ impl ModuleBacklog {
     }
 }
 
-impl Subscription {
+impl EventSubscription {
     fn row(&self) -> [String; 4] {
         [self.event.clone(), self.from.clone(), self.to.clone(), self.method.trim_start_matches('/').to_owned()]
     }
 }
 
-fn subscriptions(program: DescribeResponse) -> Vec<Subscription> {
+fn subscriptions(program: DescribeResponse) -> Vec<EventSubscription> {
     let mut all = Vec::new();
     for module in program.modules {
         let from = if module.dispatcher.is_empty() { module.name } else { module.dispatcher };
         for subscriber in module.subscribers {
-            all.push(Subscription {
+            all.push(EventSubscription {
                 event: subscriber.event,
                 from: from.clone(),
                 to: subscriber.module,
@@ -139,7 +140,7 @@ fn subscriptions(program: DescribeResponse) -> Vec<Subscription> {
     all
 }
 
-/// Describes those of the modules that have shards without a serving owner.
+/// Returns a problem description for each module that has shards without a serving owner.
 pub(super) fn unserved<'a>(modules: impl Iterator<Item = &'a ClusterModule>) -> BTreeSet<String> {
     modules
         .filter(|module| !matches!(module.state.as_str(), "serving" | "impaired"))

@@ -1,4 +1,5 @@
-//! Passes connections on to the nodes in turn, as a Service of Kubernetes does. So one address outlasts each restart.
+//! A round-robin TCP load balancer that gives the cluster a stable address across node restarts, much like a Kubernetes
+//! Service.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -10,35 +11,38 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The time that a connection waits for a node.
-const WAIT: Duration = Duration::from_secs(60);
-/// The pause after all nodes have refused a connection, and after the listener has failed to accept one.
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long a client connection waits for a backend to become available.
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Delay before retrying when `accept` fails or no backend is reachable.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The addresses that may get a connection now.
+/// Addresses of the nodes that are currently accepting connections.
 pub(super) type Backends = watch::Receiver<Vec<SocketAddr>>;
 
-/// Serves until the future is dropped.
+/// Accepts and proxies connections until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, backends: Backends) {
     let mut connections = JoinSet::new();
     for turn in 0.. {
         match listener.accept().await {
             Ok((client, _)) => drop(connections.spawn(relay(client, turn, backends.clone()))),
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(RETRY_DELAY).await,
         }
+        // Reap finished connections so that the set doesn't grow without bound.
         while connections.try_join_next().is_some() {}
     }
 }
 
 async fn relay(mut client: TcpStream, turn: usize, backends: Backends) -> io::Result<()> {
-    let mut node = timeout(WAIT, connect(turn, backends)).await?;
+    let mut node = timeout(BACKEND_TIMEOUT, connect(turn, backends)).await?;
     client.set_nodelay(true)?;
     node.set_nodelay(true)?;
     copy_bidirectional(&mut client, &mut node).await.map(drop)
 }
 
+/// Connects to the first reachable backend in round-robin order, retrying until one is available.
 async fn connect(turn: usize, backends: Backends) -> TcpStream {
     loop {
+        // Clone the list so that the channel's lock is not held across an await.
         let mut addresses = backends.borrow().clone();
         let first = turn.checked_rem(addresses.len()).unwrap_or_default();
         addresses.rotate_left(first);
@@ -47,7 +51,7 @@ async fn connect(turn: usize, backends: Backends) -> TcpStream {
                 return node;
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -58,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn connection_waits_for_a_node_and_passes_over_one_that_is_down() {
+    async fn connection_waits_for_backend_and_skips_unreachable_ones() {
         let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(front.local_addr().unwrap()).await.unwrap();
@@ -66,12 +70,12 @@ mod tests {
         let (nodes, backends) = watch::channel(Vec::new());
         let mut tasks = JoinSet::new();
         tasks.spawn(serve(front, backends));
-        // The relay has taken its copy of the receiver.
+        // Wait until the connection has been accepted, at which point its relay holds a clone of the receiver.
         while nodes.receiver_count() < 2 {
             tokio::task::yield_now().await;
         }
         nodes.send_replace(vec!["127.0.0.1:1".parse().unwrap(), node.local_addr().unwrap()]);
-        let (mut accepted, _) = timeout(WAIT, node.accept()).await.unwrap().unwrap();
+        let (mut accepted, _) = timeout(BACKEND_TIMEOUT, node.accept()).await.unwrap().unwrap();
         assert_eq!(accepted.read_u8().await.unwrap(), 7);
     }
 }

@@ -1,7 +1,7 @@
-//! Provides the program that nodes run: once, or after each change of its sources.
+//! Builds the program, and rebuilds it on every source change in watch mode.
 //!
-//! The builder compares the times and sizes of files. Unlike notifications, that loses no change, and works on any file
-//! system.
+//! Changes are detected by polling file modification times and sizes. Unlike file system notifications, polling cannot
+//! drop events and works on every file system.
 
 use std::{
     collections::BTreeMap,
@@ -18,51 +18,53 @@ use super::{
     project::{self, Project},
     work_dir,
 };
-use crate::error::dev::BadDev;
+use crate::error::dev::DevError;
 
-/// The time between two looks at the files.
-const PAUSE: Duration = Duration::from_millis(150);
+/// Interval between polls for file changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
+/// Where the program comes from.
 #[derive(Debug)]
-pub(super) enum Source {
+pub(super) enum ProgramSource {
     Project(Project),
-    /// A program that somebody else builds.
+    /// A prebuilt binary.
     Program(PathBuf),
 }
 
-/// A program that nodes can run.
+/// A binary that is ready to run.
 #[derive(Debug)]
 pub(super) struct Build {
-    /// The place where it was built.
+    /// Path of the original binary.
     pub(super) origin: PathBuf,
-    /// The folder with a copy, since the next build replaces the original.
+    /// Directory containing a private copy of the binary. In watch mode the next build overwrites the original, which
+    /// may still be needed for a rollback.
     copy: Option<TempDir>,
 }
 
 #[derive(Debug)]
 pub(super) enum BuildEvent {
-    /// A file has changed, and a build begins.
+    /// A watched file changed, and a rebuild is about to start.
     Changed(PathBuf),
     Built(Build),
-    /// The build has left the program as it was.
+    /// The build succeeded without changing the binary.
     Unchanged,
-    Failed(BadDev),
+    Failed(DevError),
 }
 
-/// The time of a file's last change, and its size.
+/// A file's modification time and size.
 type Stamp = (SystemTime, u64);
 
 #[derive(Debug)]
 pub(super) struct Builder {
-    source: Source,
-    /// The folder for copies, if the builder watches.
+    source: ProgramSource,
+    /// Directory to copy binaries into. Only set in watch mode.
     copies: Option<PathBuf>,
     is_due: bool,
-    /// The files that the last good build has read.
+    /// Input files of the last successful build.
     inputs: Vec<PathBuf>,
-    /// The files as they were when the last build began.
+    /// Snapshot of the watched files, taken when the last build started.
     seen: BTreeMap<PathBuf, Stamp>,
-    /// The program of the last good build.
+    /// Stamp of the binary produced by the last successful build.
     built: Option<Stamp>,
 }
 
@@ -76,8 +78,8 @@ impl Build {
 }
 
 impl Builder {
-    /// Returns the events of all builds. Without a folder for copies, there is only one build.
-    pub(super) fn events(source: Source, copies: Option<PathBuf>) -> impl Stream<Item = BuildEvent> {
+    /// Returns a stream of build events. If `copies` is `None`, the stream ends after the first build.
+    pub(super) fn events(source: ProgramSource, copies: Option<PathBuf>) -> impl Stream<Item = BuildEvent> {
         let builder = Self { source, copies, is_due: true, inputs: Vec::new(), seen: BTreeMap::new(), built: None };
         stream::unfold(builder, |mut builder| async { Some((builder.next().await?, builder)) })
     }
@@ -86,17 +88,20 @@ impl Builder {
         if std::mem::take(&mut self.is_due) {
             return Some(self.build().await.unwrap_or_else(BuildEvent::Failed));
         }
+        // Outside of watch mode, the stream ends after the first build.
         self.copies.as_ref()?;
         let changed = self.change().await;
         self.is_due = true;
         Some(BuildEvent::Changed(changed))
     }
 
-    /// Waits until the files differ from those of the last build, and are at rest. Returns one that differs.
+    /// Waits for a watched file to change, and returns its path.
+    ///
+    /// Changes are debounced until two consecutive polls agree, so that saving several files triggers a single build.
     async fn change(&self) -> PathBuf {
         let mut before = self.stamps();
         loop {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             let now = self.stamps();
             let changed = now.keys().chain(self.seen.keys()).find(|file| now.get(*file) != self.seen.get(*file));
             if let Some(file) = changed.filter(|_| now == before) {
@@ -106,13 +111,15 @@ impl Builder {
         }
     }
 
-    async fn build(&mut self) -> Result<BuildEvent, BadDev> {
+    async fn build(&mut self) -> Result<BuildEvent, DevError> {
+        // Take the snapshot first, so that an edit made during the build triggers another one.
         self.seen = self.stamps();
         let origin = match &self.source {
-            Source::Program(program) => program.clone(),
-            Source::Project(project) => {
-                let program = project.build().await?;
-                self.learn(project::inputs(&program));
+            ProgramSource::Program(program) => program.clone(),
+            ProgramSource::Project(project) => {
+                // Show cargo's progress for the initial build, which is slow, but keep rebuilds quiet.
+                let program = project.build(self.built.is_some()).await?;
+                self.record_inputs(project::inputs(&program));
                 program
             }
         };
@@ -121,7 +128,7 @@ impl Builder {
         if built.is_some() && built == self.built {
             return Ok(BuildEvent::Unchanged);
         }
-        let failed = |error| BadDev::Copy { path: origin.clone(), error };
+        let failed = |error| DevError::Copy { path: origin.clone(), error };
         let copy = TempDir::with_prefix_in(work_dir::BUILD, copies).map_err(failed)?;
         let build = Build { origin: origin.clone(), copy: Some(copy) };
         fs::copy(&origin, build.path()).map_err(failed)?;
@@ -129,8 +136,9 @@ impl Builder {
         Ok(BuildEvent::Built(build))
     }
 
-    /// Takes the inputs of a build. One that is new to the list has not changed for that reason.
-    fn learn(&mut self, inputs: Vec<PathBuf>) {
+    /// Records the input files of a build. Newly discovered files are added to the snapshot so that they don't appear
+    /// as changes.
+    fn record_inputs(&mut self, inputs: Vec<PathBuf>) {
         for file in &inputs {
             if let Some(stamp) = stamp(file) {
                 self.seen.entry(file.clone()).or_insert(stamp);
@@ -141,8 +149,8 @@ impl Builder {
 
     fn stamps(&self) -> BTreeMap<PathBuf, Stamp> {
         let files: Vec<PathBuf> = match &self.source {
-            Source::Project(project) => project.sources().chain(self.inputs.iter().cloned()).collect(),
-            Source::Program(program) => vec![program.clone()],
+            ProgramSource::Project(project) => project.sources().chain(self.inputs.iter().cloned()).collect(),
+            ProgramSource::Program(program) => vec![program.clone()],
         };
         files.into_iter().filter_map(|file| stamp(&file).map(|stamp| (file, stamp))).collect()
     }

@@ -1,4 +1,4 @@
-//! Runs one node as a child process.
+//! Runs a node as a child process.
 
 use std::{
     ffi::OsString,
@@ -19,26 +19,31 @@ use tokio::{
     time,
 };
 
-use super::{fleet::Stop, lines::Lines};
+use super::{
+    fleet::{CLEAN_EXIT, Stop},
+    lines::LineBuffer,
+};
 
-/// The time limit for reading the output of a node that has ended. A process that the node started may hold the pipe
-/// open.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// How long to keep reading output after a node exits. A timeout is needed because a process spawned by the node may
+/// keep the pipe open.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Everything needed to spawn a node.
 #[derive(Debug)]
-pub(super) struct Program {
+pub(super) struct SpawnConfig {
     pub(super) path: PathBuf,
     pub(super) arguments: Vec<OsString>,
-    /// Whether the node colours its log although it writes to a pipe.
-    pub(super) colours: bool,
-    /// The lock of the cluster's folder, an empty file. The node holds it as its stdin, also if this tool is killed.
+    /// Whether to force colored logs even though the node writes to a pipe.
+    pub(super) colors: bool,
+    /// Handle to the working directory's (empty) lock file. It is passed to the node as stdin, so that the directory
+    /// stays locked for as long as the node runs, even if the CLI is killed.
     pub(super) lock: File,
 }
 
 #[derive(Debug)]
 pub(super) enum ChildEvent {
     Line { node: usize, line: String },
-    Exited { node: usize, how: String },
+    Exited { node: usize, exit_reason: String },
 }
 
 /// A handle to a running node.
@@ -48,57 +53,58 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts a node, with a task that owns it. The node is killed when the task is dropped.
+    /// Spawns a node, along with a task in `tasks` that supervises it. Dropping the task kills the process.
     pub(super) fn start(
-        program: &Program,
+        program: &SpawnConfig,
         node: usize,
-        news: mpsc::Sender<ChildEvent>,
+        child_events: mpsc::Sender<ChildEvent>,
         tasks: &mut JoinSet<()>,
     ) -> io::Result<Self> {
         let mut command = Command::new(&program.path);
         command.args(&program.arguments).stdin(program.lock.try_clone()?).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // These variables are for the operator's tool. An application would take them for settings.
+        // These variables configure the CLI and shouldn't be mistaken for node settings.
         for name in ["OUTPOST_NODE", "OUTPOST_CONTEXT", "OUTPOST_CONTEXTS", "OUTPOST_TOKEN_FILE"] {
             command.env_remove(name);
         }
-        if program.colours {
+        if program.colors {
             command.env("CLICOLOR_FORCE", "1");
         }
-        // Each node has a process group of its own, so that Ctrl-C reaches the nodes once, and only through this tool.
+        // Put each node in its own process group, so that it doesn't receive Ctrl-C from the terminal in addition to
+        // the signal that we send.
         command.process_group(0).kill_on_drop(true);
         let child = command.spawn()?;
-        // The queue is long enough: if it is full, the signal is already in it.
+        // A small buffer is enough. If it is full, the node already has signals pending.
         let (signals, received) = mpsc::channel(8);
-        tasks.spawn(own(child, node, received, news));
+        tasks.spawn(supervise(child, node, received, child_events));
         Ok(Self { signals })
     }
 
     pub(super) fn signal(&self, stop: Stop) {
         let signal = match stop {
-            Stop::Orderly => Signal::TERM,
-            Stop::AtOnce => Signal::KILL,
+            Stop::Graceful => Signal::TERM,
+            Stop::Force => Signal::KILL,
         };
         let _ = self.signals.try_send(signal);
     }
 }
 
-/// Forwards the node's output, and then reports how the node ended.
-async fn own(
+/// Forwards the node's output and relays signals to the node until it exits, then reports the exit status.
+async fn supervise(
     mut child: process::Child,
     node: usize,
     mut signals: mpsc::Receiver<Signal>,
-    news: mpsc::Sender<ChildEvent>,
+    child_events: mpsc::Sender<ChildEvent>,
 ) {
     let outputs = (child.stdout.take(), child.stderr.take());
     let (Some(stdout), Some(stderr)) = outputs else { return };
-    let read = async { tokio::join!(forward(stdout, node, &news), forward(stderr, node, &news)) };
+    let read = async { tokio::join!(forward(stdout, node, &child_events), forward(stderr, node, &child_events)) };
     let mut read = std::pin::pin!(read);
     let mut reading = true;
     let status = loop {
         tokio::select! {
             status = child.wait() => break status,
             Some(signal) = signals.recv() => {
-                // The process has not been reaped, so the id still belongs to the node.
+                // The child hasn't been reaped yet, so its PID cannot have been reused.
                 let group = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
                 if let Some(group) = group {
                     let _ = kill_process_group(group, signal);
@@ -107,28 +113,30 @@ async fn own(
             _ = &mut read, if reading => reading = false,
         }
     };
+    // Forward any remaining output before reporting the exit, since it may contain a requested override.
     if reading {
-        let _ = time::timeout(LAST_WORDS, read).await;
+        let _ = time::timeout(DRAIN_TIMEOUT, read).await;
     }
-    let how = status.map_or_else(|error| format!("lost: {error}"), how);
-    let _ = news.send(ChildEvent::Exited { node, how }).await;
+    let exit_reason = status.map_or_else(|error| format!("failed to wait for process: {error}"), exit_reason);
+    let _ = child_events.send(ChildEvent::Exited { node, exit_reason }).await;
 }
 
-async fn forward(mut output: impl AsyncRead + Unpin, node: usize, news: &mpsc::Sender<ChildEvent>) {
+async fn forward(mut output: impl AsyncRead + Unpin, node: usize, child_events: &mpsc::Sender<ChildEvent>) {
     let mut buffer = vec![0; 16 * 1024];
-    let mut lines = Lines::default();
+    let mut lines = LineBuffer::default();
     while let Ok(read @ 1..) = output.read(&mut buffer).await {
         for line in lines.push(&buffer[..read]) {
-            let _ = news.send(ChildEvent::Line { node, line }).await;
+            let _ = child_events.send(ChildEvent::Line { node, line }).await;
         }
     }
     if let Some(line) = lines.finish() {
-        let _ = news.send(ChildEvent::Line { node, line }).await;
+        let _ = child_events.send(ChildEvent::Line { node, line }).await;
     }
 }
 
-fn how(status: ExitStatus) -> String {
+fn exit_reason(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
+        (Some(0), _) => CLEAN_EXIT.to_owned(),
         (Some(code), _) => format!("exit code {code}"),
         (None, Some(9)) => "killed".to_owned(),
         (None, Some(signal)) => format!("signal {signal}"),

@@ -1,12 +1,12 @@
-//! Parses the commands that users type while the nodes run.
+//! Parser for the interactive commands of `outpost dev`.
 
-/// The commands, on one line.
+/// One-line summary of the available commands.
 pub(super) const HELP: &str =
-    "r 2 restarts node-2, k 2 kills it, stop 2 stops it, s 2 starts it; add adds a node; q or Ctrl-C stops all";
+    "r N (restart node N), k N (kill), stop N, s N (start), add (add a node), q or Ctrl-C (quit)";
 
+/// An interactive command. Nodes are identified by their zero-based index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Command {
-    /// Restarts a node. This command and the next ones name a node by its index.
+pub(super) enum ConsoleCommand {
     Restart(usize),
     Kill(usize),
     Stop(usize),
@@ -16,37 +16,37 @@ pub(super) enum Command {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadCommand {
-    #[error("`{0}` is not a command: {HELP}")]
+pub(super) enum ParseCommandError {
+    #[error("unknown command `{0}`; available commands: {HELP}")]
     Unknown(String),
-    #[error("which node? write `{0} 2` or `{0} node-2`")]
-    NoNode(String),
-    #[error("`{0}` is not a node; write 2 or node-2")]
-    NotANode(String),
+    #[error("missing node argument; try `{0} 2` or `{0} node-2`")]
+    MissingNode(String),
+    #[error("invalid node `{0}`: expected a number or name, such as 2 or node-2")]
+    InvalidNode(String),
 }
 
-/// Parses a line. Returns `None` for an empty line.
-pub(super) fn parse(line: &str) -> Result<Option<Command>, BadCommand> {
+/// Parses a line of input, returning `None` if it is blank.
+pub(super) fn parse(line: &str) -> Result<Option<ConsoleCommand>, ParseCommandError> {
     let mut words = line.split_whitespace();
     let Some(verb) = words.next() else { return Ok(None) };
     let node = words.next();
     let rest = words.next();
-    let of_node: fn(usize) -> Command = match (verb, node) {
-        ("add", None) => return Ok(Some(Command::Add)),
-        ("q" | "quit" | "exit", None) => return Ok(Some(Command::Quit)),
-        ("r" | "restart", _) => Command::Restart,
-        ("k" | "kill", _) => Command::Kill,
-        ("stop", _) => Command::Stop,
-        ("s" | "start", _) => Command::Start,
-        _ => return Err(BadCommand::Unknown(line.trim().to_owned())),
+    let for_node: fn(usize) -> ConsoleCommand = match (verb, node) {
+        ("add", None) => return Ok(Some(ConsoleCommand::Add)),
+        ("q" | "quit" | "exit", None) => return Ok(Some(ConsoleCommand::Quit)),
+        ("r" | "restart", _) => ConsoleCommand::Restart,
+        ("k" | "kill", _) => ConsoleCommand::Kill,
+        ("stop", _) => ConsoleCommand::Stop,
+        ("s" | "start", _) => ConsoleCommand::Start,
+        _ => return Err(ParseCommandError::Unknown(line.trim().to_owned())),
     };
-    let Some(node) = node else { return Err(BadCommand::NoNode(verb.to_owned())) };
+    let Some(node) = node else { return Err(ParseCommandError::MissingNode(verb.to_owned())) };
     if rest.is_some() {
-        return Err(BadCommand::Unknown(line.trim().to_owned()));
+        return Err(ParseCommandError::Unknown(line.trim().to_owned()));
     }
     match node.strip_prefix("node-").unwrap_or(node).parse::<usize>() {
-        Ok(number @ 1..) => Ok(Some(of_node(number - 1))),
-        _ => Err(BadCommand::NotANode(node.to_owned())),
+        Ok(number @ 1..) => Ok(Some(for_node(number - 1))),
+        _ => Err(ParseCommandError::InvalidNode(node.to_owned())),
     }
 }
 
@@ -55,15 +55,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_is_given_by_word_or_letter_and_node() {
+    fn parses_long_and_short_commands() {
         for (line, command) in [
-            ("r 2", Some(Command::Restart(1))),
-            (" restart  node-2 ", Some(Command::Restart(1))),
-            ("k 1", Some(Command::Kill(0))),
-            ("stop node-3", Some(Command::Stop(2))),
-            ("s 3", Some(Command::Start(2))),
-            ("add", Some(Command::Add)),
-            ("q", Some(Command::Quit)),
+            ("r 2", Some(ConsoleCommand::Restart(1))),
+            (" restart  node-2 ", Some(ConsoleCommand::Restart(1))),
+            ("k 1", Some(ConsoleCommand::Kill(0))),
+            ("stop node-3", Some(ConsoleCommand::Stop(2))),
+            ("s 3", Some(ConsoleCommand::Start(2))),
+            ("add", Some(ConsoleCommand::Add)),
+            ("q", Some(ConsoleCommand::Quit)),
             ("", None),
         ] {
             assert_eq!(parse(line), Ok(command), "{line}");
@@ -71,13 +71,13 @@ mod tests {
     }
 
     #[test]
-    fn invalid_command_error_names_the_fault() {
-        assert_eq!(parse("r"), Err(BadCommand::NoNode("r".to_owned())));
+    fn invalid_commands_are_rejected() {
+        assert_eq!(parse("r"), Err(ParseCommandError::MissingNode("r".to_owned())));
         for node in ["0", "node-0", "two", "-1"] {
-            assert_eq!(parse(&format!("k {node}")), Err(BadCommand::NotANode(node.to_owned())));
+            assert_eq!(parse(&format!("k {node}")), Err(ParseCommandError::InvalidNode(node.to_owned())));
         }
         for line in ["x", "r 1 2", "q 1", "add 1"] {
-            assert_eq!(parse(line), Err(BadCommand::Unknown(line.to_owned())));
+            assert_eq!(parse(line), Err(ParseCommandError::Unknown(line.to_owned())));
         }
     }
 }

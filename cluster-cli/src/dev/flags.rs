@@ -1,63 +1,71 @@
-//! Builds the command line of a node, from flags that every application has.
+//! Builds a node's command line, using only flags that every Outpost application supports.
 
-use super::ports::Block;
+use super::ports::PortBlock;
 use crate::args::dev::Setting;
 
-/// The number of nodes that begin a cluster together. Three nodes survive the loss of one.
-const FIRST_VOTERS: usize = 3;
+/// Number of initial voters. Three is the smallest number that tolerates the loss of a node.
+const INITIAL_VOTERS: usize = 3;
+
+/// Default `log.filter`, which shows the application's info logs but only Outpost's warnings and errors.
+///
+/// Targets are matched by prefix, so the trailing `::` avoids silencing an application named `outpost_demo`.
+const LOG_FILTER: &str = "info,outpost::=warn";
 
 #[derive(Debug)]
-pub(super) struct Flags<'a> {
-    /// The node's index.
+pub(super) struct NodeFlags<'a> {
+    /// Zero-based index of the node.
     pub(super) node: usize,
-    /// The ports of all nodes.
-    pub(super) ports: &'a [Block],
-    /// The folder of the cluster. Each node has a folder of its own in it.
+    /// Port blocks of all nodes.
+    pub(super) ports: &'a [PortBlock],
+    /// The cluster's working directory, which contains a subdirectory for each node.
     pub(super) dir: &'a str,
-    /// The number of nodes that a new cluster begins with. An existing cluster ignores it.
-    pub(super) begin_with: usize,
-    /// The folder with certificates and keys, if the cluster uses TLS.
+    /// Number of nodes to bootstrap a new cluster with. Has no effect on an existing cluster.
+    pub(super) initial_nodes: usize,
+    /// Directory containing the certificates and keys, if the cluster uses TLS.
     pub(super) trust: Option<&'a str>,
     pub(super) settings: &'a [Setting],
 }
 
-/// Returns the name of the cluster, which is part of each certificate.
+/// Returns the cluster name to put in certificates, honoring any `--set cluster.name=...` override.
 pub(super) fn cluster(settings: &[Setting]) -> String {
     let set = settings.iter().rev().filter_map(|Setting(setting)| setting.split_once('='));
     let name = set.filter(|(key, _)| key.trim() == "cluster.name").map(|(_, name)| name).next();
     name.map_or_else(|| "dev".to_owned(), |name| name.trim().trim_matches('"').to_owned())
 }
 
-/// Returns the name of a node: `node-1` for index 0.
+/// Returns the name of the node at the given index, such as `node-1` for index 0.
 pub(super) fn name(node: usize) -> String {
     format!("node-{}", node + 1)
 }
 
-/// Returns the folder of a node.
+/// Returns the path of a node's data directory.
 pub(super) fn data_dir(dir: &str, node: usize) -> String {
     format!("{dir}/{}", name(node))
 }
 
-impl Flags<'_> {
+impl NodeFlags<'_> {
     pub(super) fn arguments(&self) -> Vec<String> {
         let ports = self.ports[self.node];
         let others = self.ports.iter().enumerate().filter(|(index, _)| *index != self.node);
         let mut arguments = ["--listen", &ports.ingress().to_string(), "--admin-listen", &ports.admin().to_string()]
             .map(str::to_owned)
             .to_vec();
-        // All nodes must share one store. The project may name its own, in its file or in the environment.
+        // All nodes must share one store. These are passed with `--default` so that the project's configuration file,
+        // environment and flags take precedence.
         let store = quoted(&format!("sqlite:{}/store.db", self.dir));
         arguments.extend(["--default".to_owned(), format!("store.url={store}")]);
+        arguments.extend(["--default".to_owned(), format!("log.filter={}", quoted(LOG_FILTER))]);
         let mut set = |setting: String| arguments.extend(["--set".to_owned(), setting]);
         set(format!("cluster.listen={}", ports.cluster()));
         set(format!("health.listen={}", ports.health()));
-        // A build whose module fails must get ready, so that the failure is reported and the next build can replace it.
+        // Let a node become ready even if a module fails to start, so that we can report the failure and roll out the
+        // next build.
         set("health.check_modules=false".to_owned());
         set(format!("node.name={}", name(self.node)));
         set(format!("node.data_dir={}", quoted(&data_dir(self.dir, self.node))));
         set(format!("cluster.seeds={}", array(others.map(|(_, ports)| ports.cluster().to_string()))));
-        // Two voters must both be up, so two are worse than one.
-        let voters = if self.begin_with < FIRST_VOTERS { 1 } else { FIRST_VOTERS };
+        // With two voters, both have to be up, which is less available than a single voter.
+        let voters = if self.initial_nodes < INITIAL_VOTERS { 1 } else { INITIAL_VOTERS };
         set(format!("cluster.initial_voters={}", array((0..voters).map(name))));
         if let Some(trust) = self.trust {
             let name = name(self.node);
@@ -67,6 +75,7 @@ impl Flags<'_> {
             set(format!("trust.ca={}", quoted(&format!("{trust}/ca.pem"))));
             set(format!("trust.gossip_keys={}", quoted(&format!("{trust}/gossip.keys"))));
         }
+        // The user's settings go last so that they override ours.
         for Setting(setting) in self.settings {
             set(setting.clone());
         }
@@ -80,7 +89,7 @@ fn array(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.join(","))
 }
 
-/// Formats a TOML string. TOML accepts all of JSON's escapes.
+/// Formats `text` as a TOML string. JSON escape sequences are also valid in TOML.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -90,14 +99,14 @@ mod tests {
     use super::*;
     use crate::dev::ports::blocks;
 
-    fn arguments(node: usize, nodes: usize, begin_with: usize) -> Vec<String> {
-        let ports: Vec<Block> = blocks(7000).take(nodes).collect();
+    fn arguments(node: usize, nodes: usize, initial_nodes: usize) -> Vec<String> {
+        let ports: Vec<PortBlock> = blocks(7000).take(nodes).collect();
         let settings = [Setting("log.filter=debug".to_owned())];
-        Flags { node, ports: &ports, dir: "/d/a b", begin_with, trust: None, settings: &settings }.arguments()
+        NodeFlags { node, ports: &ports, dir: "/d/a b", initial_nodes, trust: None, settings: &settings }.arguments()
     }
 
     #[test]
-    fn node_flags_hold_its_ports_seeds_and_initial_voters() {
+    fn flags_include_ports_seeds_and_initial_voters() {
         assert_eq!(
             arguments(1, 3, 3),
             [
@@ -107,6 +116,8 @@ mod tests {
                 "127.0.0.1:7011",
                 "--default",
                 "store.url=\"sqlite:/d/a b/store.db\"",
+                "--default",
+                "log.filter=\"info,outpost::=warn\"",
                 "--set",
                 "cluster.listen=127.0.0.1:7012",
                 "--set",
@@ -128,11 +139,11 @@ mod tests {
     }
 
     #[test]
-    fn cluster_name_matches_its_certificates() {
+    fn cluster_name_matches_certificates() {
         let ports = [blocks(7000).next().unwrap()];
         let arguments = |settings: &[Setting]| {
             let trust = Some("/t");
-            Flags { node: 0, ports: &ports, dir: "/d", begin_with: 1, trust, settings }.arguments()
+            NodeFlags { node: 0, ports: &ports, dir: "/d", initial_nodes: 1, trust, settings }.arguments()
         };
         let plain = arguments(&[]);
         for setting in ["cluster.name=\"dev\"", "trust.certificate=\"/t/node-1.pem\"", "trust.ca=\"/t/ca.pem\""] {
@@ -143,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_of_one_or_two_begins_with_one_voter() {
+    fn small_cluster_starts_with_one_voter() {
         for nodes in [1, 2] {
             let one = "cluster.initial_voters=[\"node-1\"]".to_owned();
             assert!(arguments(0, nodes, nodes).contains(&one));

@@ -1,173 +1,185 @@
-//! Decides what to do with the nodes after each event: a pure state machine.
+//! A pure state machine that decides when to start, stop and restart the nodes of a local cluster.
 //!
-//! A new build is rolled out: one node stops, starts with that build, and is ready before the next one stops. If a node
-//! fails with it, or can't start a module, all go back to the last build that has served.
+//! New builds are deployed with a rolling restart: each node must be ready on the new build before the next one is
+//! stopped. If a node exits, times out or fails to start a module, all nodes are rolled back to the last good build.
+//!
+//! A successful rolling restart only reports its start and end. Individual nodes are mentioned when they are affected
+//! by a command or when something goes wrong.
 
-use super::{command::Command, flags::name};
+use super::{command::ConsoleCommand, flags::name};
 use crate::{exit, text::count};
 
+/// Description of a successful exit status in [`FleetEvent::Exited`].
+pub(super) const CLEAN_EXIT: &str = "exit code 0";
+
+/// An input to the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Event {
-    Typed(Command),
-    /// A new build, with its number.
+pub(super) enum FleetEvent {
+    Typed(ConsoleCommand),
+    /// A new build with the given number is available.
     Built(u64),
-    /// The end of a probe. The error says why the node is not ready.
+    /// A readiness probe finished. On failure, `ready` holds the reason why the node is not ready.
     Probed {
         node: usize,
         run: u64,
         ready: Result<Vec<FailedStart>, String>,
     },
-    /// The end of stdin. No more commands can follow.
+    /// Stdin was closed, so no more commands will arrive.
     StdinClosed,
-    /// The end of a node, or a failure to start it.
+    /// A node exited or could not be spawned.
     Exited {
         node: usize,
-        how: String,
+        exit_reason: String,
     },
-    /// Ctrl-C, or another signal that asks the program to end.
+    /// Ctrl-C or another termination signal was received.
     Interrupt,
-    /// The end of the time that a node had to stop.
+    /// A node's stop timeout elapsed.
     DeadlinePassed {
         node: usize,
         run: u64,
     },
 }
 
-/// A module that can't start on a node.
+/// A module that failed to start on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FailedStart {
     pub(super) node: usize,
     pub(super) module: String,
 }
 
+/// A side effect for the caller to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Action {
-    /// Starts a node with the wanted build.
+pub(super) enum FleetAction {
+    /// Start a node with the desired build.
     Start(usize),
-    /// Sends `Probed` when the node is ready, or has had its time for that.
+    /// Probe the node, and send [`FleetEvent::Probed`] once it is ready or the probe times out.
     Probe(usize, u64),
     Signal(usize, Stop),
-    /// Sends `DeadlinePassed` when the node's time to stop has passed.
+    /// Send [`FleetEvent::DeadlinePassed`] after the stop timeout.
     Deadline(usize, u64),
-    Say(String),
-    /// Ends the tool with this code.
+    Print(String),
+    /// Exit with the given code.
     End(u8),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
-    Orderly,
-    AtOnce,
+    Graceful,
+    Force,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    /// The node runs, and has not been ready yet.
+enum ProcessPhase {
+    /// The process is running but has not passed its readiness probe yet.
     Starting,
     Ready,
-    /// The node was asked to stop. `again` says whether it starts again afterwards.
+    /// The node has been signaled to stop, and will be restarted afterwards if `again` is set.
     Stopping {
         again: bool,
     },
-    /// The user has ended the node.
+    /// The user stopped or killed the node.
     Down,
-    /// The node has never run, or has ended by itself. The next build starts it.
-    AwaitsBuild,
+    /// The node either has not been started yet or has exited unexpectedly. It will be started when the next build is
+    /// ready.
+    AwaitingBuild,
 }
 
-impl Phase {
+impl ProcessPhase {
     fn is_down(self) -> bool {
-        matches!(self, Self::Down | Self::AwaitsBuild)
+        matches!(self, Self::Down | Self::AwaitingBuild)
     }
 }
 
 #[derive(Debug)]
-struct Node {
-    phase: Phase,
-    /// The number of starts. A deadline of an earlier run is ignored.
+struct FleetNode {
+    phase: ProcessPhase,
+    /// Number of times the node has been started. Used to ignore probes and deadlines from previous runs.
     run: u64,
     build: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct Fleet {
-    nodes: Vec<Node>,
-    /// The exit code, once all nodes are down.
+    nodes: Vec<FleetNode>,
+    /// Code to exit with once all nodes are down. Set when shutdown begins.
     ending: Option<u8>,
-    can_type: bool,
-    /// Whether further builds may come.
+    stdin_open: bool,
+    /// Whether watch mode is enabled, in which case more builds may arrive.
     is_watching: bool,
-    /// The build with which nodes start.
-    wanted: u64,
-    /// The last build that all running nodes have served.
+    /// Build that all nodes should be running.
+    desired: u64,
+    /// Last build that was rolled out successfully, and the target for rollbacks.
     good: Option<u64>,
-    /// A module that can't start with the wanted build, if there is no good build to go back to.
+    /// The module that failed to start in the desired build. Only set if there is no working build to roll back to.
     broken: Option<String>,
-    /// Whether the user has been told that the nodes serve the wanted build.
+    /// Whether the end of the current rollout has been reported.
     is_announced: bool,
 }
 
 impl Fleet {
-    /// Returns the state of a fleet that waits for its first build.
+    /// Creates a fleet whose nodes are all waiting for the first build.
     pub(super) fn new(nodes: usize, is_watching: bool) -> Self {
-        let nodes = (0..nodes).map(|_| Node { phase: Phase::AwaitsBuild, run: 0, build: 0 }).collect();
+        let nodes = (0..nodes).map(|_| FleetNode { phase: ProcessPhase::AwaitingBuild, run: 0, build: 0 }).collect();
         Self {
             nodes,
             ending: None,
-            can_type: true,
+            stdin_open: true,
             is_watching,
-            wanted: 0,
+            desired: 0,
             good: None,
             broken: None,
             is_announced: false,
         }
     }
 
-    /// Returns the build with which nodes start.
-    pub(super) fn wanted(&self) -> u64 {
-        self.wanted
+    /// Returns the build that nodes should be started with.
+    pub(super) fn desired(&self) -> u64 {
+        self.desired
     }
 
-    /// Returns whether a node may still start with this build.
+    /// Returns `true` if `build` may still be needed to start a node.
     pub(super) fn needs(&self, build: u64) -> bool {
-        build == self.wanted || Some(build) == self.good
+        build == self.desired || Some(build) == self.good
     }
 
-    /// Returns the nodes that take clients.
+    /// Returns the nodes that can serve client traffic.
     pub(super) fn ready(&self) -> Vec<usize> {
-        self.those(|node| node.phase == Phase::Ready)
+        self.nodes_where(|node| node.phase == ProcessPhase::Ready)
     }
 
-    /// Returns the nodes that take operators. If none is ready, a starting one can tell why.
+    /// Returns the nodes that can serve admin requests.
+    ///
+    /// If no node is ready, this falls back to the starting ones, so that `outpost status` can show what they are
+    /// waiting for.
     pub(super) fn reachable(&self) -> Vec<usize> {
         let ready = self.ready();
-        if ready.is_empty() { self.those(|node| node.phase == Phase::Starting) } else { ready }
+        if ready.is_empty() { self.nodes_where(|node| node.phase == ProcessPhase::Starting) } else { ready }
     }
 
-    /// Returns the nodes that were last started with the build of this one.
+    /// Returns the nodes that were last started with the same build as `node`, including `node` itself.
     pub(super) fn same_build(&self, node: usize) -> Vec<usize> {
-        self.those(|other| other.build == self.nodes[node].build)
+        self.nodes_where(|other| other.build == self.nodes[node].build)
     }
 
-    fn those(&self, fits: impl Fn(&Node) -> bool) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|node| fits(&self.nodes[*node])).collect()
+    fn nodes_where(&self, predicate: impl Fn(&FleetNode) -> bool) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| predicate(&self.nodes[*node])).collect()
     }
 
-    pub(super) fn on_event(&mut self, event: Event) -> Vec<Action> {
+    pub(super) fn on_event(&mut self, event: FleetEvent) -> Vec<FleetAction> {
         let mut actions = match event {
-            Event::Built(build) => self.built(build),
-            Event::Probed { node, run, ready } => self.probed(node, run, ready),
-            Event::Typed(command) => self.typed(command),
-            Event::Interrupt => self.end(),
-            Event::StdinClosed => {
-                self.can_type = false;
+            FleetEvent::Built(build) => self.built(build),
+            FleetEvent::Probed { node, run, ready } => self.probed(node, run, ready),
+            FleetEvent::Typed(command) => self.typed(command),
+            FleetEvent::Interrupt => self.end(),
+            FleetEvent::StdinClosed => {
+                self.stdin_open = false;
                 Vec::new()
             }
-            Event::Exited { node, how } => self.exited(node, &how),
-            Event::DeadlinePassed { node, run } => match self.nodes.get(node) {
-                Some(Node { phase: Phase::Stopping { .. }, run: current, .. }) if *current == run => vec![
-                    Action::Say(format!("{} did not stop in time, and is killed", name(node))),
-                    Action::Signal(node, Stop::AtOnce),
+            FleetEvent::Exited { node, exit_reason } => self.exited(node, &exit_reason),
+            FleetEvent::DeadlinePassed { node, run } => match self.nodes.get(node) {
+                Some(FleetNode { phase: ProcessPhase::Stopping { .. }, run: current, .. }) if *current == run => vec![
+                    FleetAction::Print(format!("{} did not stop in time; killing it", name(node))),
+                    FleetAction::Signal(node, Stop::Force),
                 ],
                 _ => Vec::new(),
             },
@@ -177,204 +189,245 @@ impl Fleet {
         }
         if self.nodes.iter().all(|node| node.phase.is_down()) {
             match self.ending {
-                Some(code) => actions.push(Action::End(code)),
-                None if !self.can_type && !self.is_watching => actions.push(Action::End(exit::FAILURE)),
+                Some(code) => actions.push(FleetAction::End(code)),
+                // With stdin closed and no watcher, nothing can ever start a node again.
+                None if !self.stdin_open && !self.is_watching => actions.push(FleetAction::End(exit::FAILURE)),
                 None => {}
             }
         }
         actions
     }
 
-    fn built(&mut self, build: u64) -> Vec<Action> {
+    fn built(&mut self, build: u64) -> Vec<FleetAction> {
         if self.ending.is_some() {
             return Vec::new();
         }
-        self.wanted = build;
+        self.desired = build;
         self.broken = None;
         self.is_announced = false;
-        let waiting = self.those(|node| node.phase == Phase::AwaitsBuild);
-        waiting.into_iter().flat_map(|node| self.start(node)).collect()
+        let mut actions = Vec::new();
+        if self.nodes.iter().any(|node| !node.phase.is_down()) {
+            actions.push(FleetAction::Print(format!("rolling out build {build}")));
+        }
+        for node in self.nodes_where(|node| node.phase == ProcessPhase::AwaitingBuild) {
+            actions.extend(self.start(node));
+        }
+        actions
     }
 
-    fn probed(&mut self, node: usize, run: u64, ready: Result<Vec<FailedStart>, String>) -> Vec<Action> {
+    fn probed(&mut self, node: usize, run: u64, ready: Result<Vec<FailedStart>, String>) -> Vec<FleetAction> {
         let state = &mut self.nodes[node];
-        if state.run != run || state.phase != Phase::Starting {
+        // Ignore the result if the node has been stopped or restarted since the probe began.
+        if state.run != run || state.phase != ProcessPhase::Starting {
             return Vec::new();
         }
         match ready {
             Ok(failures) => {
-                state.phase = Phase::Ready;
-                failures.into_iter().flat_map(|failure| self.failed_start(failure)).collect()
+                state.phase = ProcessPhase::Ready;
+                // During a rollout, `roll` prints a single line for all nodes instead.
+                let report = self.is_announced.then(|| FleetAction::Print(format!("{} is ready", name(node))));
+                report.into_iter().chain(failures.into_iter().flat_map(|failure| self.failed_start(failure))).collect()
             }
-            Err(why) => {
-                let said = Action::Say(format!("{} is not ready: {why}", name(node)));
-                vec![said, self.roll_back(node).unwrap_or(Action::Probe(node, run))]
+            Err(reason) => {
+                let message = FleetAction::Print(format!("{} is not ready: {reason}", name(node)));
+                // Keep probing if there is no build to roll back to.
+                vec![message, self.roll_back(node).unwrap_or(FleetAction::Probe(node, run))]
             }
         }
     }
 
-    fn failed_start(&mut self, FailedStart { node, module }: FailedStart) -> Vec<Action> {
-        if let Some(said) = self.roll_back(node) {
-            return vec![Action::Say(format!("`{module}` can't start on {}", name(node))), said];
+    fn failed_start(&mut self, FailedStart { node, module }: FailedStart) -> Vec<FleetAction> {
+        if let Some(message) = self.roll_back(node) {
+            return vec![FleetAction::Print(format!("module `{module}` failed to start on {}", name(node))), message];
         }
-        if self.good.is_none() && self.nodes[node].build == self.wanted {
+        if self.good.is_none() && self.nodes[node].build == self.desired {
             self.broken = Some(module);
         }
         Vec::new()
     }
 
-    /// Takes the next step towards the wanted build.
-    fn roll(&mut self) -> Vec<Action> {
-        let wanted = self.wanted;
-        // A node that is not ready serves nobody, so it waits for no other.
-        let unready = self.those(|node| node.phase == Phase::Starting && node.build != wanted);
-        let mut actions: Vec<Action> = unready.into_iter().flat_map(|node| self.stop(node, true)).collect();
+    /// Advances the rolling restart by one step, if possible.
+    fn roll(&mut self) -> Vec<FleetAction> {
+        let desired = self.desired;
+        // Nodes that aren't ready serve no traffic, so they can be restarted without waiting their turn.
+        let unready = self.nodes_where(|node| node.phase == ProcessPhase::Starting && node.build != desired);
+        let mut actions: Vec<FleetAction> = unready.into_iter().flat_map(|node| self.stop(node, true)).collect();
         let ready = self.ready();
-        let is_at_rest = self.nodes.iter().all(|node| node.phase == Phase::Ready || node.phase.is_down());
-        if !is_at_rest || ready.is_empty() {
+        let is_settled = self.nodes.iter().all(|node| node.phase == ProcessPhase::Ready || node.phase.is_down());
+        // Wait until no node is starting or stopping, so that only one ready node is taken down at a time.
+        if !is_settled || ready.is_empty() {
             return actions;
         }
-        if let Some(outdated) = ready.iter().find(|node| self.nodes[**node].build != wanted) {
+        if let Some(outdated) = ready.iter().find(|node| self.nodes[**node].build != desired) {
             actions.extend(self.stop(*outdated, true));
         } else if !std::mem::replace(&mut self.is_announced, true) {
             let nodes = count(ready.len(), "node");
-            actions.push(Action::Say(match &self.broken {
+            actions.push(FleetAction::Print(match &self.broken {
                 Some(module) => {
-                    format!("build {wanted} runs on {nodes}, but `{module}` can't start; `outpost status` says why")
+                    format!(
+                        "build {desired} is running on {nodes}, but module `{module}` failed to start; see `outpost \
+                         status`"
+                    )
                 }
                 None => {
-                    self.good = Some(wanted);
-                    format!("build {wanted} is ready on {nodes}")
+                    self.good = Some(desired);
+                    format!("build {desired} is ready on {nodes}")
                 }
             }));
         }
         actions
     }
 
-    /// Gives up the build with which a node has failed, if an earlier one has served.
-    fn roll_back(&mut self, node: usize) -> Option<Action> {
+    /// Starts a rollback to the last good build after `node` has failed, and returns the message to print.
+    ///
+    /// Returns `None` if there is no earlier good build, or if `node` was not running the desired build.
+    fn roll_back(&mut self, node: usize) -> Option<FleetAction> {
         let failed = self.nodes[node].build;
-        let good = self.good.filter(|good| failed == self.wanted && failed != *good)?;
-        self.wanted = good;
-        Some(Action::Say(format!(
-            "build {failed} has failed on {}, so the nodes go back to build {good}. If the two builds can't run side by \
-             side, type `q`, and start again",
+        let good = self.good.filter(|good| failed == self.desired && failed != *good)?;
+        self.desired = good;
+        Some(FleetAction::Print(format!(
+            "build {failed} failed on {}; rolling back to build {good}. If the two builds are incompatible, type `q` \
+             and run `outpost dev` again",
             name(node)
         )))
     }
 
-    fn typed(&mut self, command: Command) -> Vec<Action> {
+    fn typed(&mut self, command: ConsoleCommand) -> Vec<FleetAction> {
         if self.ending.is_some() {
-            return vec![Action::Say("all nodes are stopping; Ctrl-C kills them".to_owned())];
+            return vec![FleetAction::Print("already shutting down; press Ctrl-C to kill the nodes".to_owned())];
         }
         match command {
-            Command::Quit => self.end(),
-            Command::Add => {
-                self.nodes.push(Node { phase: Phase::Down, run: 0, build: 0 });
-                self.start(self.nodes.len() - 1)
+            ConsoleCommand::Quit => self.end(),
+            ConsoleCommand::Add => {
+                self.nodes.push(FleetNode { phase: ProcessPhase::Down, run: 0, build: 0 });
+                self.start_by_request(self.nodes.len() - 1)
             }
-            Command::Restart(node) | Command::Kill(node) | Command::Stop(node) | Command::Start(node) => {
-                match self.nodes.get(node).map(|node| node.phase) {
-                    None => {
-                        let last = name(self.nodes.len().saturating_sub(1));
-                        vec![Action::Say(format!("there is no {}; the last is {last}", name(node)))]
-                    }
-                    Some(phase) => self.typed_of(command, node, phase),
+            ConsoleCommand::Restart(node)
+            | ConsoleCommand::Kill(node)
+            | ConsoleCommand::Stop(node)
+            | ConsoleCommand::Start(node) => match self.nodes.get(node).map(|node| node.phase) {
+                None => {
+                    let last = name(self.nodes.len().saturating_sub(1));
+                    vec![FleetAction::Print(format!("{} does not exist; the last node is {last}", name(node)))]
                 }
-            }
+                Some(phase) => self.on_node_command(command, node, phase),
+            },
         }
     }
 
-    fn typed_of(&mut self, command: Command, node: usize, phase: Phase) -> Vec<Action> {
+    fn on_node_command(&mut self, command: ConsoleCommand, node: usize, phase: ProcessPhase) -> Vec<FleetAction> {
         let name = name(node);
         match (command, phase) {
-            (Command::Restart(_), Phase::Starting | Phase::Ready) => self.stop(node, true),
-            (Command::Stop(_), Phase::Starting | Phase::Ready) => self.stop(node, false),
-            (Command::Kill(_), Phase::Starting | Phase::Ready | Phase::Stopping { .. }) => {
-                self.nodes[node].phase = Phase::Stopping { again: false };
-                vec![Action::Signal(node, Stop::AtOnce)]
+            (ConsoleCommand::Restart(_), ProcessPhase::Starting | ProcessPhase::Ready) => {
+                self.stop_by_request(node, true)
             }
-            (Command::Restart(_) | Command::Start(_), Phase::Stopping { .. }) => {
-                self.nodes[node].phase = Phase::Stopping { again: true };
-                vec![Action::Say(format!("{name} starts again when it has stopped"))]
+            (ConsoleCommand::Stop(_), ProcessPhase::Starting | ProcessPhase::Ready) => {
+                self.stop_by_request(node, false)
             }
-            (Command::Restart(_) | Command::Start(_), Phase::Down | Phase::AwaitsBuild) => self.start(node),
-            (Command::Start(_), Phase::Starting | Phase::Ready) => vec![Action::Say(format!("{name} runs already"))],
-            (Command::Stop(_), Phase::Stopping { .. }) => {
-                self.nodes[node].phase = Phase::Stopping { again: false };
-                vec![Action::Say(format!("{name} is stopping already"))]
+            (ConsoleCommand::Kill(_), ProcessPhase::Starting | ProcessPhase::Ready | ProcessPhase::Stopping { .. }) => {
+                self.nodes[node].phase = ProcessPhase::Stopping { again: false };
+                vec![FleetAction::Signal(node, Stop::Force)]
             }
-            (Command::Stop(_) | Command::Kill(_), Phase::Down | Phase::AwaitsBuild) => {
-                vec![Action::Say(format!("{name} is down already"))]
+            (ConsoleCommand::Restart(_) | ConsoleCommand::Start(_), ProcessPhase::Stopping { .. }) => {
+                self.nodes[node].phase = ProcessPhase::Stopping { again: true };
+                vec![FleetAction::Print(format!("{name} will restart once it has stopped"))]
             }
-            // These commands name no node.
-            (Command::Add | Command::Quit, _) => Vec::new(),
+            (
+                ConsoleCommand::Restart(_) | ConsoleCommand::Start(_),
+                ProcessPhase::Down | ProcessPhase::AwaitingBuild,
+            ) => self.start_by_request(node),
+            (ConsoleCommand::Start(_), ProcessPhase::Starting | ProcessPhase::Ready) => {
+                vec![FleetAction::Print(format!("{name} is already running"))]
+            }
+            (ConsoleCommand::Stop(_), ProcessPhase::Stopping { .. }) => {
+                self.nodes[node].phase = ProcessPhase::Stopping { again: false };
+                vec![FleetAction::Print(format!("{name} is already stopping"))]
+            }
+            (ConsoleCommand::Stop(_) | ConsoleCommand::Kill(_), ProcessPhase::Down | ProcessPhase::AwaitingBuild) => {
+                vec![FleetAction::Print(format!("{name} is already down"))]
+            }
+            // Handled by the caller, since these commands don't take a node.
+            (ConsoleCommand::Add | ConsoleCommand::Quit, _) => Vec::new(),
         }
     }
 
-    fn start(&mut self, node: usize) -> Vec<Action> {
+    fn start_by_request(&mut self, node: usize) -> Vec<FleetAction> {
+        [vec![FleetAction::Print(format!("starting {}", name(node)))], self.start(node)].concat()
+    }
+
+    fn stop_by_request(&mut self, node: usize, again: bool) -> Vec<FleetAction> {
+        [vec![FleetAction::Print(format!("stopping {}", name(node)))], self.stop(node, again)].concat()
+    }
+
+    /// Starts `node` with the desired build and begins probing it.
+    fn start(&mut self, node: usize) -> Vec<FleetAction> {
         let state = &mut self.nodes[node];
-        state.phase = Phase::Starting;
+        state.phase = ProcessPhase::Starting;
         state.run += 1;
-        state.build = self.wanted;
-        vec![Action::Say(format!("starting {}", name(node))), Action::Start(node), Action::Probe(node, state.run)]
+        state.build = self.desired;
+        vec![FleetAction::Start(node), FleetAction::Probe(node, state.run)]
     }
 
-    fn stop(&mut self, node: usize, again: bool) -> Vec<Action> {
+    fn stop(&mut self, node: usize, again: bool) -> Vec<FleetAction> {
         let state = &mut self.nodes[node];
-        state.phase = Phase::Stopping { again };
-        vec![
-            Action::Say(format!("stopping {}", name(node))),
-            Action::Signal(node, Stop::Orderly),
-            Action::Deadline(node, state.run),
-        ]
+        state.phase = ProcessPhase::Stopping { again };
+        vec![FleetAction::Signal(node, Stop::Graceful), FleetAction::Deadline(node, state.run)]
     }
 
-    /// Stops all nodes. The second call kills them.
-    fn end(&mut self) -> Vec<Action> {
+    /// Stops all nodes gracefully, or kills them if shutdown is already in progress.
+    fn end(&mut self) -> Vec<FleetAction> {
         let again = self.ending.is_some();
         self.ending = Some(if again { exit::INTERRUPTED } else { exit::OK });
         let mut actions = match again {
-            false => vec![Action::Say("stopping all; Ctrl-C kills them".to_owned())],
+            false => vec![FleetAction::Print("stopping all nodes; press Ctrl-C to kill them".to_owned())],
             true => Vec::new(),
         };
         for node in 0..self.nodes.len() {
             match self.nodes[node].phase {
-                Phase::Down | Phase::AwaitsBuild => {}
-                _ if again => actions.push(Action::Signal(node, Stop::AtOnce)),
-                Phase::Starting | Phase::Ready => actions.extend(self.stop(node, false)),
-                Phase::Stopping { .. } => self.nodes[node].phase = Phase::Stopping { again: false },
+                ProcessPhase::Down | ProcessPhase::AwaitingBuild => {}
+                _ if again => actions.push(FleetAction::Signal(node, Stop::Force)),
+                ProcessPhase::Starting | ProcessPhase::Ready => actions.extend(self.stop(node, false)),
+                ProcessPhase::Stopping { .. } => self.nodes[node].phase = ProcessPhase::Stopping { again: false },
             }
         }
         actions
     }
 
-    fn exited(&mut self, node: usize, how: &str) -> Vec<Action> {
-        let phase = std::mem::replace(&mut self.nodes[node].phase, Phase::Down);
+    fn exited(&mut self, node: usize, exit_reason: &str) -> Vec<FleetAction> {
+        let phase = std::mem::replace(&mut self.nodes[node].phase, ProcessPhase::Down);
         let name = name(node);
         let number = node + 1;
         match phase {
-            Phase::Stopping { again: true } => {
-                let mut actions = vec![Action::Say(format!("{name} has stopped: {how}"))];
+            // A clean exit is a routine step of a rolling restart and isn't worth reporting.
+            ProcessPhase::Stopping { again: true }
+                if exit_reason == CLEAN_EXIT && self.nodes[node].build != self.desired =>
+            {
+                self.start(node)
+            }
+            ProcessPhase::Stopping { again: true } => {
+                let mut actions = vec![FleetAction::Print(format!("{name} stopped ({exit_reason}); restarting"))];
                 actions.extend(self.start(node));
                 actions
             }
-            Phase::Stopping { again: false } if self.ending.is_none() => {
-                vec![Action::Say(format!("{name} is down: {how}; `s {number}` starts it again"))]
+            ProcessPhase::Stopping { again: false } if self.ending.is_none() => {
+                vec![FleetAction::Print(format!("{name} is down ({exit_reason}); type `s {number}` to start it"))]
             }
-            Phase::Stopping { again: false } => vec![Action::Say(format!("{name} has stopped: {how}"))],
-            Phase::Starting | Phase::Ready => {
-                self.nodes[node].phase = Phase::AwaitsBuild;
-                let ended = format!("{name} ended by itself: {how}");
+            ProcessPhase::Stopping { again: false } => {
+                vec![FleetAction::Print(format!("{name} stopped ({exit_reason})"))]
+            }
+            ProcessPhase::Starting | ProcessPhase::Ready => {
+                self.nodes[node].phase = ProcessPhase::AwaitingBuild;
+                let ended = format!("{name} exited unexpectedly ({exit_reason})");
                 match self.roll_back(node) {
-                    Some(said) => [vec![Action::Say(ended), said], self.start(node)].concat(),
-                    None if self.nodes[node].build != self.wanted => {
-                        [vec![Action::Say(ended)], self.start(node)].concat()
+                    Some(message) => [vec![FleetAction::Print(ended), message], self.start(node)].concat(),
+                    // The node was running an outdated build, so the desired one is still worth trying.
+                    None if self.nodes[node].build != self.desired => {
+                        [vec![FleetAction::Print(ended)], self.start(node)].concat()
                     }
-                    None => vec![Action::Say(format!("{ended}; `s {number}` starts it again"))],
+                    None => vec![FleetAction::Print(format!("{ended}; type `s {number}` to start it"))],
                 }
             }
-            Phase::Down | Phase::AwaitsBuild => Vec::new(),
+            ProcessPhase::Down | ProcessPhase::AwaitingBuild => Vec::new(),
         }
     }
 }
@@ -383,56 +436,99 @@ impl Fleet {
 mod tests {
     use super::*;
 
-    fn exited(node: usize) -> Event {
-        Event::Exited { node, how: "exit code 0".to_owned() }
+    fn exited(node: usize) -> FleetEvent {
+        FleetEvent::Exited { node, exit_reason: CLEAN_EXIT.to_owned() }
     }
 
-    fn without_words(actions: Vec<Action>) -> Vec<Action> {
-        actions.into_iter().filter(|action| !matches!(action, Action::Say(_) | Action::Probe(..))).collect()
+    fn effects(actions: Vec<FleetAction>) -> Vec<FleetAction> {
+        actions.into_iter().filter(|action| !matches!(action, FleetAction::Print(_) | FleetAction::Probe(..))).collect()
     }
 
-    fn probed(fleet: &mut Fleet, node: usize, ready: Result<(), String>) -> Vec<Action> {
-        fleet.on_event(Event::Probed { node, run: fleet.nodes[node].run, ready: ready.map(|()| Vec::new()) })
+    fn probed(fleet: &mut Fleet, node: usize, ready: Result<(), String>) -> Vec<FleetAction> {
+        fleet.on_event(FleetEvent::Probed { node, run: fleet.nodes[node].run, ready: ready.map(|()| Vec::new()) })
     }
 
-    /// Tells the fleet that `node` is ready, and that a module can't start on `failed`.
-    fn probed_with_failure(fleet: &mut Fleet, node: usize, failed: usize) -> Vec<Action> {
+    /// Reports that `node` is ready and that a module failed to start on node `failed`.
+    fn probed_with_failure(fleet: &mut Fleet, node: usize, failed: usize) -> Vec<FleetAction> {
         let ready = Ok(vec![FailedStart { node: failed, module: "cart".to_owned() }]);
-        fleet.on_event(Event::Probed { node, run: fleet.nodes[node].run, ready })
+        fleet.on_event(FleetEvent::Probed { node, run: fleet.nodes[node].run, ready })
     }
 
-    /// Returns a fleet whose nodes serve build 1.
+    /// Returns a fleet in which every node is ready on build 1.
     fn serving(nodes: usize, is_watching: bool) -> Fleet {
         let mut fleet = Fleet::new(nodes, is_watching);
-        fleet.on_event(Event::Built(1));
+        fleet.on_event(FleetEvent::Built(1));
         for node in 0..nodes {
             probed(&mut fleet, node, Ok(()));
         }
         fleet
     }
 
-    fn stopped(actions: Vec<Action>) -> Vec<usize> {
-        let signalled = |action| if let Action::Signal(node, _) = action { Some(node) } else { None };
+    fn stopped(actions: Vec<FleetAction>) -> Vec<usize> {
+        let signalled = |action| if let FleetAction::Signal(node, _) = action { Some(node) } else { None };
         actions.into_iter().filter_map(signalled).collect()
     }
 
+    /// Returns the lines that `actions` would print.
+    fn printed(actions: Vec<FleetAction>) -> Vec<String> {
+        let line = |action| if let FleetAction::Print(text) = action { Some(text) } else { None };
+        actions.into_iter().filter_map(line).collect()
+    }
+
     #[test]
-    fn next_node_stops_only_when_the_last_is_ready_with_the_new_build() {
-        let mut fleet = serving(3, true);
-        fleet.on_event(Event::Typed(Command::Kill(1)));
-        fleet.on_event(exited(1));
-        assert_eq!(stopped(fleet.on_event(Event::Built(2))), [0]);
-        assert_eq!(fleet.ready(), [2], "no client goes to a node that stops");
-        assert_eq!(without_words(fleet.on_event(exited(0))), [Action::Start(0)]);
+    fn first_start_and_rolling_restart_do_not_report_individual_nodes() {
+        let mut fleet = Fleet::new(3, true);
+        let mut actions = fleet.on_event(FleetEvent::Built(1));
+        for node in 0..3 {
+            actions.extend(probed(&mut fleet, node, Ok(())));
+        }
+        assert_eq!(printed(actions), ["build 1 is ready on 3 nodes"]);
+
+        let mut actions = fleet.on_event(FleetEvent::Built(2));
+        for node in 0..3 {
+            actions.extend(fleet.on_event(exited(node)));
+            actions.extend(probed(&mut fleet, node, Ok(())));
+        }
+        assert_eq!(printed(actions), ["rolling out build 2", "build 2 is ready on 3 nodes"]);
+    }
+
+    #[test]
+    fn unclean_exit_during_rolling_restart_is_reported() {
+        let mut fleet = serving(2, true);
+        fleet.on_event(FleetEvent::Built(2));
+        let actions = fleet.on_event(FleetEvent::Exited { node: 0, exit_reason: "exit code 1".to_owned() });
+        assert_eq!(printed(actions), ["node-1 stopped (exit code 1); restarting"]);
+    }
+
+    #[test]
+    fn requested_restart_reports_each_step() {
+        let mut fleet = serving(2, false);
+        let mut actions = fleet.on_event(FleetEvent::Typed(ConsoleCommand::Restart(1)));
+        actions.extend(fleet.on_event(exited(1)));
+        actions.extend(probed(&mut fleet, 1, Ok(())));
         assert_eq!(
-            fleet.on_event(Event::Probed { node: 0, run: 1, ready: Ok(Vec::new()) }),
-            [],
-            "a probe of the run before"
+            printed(actions),
+            ["stopping node-2", "node-2 stopped (exit code 0); restarting", "node-2 is ready"]
         );
-        assert_eq!(stopped(probed(&mut fleet, 0, Ok(()))), [2], "the killed node stays down");
+    }
+
+    #[test]
+    fn rolling_restart_waits_for_each_node_to_become_ready() {
+        let mut fleet = serving(3, true);
+        fleet.on_event(FleetEvent::Typed(ConsoleCommand::Kill(1)));
+        fleet.on_event(exited(1));
+        assert_eq!(stopped(fleet.on_event(FleetEvent::Built(2))), [0]);
+        assert_eq!(fleet.ready(), [2], "a stopping node should not receive client traffic");
+        assert_eq!(effects(fleet.on_event(exited(0))), [FleetAction::Start(0)]);
+        assert_eq!(
+            fleet.on_event(FleetEvent::Probed { node: 0, run: 1, ready: Ok(Vec::new()) }),
+            [],
+            "a probe from a previous run should be ignored"
+        );
+        assert_eq!(stopped(probed(&mut fleet, 0, Ok(()))), [2], "the killed node should stay down");
         fleet.on_event(exited(2));
         assert!(fleet.needs(1));
-        assert_eq!(probed(&mut fleet, 2, Ok(())), [Action::Say("build 2 is ready on 2 nodes".to_owned())]);
+        assert_eq!(probed(&mut fleet, 2, Ok(())), [FleetAction::Print("build 2 is ready on 2 nodes".to_owned())]);
         assert!(!fleet.needs(1));
     }
 
@@ -440,113 +536,120 @@ mod tests {
     fn build_that_fails_on_a_node_is_rolled_back() {
         for ends in [true, false] {
             let mut fleet = serving(3, true);
-            fleet.on_event(Event::Built(2));
+            fleet.on_event(FleetEvent::Built(2));
             fleet.on_event(exited(0));
             probed(&mut fleet, 0, Ok(()));
             fleet.on_event(exited(1));
             if !ends {
-                assert_eq!(stopped(probed(&mut fleet, 1, Err("it can't read the state".to_owned()))), [1]);
+                assert_eq!(stopped(probed(&mut fleet, 1, Err("failed to read state".to_owned()))), [1]);
             }
-            assert_eq!(without_words(fleet.on_event(exited(1))), [Action::Start(1)]);
-            assert_eq!(fleet.wanted(), 1);
-            assert_eq!(stopped(probed(&mut fleet, 1, Ok(()))), [0], "it had the failed build too");
+            assert_eq!(effects(fleet.on_event(exited(1))), [FleetAction::Start(1)]);
+            assert_eq!(fleet.desired(), 1);
+            assert_eq!(stopped(probed(&mut fleet, 1, Ok(()))), [0], "node-1 should be rolled back as well");
         }
     }
 
     #[test]
     fn build_whose_module_cannot_start_is_rolled_back() {
         let mut fleet = serving(3, true);
-        fleet.on_event(Event::Built(2));
+        fleet.on_event(FleetEvent::Built(2));
         fleet.on_event(exited(0));
-        assert_eq!(stopped(probed_with_failure(&mut fleet, 0, 2)), [1], "that failure is the old build's");
+        assert_eq!(
+            stopped(probed_with_failure(&mut fleet, 0, 2)),
+            [1],
+            "a failure in the old build should not trigger a rollback"
+        );
         fleet.on_event(exited(1));
         assert_eq!(stopped(probed_with_failure(&mut fleet, 1, 0)), [0]);
-        assert_eq!(fleet.wanted(), 1);
+        assert_eq!(fleet.desired(), 1);
     }
 
     #[test]
-    fn first_build_whose_module_cannot_start_is_nothing_to_go_back_to() {
+    fn broken_first_build_is_not_a_rollback_target() {
         let mut fleet = Fleet::new(1, true);
-        fleet.on_event(Event::Built(1));
-        let said = "build 1 runs on 1 node, but `cart` can't start; `outpost status` says why";
-        assert_eq!(probed_with_failure(&mut fleet, 0, 0), [Action::Say(said.to_owned())]);
-        fleet.on_event(Event::Built(2));
+        fleet.on_event(FleetEvent::Built(1));
+        let message = "build 1 is running on 1 node, but module `cart` failed to start; see `outpost status`";
+        assert_eq!(probed_with_failure(&mut fleet, 0, 0), [FleetAction::Print(message.to_owned())]);
+        fleet.on_event(FleetEvent::Built(2));
         fleet.on_event(exited(0));
         probed_with_failure(&mut fleet, 0, 0);
-        assert_eq!(fleet.wanted(), 2);
+        assert_eq!(fleet.desired(), 2);
     }
 
     #[test]
     fn new_build_replaces_nodes_that_have_never_served() {
         let mut fleet = Fleet::new(2, true);
-        fleet.on_event(Event::StdinClosed);
-        fleet.on_event(Event::Built(1));
+        fleet.on_event(FleetEvent::StdinClosed);
+        fleet.on_event(FleetEvent::Built(1));
         fleet.on_event(exited(0));
-        let actions = without_words(fleet.on_event(Event::Built(2)));
-        assert_eq!(actions, [Action::Start(0), Action::Signal(1, Stop::Orderly), Action::Deadline(1, 1)]);
+        let actions = effects(fleet.on_event(FleetEvent::Built(2)));
+        assert_eq!(
+            actions,
+            [FleetAction::Start(0), FleetAction::Signal(1, Stop::Graceful), FleetAction::Deadline(1, 1)]
+        );
     }
 
     #[test]
-    fn restart_stops_node_and_starts_it_after_its_exit() {
+    fn restart_waits_for_node_to_exit() {
         let mut fleet = serving(2, false);
-        let actions = without_words(fleet.on_event(Event::Typed(Command::Restart(1))));
-        assert_eq!(actions, [Action::Signal(1, Stop::Orderly), Action::Deadline(1, 1)]);
-        assert_eq!(without_words(fleet.on_event(exited(1))), [Action::Start(1)]);
-        let late = fleet.on_event(Event::DeadlinePassed { node: 1, run: 1 });
-        assert_eq!(late, [], "a deadline of the run before");
+        let actions = effects(fleet.on_event(FleetEvent::Typed(ConsoleCommand::Restart(1))));
+        assert_eq!(actions, [FleetAction::Signal(1, Stop::Graceful), FleetAction::Deadline(1, 1)]);
+        assert_eq!(effects(fleet.on_event(exited(1))), [FleetAction::Start(1)]);
+        let late = fleet.on_event(FleetEvent::DeadlinePassed { node: 1, run: 1 });
+        assert_eq!(late, [], "a deadline from a previous run should be ignored");
     }
 
     #[test]
     fn node_past_its_stop_deadline_is_killed() {
         let mut fleet = serving(1, false);
-        fleet.on_event(Event::Typed(Command::Stop(0)));
-        let actions = without_words(fleet.on_event(Event::DeadlinePassed { node: 0, run: 1 }));
-        assert_eq!(actions, [Action::Signal(0, Stop::AtOnce)]);
+        fleet.on_event(FleetEvent::Typed(ConsoleCommand::Stop(0)));
+        let actions = effects(fleet.on_event(FleetEvent::DeadlinePassed { node: 0, run: 1 }));
+        assert_eq!(actions, [FleetAction::Signal(0, Stop::Force)]);
     }
 
     #[test]
     fn killed_node_stays_down_until_started() {
         let mut fleet = serving(2, false);
-        assert_eq!(fleet.on_event(Event::Typed(Command::Kill(0))), [Action::Signal(0, Stop::AtOnce)]);
-        assert_eq!(without_words(fleet.on_event(exited(0))), []);
-        assert_eq!(without_words(fleet.on_event(Event::Typed(Command::Start(0)))), [Action::Start(0)]);
+        assert_eq!(fleet.on_event(FleetEvent::Typed(ConsoleCommand::Kill(0))), [FleetAction::Signal(0, Stop::Force)]);
+        assert_eq!(effects(fleet.on_event(exited(0))), []);
+        assert_eq!(effects(fleet.on_event(FleetEvent::Typed(ConsoleCommand::Start(0)))), [FleetAction::Start(0)]);
     }
 
     #[test]
-    fn node_that_exits_by_itself_is_reported_not_restarted() {
+    fn unexpected_exit_is_reported_without_restart() {
         let mut fleet = serving(2, false);
-        let event = Event::Exited { node: 1, how: "exit code 3".to_owned() };
-        let said = "node-2 ended by itself: exit code 3; `s 2` starts it again".to_owned();
-        assert_eq!(fleet.on_event(event), [Action::Say(said)]);
+        let event = FleetEvent::Exited { node: 1, exit_reason: "exit code 3".to_owned() };
+        let message = "node-2 exited unexpectedly (exit code 3); type `s 2` to start it".to_owned();
+        assert_eq!(fleet.on_event(event), [FleetAction::Print(message)]);
     }
 
     #[test]
     fn add_command_starts_another_node() {
         let mut fleet = serving(2, false);
-        assert_eq!(without_words(fleet.on_event(Event::Typed(Command::Add))), [Action::Start(2)]);
-        let unknown = fleet.on_event(Event::Typed(Command::Kill(3)));
-        assert_eq!(unknown, [Action::Say("there is no node-4; the last is node-3".to_owned())]);
+        assert_eq!(effects(fleet.on_event(FleetEvent::Typed(ConsoleCommand::Add))), [FleetAction::Start(2)]);
+        let unknown = fleet.on_event(FleetEvent::Typed(ConsoleCommand::Kill(3)));
+        assert_eq!(unknown, [FleetAction::Print("node-4 does not exist; the last node is node-3".to_owned())]);
     }
 
     #[test]
     fn first_interrupt_stops_nodes_and_second_kills_them() {
         let mut fleet = serving(2, false);
-        fleet.on_event(Event::Typed(Command::Restart(0)));
-        let actions = without_words(fleet.on_event(Event::Interrupt));
-        assert_eq!(actions, [Action::Signal(1, Stop::Orderly), Action::Deadline(1, 1)]);
-        assert_eq!(without_words(fleet.on_event(exited(0))), [], "it is not started again");
-        assert_eq!(fleet.on_event(Event::Interrupt), [Action::Signal(1, Stop::AtOnce)]);
-        assert_eq!(without_words(fleet.on_event(exited(1))), [Action::End(exit::INTERRUPTED)]);
+        fleet.on_event(FleetEvent::Typed(ConsoleCommand::Restart(0)));
+        let actions = effects(fleet.on_event(FleetEvent::Interrupt));
+        assert_eq!(actions, [FleetAction::Signal(1, Stop::Graceful), FleetAction::Deadline(1, 1)]);
+        assert_eq!(effects(fleet.on_event(exited(0))), [], "shutdown should cancel the pending restart");
+        assert_eq!(fleet.on_event(FleetEvent::Interrupt), [FleetAction::Signal(1, Stop::Force)]);
+        assert_eq!(effects(fleet.on_event(exited(1))), [FleetAction::End(exit::INTERRUPTED)]);
     }
 
     #[test]
-    fn dev_ends_when_all_nodes_are_down_and_stdin_is_closed() {
+    fn dev_exits_when_all_nodes_are_down_and_stdin_is_closed() {
         let mut fleet = serving(1, false);
-        assert_eq!(without_words(fleet.on_event(exited(0))), []);
-        assert_eq!(fleet.on_event(Event::StdinClosed), [Action::End(exit::FAILURE)]);
+        assert_eq!(effects(fleet.on_event(exited(0))), []);
+        assert_eq!(fleet.on_event(FleetEvent::StdinClosed), [FleetAction::End(exit::FAILURE)]);
         let mut fleet = serving(1, false);
-        fleet.on_event(Event::StdinClosed);
-        assert_eq!(without_words(fleet.on_event(Event::Typed(Command::Quit))).len(), 2);
-        assert_eq!(without_words(fleet.on_event(exited(0))), [Action::End(exit::OK)]);
+        fleet.on_event(FleetEvent::StdinClosed);
+        assert_eq!(effects(fleet.on_event(FleetEvent::Typed(ConsoleCommand::Quit))).len(), 2);
+        assert_eq!(effects(fleet.on_event(exited(0))), [FleetAction::End(exit::OK)]);
     }
 }

@@ -1,34 +1,38 @@
-//! Lets a new build change the form of its state in a way that could not be rolled back. A developer's cluster needs no way back.
+//! Automatically accepts state changes that cannot be rolled back, since a development cluster doesn't need rollbacks.
+//!
+//! A node that detects such a change exits with an error that suggests a value for `cluster.allow_incompatible`. We
+//! parse that value from its output and restart the node with it.
 
 use std::collections::BTreeSet;
 
 use crate::args::dev::Setting;
 
-/// The overrides of the checks `schema` and `durable` that nodes have asked for.
+/// The `schema` and `durable` overrides that nodes have requested.
 #[derive(Debug, Default)]
 pub(super) struct Overrides {
-    /// Each value, with a node that has asked for it.
+    /// The requested override values, each paired with the node that requested it.
     values: BTreeSet<(String, usize)>,
-    /// The nodes that have asked for a new one since they started.
-    refused: BTreeSet<usize>,
+    /// Nodes that have requested a new override since they were last started.
+    pending_restarts: BTreeSet<usize>,
 }
 
 impl Overrides {
-    /// Reads a line of a node's output.
+    /// Scans a line of node output for requested overrides.
     pub(super) fn read(&mut self, node: usize, line: &str) {
         let Some((_, values)) = line.split_once("`cluster.allow_incompatible = [") else { return };
         for value in
             values.split(['"', '\\']).filter(|value| value.starts_with("schema:") || value.starts_with("durable:"))
         {
+            // Only a new value triggers a restart, which prevents a restart loop if the override doesn't help.
             if self.values.insert((value.to_owned(), node)) {
-                self.refused.insert(node);
+                self.pending_restarts.insert(node);
             }
         }
     }
 
-    /// Returns whether a node that has ended should start again, with the overrides that it has asked for.
-    pub(super) fn take_refusal(&mut self, node: usize) -> bool {
-        self.refused.remove(&node)
+    /// Returns `true` if `node` requested a new override and should be restarted with it, clearing the request.
+    pub(super) fn take_restart_request(&mut self, node: usize) -> bool {
+        self.pending_restarts.remove(&node)
     }
 
     pub(super) fn setting(&self) -> Option<Setting> {
@@ -42,20 +46,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn module_may_become_durable_but_not_lose_its_state() {
+    fn durable_override_is_accepted_but_not_durable_is_ignored() {
         let mut overrides = Overrides::default();
         overrides.read(0, r#"`cluster.allow_incompatible = ["not-durable:cart:01", "durable:cart:02"]`"#);
         assert_eq!(overrides.setting().unwrap().0, r#"cluster.allow_incompatible=["durable:cart:02"]"#);
     }
 
     #[test]
-    fn node_starts_again_once_and_only_for_a_schema() {
+    fn schema_override_restarts_node_once() {
         let refusal = r#"error: ... `cluster.allow_incompatible = ["api:cart:01", "schema:cart:02"]`"#;
         let mut overrides = Overrides::default();
         overrides.read(1, refusal);
-        assert!(!overrides.take_refusal(0) && overrides.take_refusal(1));
+        assert!(!overrides.take_restart_request(0) && overrides.take_restart_request(1));
         assert_eq!(overrides.setting().unwrap().0, r#"cluster.allow_incompatible=["schema:cart:02"]"#);
         overrides.read(1, refusal);
-        assert!(!overrides.take_refusal(1));
+        assert!(!overrides.take_restart_request(1));
     }
 }

@@ -1,18 +1,18 @@
-//! Chooses the ports of the balancer, and of each node.
+//! Port allocation for the load balancer and the nodes.
 
 use std::{
     fmt,
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
 };
 
-/// The distance between the first ports of two nodes. Multiples of ten are easy to read and to type.
-const APART: u16 = 10;
+/// Distance between consecutive port blocks. A multiple of ten keeps the port numbers easy to remember.
+const BLOCK_STRIDE: u16 = 10;
 
-/// The five ports of a node or of the balancer, represented by the first one.
+/// A block of five consecutive ports for a node or the load balancer, identified by its first port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Block(u16);
+pub(super) struct PortBlock(u16);
 
-impl Block {
+impl PortBlock {
     pub(super) fn ingress(self) -> SocketAddr {
         self.at(0)
     }
@@ -29,14 +29,14 @@ impl Block {
         self.at(3)
     }
 
-    /// Returns the port that this tool holds while it runs.
+    /// Returns the address that the CLI binds in order to reserve this block.
     fn claim(self) -> SocketAddr {
         self.at(4)
     }
 
     /// Returns the first port of the next block.
     pub(super) fn next(self) -> u16 {
-        self.0.saturating_add(APART)
+        self.0.saturating_add(BLOCK_STRIDE)
     }
 
     fn at(self, offset: u16) -> SocketAddr {
@@ -44,24 +44,25 @@ impl Block {
     }
 }
 
-impl fmt::Display for Block {
+impl fmt::Display for PortBlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.0, self.0.saturating_add(4))
     }
 }
 
-/// Returns all blocks from a port on.
-pub(super) fn blocks(from: u16) -> impl Iterator<Item = Block> {
-    (from..=u16::MAX - APART).step_by(APART.into()).map(Block)
+/// Returns an iterator over the port blocks starting at `from`.
+pub(super) fn blocks(from: u16) -> impl Iterator<Item = PortBlock> {
+    (from..=u16::MAX - BLOCK_STRIDE).step_by(BLOCK_STRIDE.into()).map(PortBlock)
 }
 
-/// Takes a block if all its ports are free. While the result exists, no other cluster takes the block, even if its node
-/// is down.
-pub(super) fn claim(block: Block) -> Option<TcpListener> {
+/// Reserves a block if all of its ports are free.
+///
+/// The returned listener keeps other `outpost dev` processes from using the block, even while its node is down.
+pub(super) fn claim(block: PortBlock) -> Option<TcpListener> {
     let claim = TcpListener::bind(block.claim()).ok()?;
     let listeners = [block.ingress(), block.admin(), block.cluster(), block.health()];
     let is_free = listeners.iter().all(|address| TcpListener::bind(address).is_ok());
-    // Gossip uses the third port with UDP.
+    // The cluster port is also used for gossip over UDP.
     (is_free && UdpSocket::bind(block.cluster()).is_ok()).then_some(claim)
 }
 
@@ -70,8 +71,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_of_a_block_are_in_a_row() {
-        let block = Block(7010);
+    fn block_ports_are_consecutive() {
+        let block = PortBlock(7010);
         assert_eq!(block.ingress().to_string(), "127.0.0.1:7010");
         assert_eq!(block.admin().to_string(), "127.0.0.1:7011");
         assert_eq!(block.cluster().to_string(), "127.0.0.1:7012");
@@ -81,11 +82,11 @@ mod tests {
     #[test]
     fn block_with_a_used_port_is_not_free() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(claim(Block(listener.local_addr().unwrap().port() - 1)).is_none());
+        assert!(claim(PortBlock(listener.local_addr().unwrap().port() - 1)).is_none());
     }
 
     #[test]
-    fn claimed_block_is_not_free_although_its_node_is_down() {
+    fn claimed_block_stays_reserved_while_node_is_down() {
         let (block, _claim) = blocks(19_000).find_map(|block| Some((block, claim(block)?))).unwrap();
         assert!(claim(block).is_none());
     }

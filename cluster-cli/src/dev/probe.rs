@@ -1,5 +1,7 @@
-//! Asks a node whether it is ready, as an orchestrator does. Then asks all nodes whether they know that, and whether their
-//! modules start.
+//! Readiness probing for local nodes.
+//!
+//! A probe first polls the node's `/readyz` endpoint, as an orchestrator would. It then uses the admin API to check
+//! that the other nodes see it as alive, and to find modules that failed to start.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -12,64 +14,67 @@ use tokio::{
 };
 
 use super::{flags::name, fleet::FailedStart};
-use crate::{admin::Admin, connect::Target};
+use crate::{admin::Admin, connect::AdminTarget};
 
-/// The time that a node has to become ready.
-const LIMIT: Duration = Duration::from_secs(20);
-/// The time that a node has to tell its view. A frozen one must not hold the others up.
-const VIEW_LIMIT: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(50);
-const NO_RESPONSE: &str = "it does not answer";
-/// The most bytes of an answer.
+/// How long to wait for a node to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for fetching a node's cluster view, so that a frozen node can't block the probe.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const NO_RESPONSE: &str = "no response from the health endpoint";
+/// Maximum number of bytes to read from the health endpoint.
 const MAX_RESPONSE: u64 = 16 << 10;
 
-/// The question whether a node is ready.
+/// A readiness probe for a single node.
 pub(super) struct Probe {
     pub(super) node: usize,
-    /// The node's `health.listen`.
+    /// The node's `health.listen` address.
     pub(super) health: SocketAddr,
-    /// The admin API of each node, in their order.
-    pub(super) nodes: Vec<Target>,
-    /// The nodes with the same build. A node builds a module only when it is to host it, so any of them may show a fault.
+    /// Admin API of every node, ordered by node index.
+    pub(super) nodes: Vec<AdminTarget>,
+    /// The nodes that are running the same build as the probed node. A module is only started on the node that hosts
+    /// it, so a startup failure may show up on any of these nodes.
     pub(super) same_build: Vec<usize>,
 }
 
 impl Probe {
-    /// Waits until the node is ready, and returns the modules that can't start. The error is the last reason against it.
+    /// Waits until the node is ready, and returns the modules that failed to start.
+    ///
+    /// On timeout, returns the most recent reason why the node was not ready.
     pub(super) async fn ready(self) -> Result<Vec<FailedStart>, String> {
-        let mut why = NO_RESPONSE.to_owned();
-        let asking = async {
+        let mut last_reason = NO_RESPONSE.to_owned();
+        let polling = async {
             loop {
-                match self.look().await {
+                match self.check_once().await {
                     Ok(failures) => return failures,
-                    Err(reason) => why = reason,
+                    Err(reason) => last_reason = reason,
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(LIMIT, asking).await.map_err(|_| why)
+        timeout(READY_TIMEOUT, polling).await.map_err(|_| last_reason)
     }
 
-    async fn look(&self) -> Result<Vec<FailedStart>, String> {
-        let response = ask(self.health).await.unwrap_or_default();
+    async fn check_once(&self) -> Result<Vec<FailedStart>, String> {
+        let response = get_readyz(self.health).await.unwrap_or_default();
         let (head, body) = response.split_once("\r\n\r\n").ok_or(NO_RESPONSE)?;
         if head.split(' ').nth(1) != Some("200") {
             return Err(body.trim().to_owned());
         }
         let views = views(&self.nodes).await;
-        if let Some(readiness_problem) = readiness_problem(self.node, &views) {
-            return Err(readiness_problem);
+        if let Some(problem) = readiness_problem(self.node, &views) {
+            return Err(problem);
         }
         let tree = async { Admin::at(self.nodes[self.node].clone()).await?.tree().await };
         let failures = failed_starts(&tree.await.map_err(|error| error.to_string())?, &self.same_build);
         match views[self.node].as_ref().and_then(|view| still_starting(view, &self.same_build)) {
-            Some(module) if failures.is_empty() => Err(format!("`{module}` is still starting")),
+            Some(module) if failures.is_empty() => Err(format!("module `{module}` is still starting")),
             _ => Ok(failures),
         }
     }
 }
 
-/// Returns a module that can't start for each of these nodes that has one.
+/// Returns the first module that failed to start on each of `nodes`, if any.
 fn failed_starts(tree: &TreeResponse, nodes: &[usize]) -> Vec<FailedStart> {
     let has_failed = |module: &&SupervisedModule| module.failed_starts > 0 && module.state != "serving";
     let of_node = |&node| {
@@ -80,26 +85,29 @@ fn failed_starts(tree: &TreeResponse, nodes: &[usize]) -> Vec<FailedStart> {
     nodes.iter().filter_map(of_node).collect()
 }
 
-/// Returns a module that starts on one of these nodes, or is about to get a node.
+/// Returns the name of a module that is starting on one of `nodes` or is about to be placed.
 fn still_starting<'a>(view: &'a Cluster, nodes: &[usize]) -> Option<&'a str> {
     let is_starting = |module: &&ClusterModule| match module.state.as_str() {
         "starting" => module.hosts.iter().any(|host| nodes.iter().any(|node| name(*node) == host.node)),
         "unplaced" => module.problems.is_empty() && !matches!(module.kind.as_str(), "pool" | "external"),
         _ => false,
     };
-    // A sharded module mixes the state of one shard with the hosts of all.
+    // Check shards individually, because a sharded module's entry combines the state of one shard with the hosts of all
+    // of them.
     let whole = view.modules.iter().filter(|module| module.shards.is_empty());
     let shards = view.modules.iter().flat_map(|module| &module.shards);
     whole.chain(shards).find(is_starting).map(|module| module.name.as_str())
 }
 
-/// Returns each node's view of the cluster. A node that is down has none.
-async fn views(nodes: &[Target]) -> Vec<Option<Cluster>> {
-    let view = async |node: &Target| Admin::at(node.clone()).await?.cluster().await;
-    join_all(nodes.iter().map(async |node| timeout(VIEW_LIMIT, view(node)).await.ok()?.ok())).await
+/// Fetches every node's view of the cluster, with `None` for nodes that don't respond.
+async fn views(nodes: &[AdminTarget]) -> Vec<Option<Cluster>> {
+    let view = async |node: &AdminTarget| Admin::at(node.clone()).await?.cluster().await;
+    join_all(nodes.iter().map(async |node| timeout(VIEW_TIMEOUT, view(node)).await.ok()?.ok())).await
 }
 
-/// Returns the reason why a node is no full member yet. Gossip needs some heartbeats until it counts a new process as alive.
+/// Returns a description of the problem if `node` and its peers don't all see each other as alive yet.
+///
+/// It takes a few gossip heartbeats for a restarted process to be recognized.
 fn readiness_problem(node: usize, views: &[Option<Cluster>]) -> Option<String> {
     let running = || views.iter().enumerate().filter_map(|(index, view)| Some((index, view.as_ref()?)));
     for (observer, view) in running() {
@@ -111,15 +119,16 @@ fn readiness_problem(node: usize, views: &[Option<Cluster>]) -> Option<String> {
                 false => observer == node && state == "dead",
             };
             if is_wrong {
-                return Some(format!("{} lists {} as {state}", name(observer), name(subject)));
+                return Some(format!("{} reports {} as {state}", name(observer), name(subject)));
             }
         }
     }
     None
 }
 
-async fn ask(health: SocketAddr) -> io::Result<String> {
+async fn get_readyz(health: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(health).await?;
+    // With HTTP/1.0, the server closes the connection after responding, so we can simply read until EOF.
     stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
     let mut response = String::new();
     stream.take(MAX_RESPONSE).read_to_string(&mut response).await?;
@@ -138,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_waits_only_for_modules_whose_start_says_something_about_the_build() {
+    fn probe_only_waits_for_modules_relevant_to_the_build() {
         let waits = |state: &str, problems: &[&str], nodes: &[usize]| {
             let module = ClusterModule {
                 state: state.into(),
@@ -149,13 +158,13 @@ mod tests {
             still_starting(&Cluster { modules: vec![module], ..Cluster::default() }, nodes).is_some()
         };
         assert!(waits("starting", &[], &[0, 1]));
-        assert!(!waits("starting", &[], &[0]), "another build starts it");
+        assert!(!waits("starting", &[], &[0]), "a module starting on another build should be ignored");
         assert!(waits("unplaced", &[], &[0]));
         assert!(!waits("unplaced", &["no node has a GPU"], &[0]));
     }
 
     #[test]
-    fn failed_start_counts_until_the_module_serves_on_that_node() {
+    fn failed_start_is_reported_until_module_is_serving() {
         let node = |index, state: &str, failed_starts| SupervisedNode {
             name: name(index),
             modules: vec![SupervisedModule {
@@ -172,12 +181,12 @@ mod tests {
     }
 
     #[test]
-    fn node_counts_once_it_and_all_running_nodes_see_each_other() {
+    fn node_is_ready_once_all_running_nodes_see_each_other() {
         let whole = || view(["ready", "ready", "dead"]);
-        assert_eq!(readiness_problem(1, &[whole(), whole(), None]), None, "node-3 is down");
+        assert_eq!(readiness_problem(1, &[whole(), whole(), None]), None, "a stopped node should not block readiness");
         let unseen = [view(["ready", "dead", "dead"]), whole(), None];
-        assert_eq!(readiness_problem(1, &unseen).unwrap(), "node-1 lists node-2 as dead");
+        assert_eq!(readiness_problem(1, &unseen).unwrap(), "node-1 reports node-2 as dead");
         let blind = [whole(), view(["dead", "ready", "dead"]), None];
-        assert_eq!(readiness_problem(1, &blind).unwrap(), "node-2 lists node-1 as dead");
+        assert_eq!(readiness_problem(1, &blind).unwrap(), "node-2 reports node-1 as dead");
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the application's program before anything is started.
+//! Locates a prebuilt application binary, so that a bad path is reported before any node starts.
 
 use std::{
     env,
@@ -8,10 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::error::dev::BadDev;
+use crate::error::dev::DevError;
 
-/// Returns the program that a shell would run.
-pub(super) fn find(program: &OsStr) -> Result<PathBuf, BadDev> {
+/// Resolves `program` the way a shell would, searching `PATH` if it is a bare name.
+pub(super) fn find(program: &OsStr) -> Result<PathBuf, DevError> {
     let path = Path::new(program);
     let is_path = path.components().count() > 1;
     if is_path {
@@ -22,26 +22,26 @@ pub(super) fn find(program: &OsStr) -> Result<PathBuf, BadDev> {
     found.ok_or_else(|| missing(path))
 }
 
-fn check(path: &Path) -> Result<PathBuf, BadDev> {
-    let bad = |why| BadDev::NotAProgram { program: path.display().to_string(), why };
+fn check(path: &Path) -> Result<PathBuf, DevError> {
+    let bad = |reason| DevError::NotAProgram { program: path.display().to_string(), reason };
     match fs::metadata(path) {
         Err(_) => Err(missing(path)),
-        Ok(metadata) if metadata.is_dir() => Err(bad("it is a folder")),
-        Ok(metadata) if metadata.permissions().mode() & 0o111 == 0 => Err(bad("it is not executable")),
+        Ok(metadata) if metadata.is_dir() => Err(bad("path is a directory")),
+        Ok(metadata) if metadata.permissions().mode() & 0o111 == 0 => Err(bad("file is not executable")),
         Ok(_) => Ok(path.to_owned()),
     }
 }
 
-fn missing(path: &Path) -> BadDev {
+fn missing(path: &Path) -> DevError {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let of_cargo = path.parent().and_then(Path::file_name).and_then(OsStr::to_str);
-    let hint = match of_cargo {
-        Some("release") => format!("; build it: cargo build --release -p {name}"),
-        Some("debug") => format!("; build it: cargo build -p {name}"),
+    let profile_dir = path.parent().and_then(Path::file_name).and_then(OsStr::to_str);
+    let hint = match profile_dir {
+        Some("release") => format!("; build it with `cargo build --release -p {name}`"),
+        Some("debug") => format!("; build it with `cargo build -p {name}`"),
         _ if path.components().count() > 1 => String::new(),
-        _ => format!(" in PATH; give its path, such as ./target/release/{name}"),
+        _ => format!(" in PATH; specify a path, such as ./target/release/{name}"),
     };
-    BadDev::NoProgram { program: path.display().to_string(), hint }
+    DevError::NoProgram { program: path.display().to_string(), hint }
 }
 
 #[cfg(test)]
@@ -53,15 +53,18 @@ mod tests {
         for (program, error) in [
             (
                 "target/release/nothing",
-                "there is no program target/release/nothing; build it: cargo build --release -p nothing",
+                "program `target/release/nothing` not found; build it with `cargo build --release -p nothing`",
             ),
-            ("target/debug/nothing", "there is no program target/debug/nothing; build it: cargo build -p nothing"),
+            (
+                "target/debug/nothing",
+                "program `target/debug/nothing` not found; build it with `cargo build -p nothing`",
+            ),
             (
                 "no-such-program",
-                "there is no program no-such-program in PATH; give its path, such as ./target/release/no-such-program",
+                "program `no-such-program` not found in PATH; specify a path, such as ./target/release/no-such-program",
             ),
-            ("./src", "./src is not a program: it is a folder"),
-            ("./Cargo.toml", "./Cargo.toml is not a program: it is not executable"),
+            ("./src", "cannot run `./src`: path is a directory"),
+            ("./Cargo.toml", "cannot run `./Cargo.toml`: file is not executable"),
         ] {
             assert_eq!(find(OsStr::new(program)).unwrap_err().to_string(), error);
         }

@@ -1,4 +1,4 @@
-//! Has cargo build the project of the working directory, and lists the files that the build reads.
+//! Builds the current Cargo project and determines which files to watch.
 
 use std::{
     fs,
@@ -10,71 +10,77 @@ use serde::Deserialize;
 use tokio::process::Command;
 use walkdir::{DirEntry, WalkDir};
 
-use crate::{args::dev::DevArgs, error::dev::BadDev};
+use crate::{args::dev::DevArgs, error::dev::DevError};
 
 #[derive(Debug)]
 pub(super) struct Project {
-    /// The folder of the workspace.
+    /// Workspace root directory.
     root: PathBuf,
-    /// The flags of `cargo build`.
+    /// Extra flags for `cargo build`.
     flags: Vec<String>,
 }
 
-/// A line of cargo's output.
+/// The part of cargo's JSON output that we need.
 #[derive(Deserialize)]
-struct Message {
+struct CargoMessage {
     executable: Option<PathBuf>,
 }
 
 impl Project {
-    pub(super) async fn find(args: &DevArgs) -> Result<Self, BadDev> {
+    pub(super) async fn find(args: &DevArgs) -> Result<Self, DevError> {
         let found = cargo(&["locate-project", "--workspace", "--message-format=plain"]).output().await;
-        let found = found.map_err(BadDev::NoCargo)?;
+        let found = found.map_err(DevError::NoCargo)?;
         if !found.status.success() {
-            let said = String::from_utf8_lossy(&found.stderr);
-            return Err(BadDev::NoProject(said.trim().trim_start_matches("error: ").to_owned()));
+            let message = String::from_utf8_lossy(&found.stderr);
+            return Err(DevError::NoProject(message.trim().trim_start_matches("error: ").to_owned()));
         }
         let mut root = PathBuf::from(String::from_utf8_lossy(&found.stdout).trim());
         root.pop();
         Ok(Self { root, flags: flags(args) })
     }
 
-    /// Builds the program, and returns its path. Cargo itself shows its progress and the compiler's errors.
-    pub(super) async fn build(&self) -> Result<PathBuf, BadDev> {
+    /// Builds the project and returns the path of its binary.
+    ///
+    /// Cargo prints compiler warnings and errors directly to stderr, along with its progress unless `quiet` is set.
+    pub(super) async fn build(&self, quiet: bool) -> Result<PathBuf, DevError> {
         let mut command = cargo(&["build", "--message-format=json-render-diagnostics"]);
-        let child = command.args(&self.flags).stdout(Stdio::piped()).spawn().map_err(BadDev::NoCargo)?;
-        let built = child.wait_with_output().await.map_err(BadDev::NoCargo)?;
+        if quiet {
+            command.arg("--quiet");
+        }
+        let child = command.args(&self.flags).stdout(Stdio::piped()).spawn().map_err(DevError::NoCargo)?;
+        let built = child.wait_with_output().await.map_err(DevError::NoCargo)?;
         if !built.status.success() {
-            return Err(BadDev::BuildFailed);
+            return Err(DevError::BuildFailed);
         }
         let lines = built.stdout.split(|byte| *byte == b'\n');
         let programs: Vec<PathBuf> =
-            lines.filter_map(|line| serde_json::from_slice::<Message>(line).ok()?.executable).collect();
+            lines.filter_map(|line| serde_json::from_slice::<CargoMessage>(line).ok()?.executable).collect();
         match &programs[..] {
             [program] => Ok(program.clone()),
-            [] => Err(BadDev::OnlyLibraries),
+            [] => Err(DevError::NoBinary),
             several => {
                 let files = several.iter().filter_map(|program| program.file_name()?.to_str());
-                Err(BadDev::SeveralPrograms { programs: files.collect::<Vec<_>>().join(", ") })
+                Err(DevError::MultipleBinaries { programs: files.collect::<Vec<_>>().join(", ") })
             }
         }
     }
 
-    /// Returns the sources in the workspace's folder, also those that no build has read yet.
+    /// Returns all source files in the workspace, including those that are not part of a build yet.
     pub(super) fn sources(&self) -> impl Iterator<Item = PathBuf> + use<> {
-        let is_own = |entry: &DirEntry| {
+        let should_visit = |entry: &DirEntry| {
             let name = entry.file_name().to_string_lossy();
+            // Cargo marks its target directory with this file, whatever the directory is named.
             let is_target = entry.file_type().is_dir() && entry.path().join("CACHEDIR.TAG").exists();
             entry.depth() == 0 || !(name.starts_with('.') || name == "node_modules" || is_target)
         };
-        let files = WalkDir::new(&self.root).into_iter().filter_entry(is_own).flatten().map(DirEntry::into_path);
+        let files = WalkDir::new(&self.root).into_iter().filter_entry(should_visit).flatten().map(DirEntry::into_path);
         files.filter(|file| {
             file.ends_with("Cargo.toml") || file.extension().is_some_and(|it| it == "rs" || it == "proto")
         })
     }
 }
 
-/// Returns the flags that the arguments have for `cargo build`.
+/// Returns the command-line flags that should be forwarded to `cargo build`.
 pub(super) fn flags(args: &DevArgs) -> Vec<String> {
     let bin = args.bin.as_ref().map(|bin| format!("--bin={bin}"));
     let features = args.features.as_ref().map(|features| format!("--features={features}"));
@@ -82,17 +88,19 @@ pub(super) fn flags(args: &DevArgs) -> Vec<String> {
     [bin, features, release].into_iter().flatten().collect()
 }
 
-/// Returns the files that the last build of a program has read, such as templates and crates in other folders. Cargo
-/// lists them beside the program.
+/// Returns the input files listed in the dep-info file that cargo writes next to `program`.
+///
+/// This finds inputs that [`Project::sources`] misses, such as templates and path dependencies outside the workspace.
 pub(super) fn inputs(program: &Path) -> Vec<PathBuf> {
     let mut files = prerequisites(&fs::read_to_string(program.with_extension("d")).unwrap_or_default());
-    // The build itself writes the generated ones.
+    // Ignore generated files in the target directory, since the build itself modifies them.
     files.retain(|file| program.parent().is_none_or(|target| !file.starts_with(target)));
     files
 }
 
-/// Reads a rule of make: `program: a.rs with\ space.rs`.
+/// Parses the prerequisites of a Makefile rule such as `program: a.rs with\ space.rs`.
 fn prerequisites(rule: &str) -> Vec<PathBuf> {
+    // Hide escaped spaces from the split by replacing them with NUL, which cannot occur in a path.
     let rule = rule.replace("\\ ", "\0");
     rule.split_ascii_whitespace().skip(1).map(|file| file.replace('\0', " ").into()).collect()
 }
@@ -108,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_of_a_rule_may_have_spaces() {
+    fn prerequisites_can_contain_escaped_spaces() {
         let files = prerequisites("/my\\ work/app: /my\\ work/main.rs /page.html\n");
         assert_eq!(files, [Path::new("/my work/main.rs"), Path::new("/page.html")]);
     }

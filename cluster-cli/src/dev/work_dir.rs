@@ -1,4 +1,4 @@
-//! The folder with the data of a local cluster. One `dev` at a time uses it.
+//! The working directory of a local cluster, which is locked so that only one `outpost dev` can use it at a time.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -6,34 +6,34 @@ use std::{
     path::Path,
 };
 
-use crate::error::dev::BadDev;
+use crate::error::dev::DevError;
 
-/// The start of the name of each folder with the copy of a build.
+/// Name prefix of the temporary directories that hold copies of the binary.
 pub(super) const BUILD: &str = ".outpost-build-";
-/// The file in which a node remembers the addresses of the others.
+/// Name of the file in which a node persists its peers' addresses.
 const ADDRESSES: &str = "members.json";
 
 #[derive(Debug)]
 pub(super) struct WorkDir {
     pub(super) path: String,
-    /// The nodes that have data from an earlier run.
+    /// Names of the nodes that have data from a previous run.
     pub(super) known_nodes: Vec<String>,
     lock: File,
 }
 
 impl WorkDir {
-    /// Takes the folder until the value is dropped, and removes what only an earlier run could use.
-    pub(super) fn open(dir: &Path) -> Result<Self, BadDev> {
+    /// Locks the directory and cleans up stale files from previous runs.
+    pub(super) fn open(dir: &Path) -> Result<Self, DevError> {
         let path = absolute(dir)?;
-        let failed = |error| BadDev::Dir { path: dir.to_owned(), error };
+        let failed = |error| DevError::Dir { path: dir.to_owned(), error };
         let lock = File::options().read(true).append(true).create(true).open(dir.join("lock")).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(BadDev::DirInUse { path }),
+            Err(TryLockError::WouldBlock) => return Err(DevError::DirInUse { path }),
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
         for build in names(dir, BUILD) {
-            // This ignores a failure, since an old copy only takes room.
+            // Failure is harmless, since a leftover copy only wastes disk space.
             fs::remove_dir_all(dir.join(build)).ok();
         }
         let known_nodes = names(dir, "node-");
@@ -43,22 +43,24 @@ impl WorkDir {
         Ok(Self { path, known_nodes, lock })
     }
 
-    /// Returns another handle to the lock. The folder is free when all of them are closed.
-    pub(super) fn lock(&self) -> Result<File, BadDev> {
-        self.lock.try_clone().map_err(|error| BadDev::Dir { path: self.path.clone().into(), error })
+    /// Duplicates the lock file handle. The lock is released once all handles are closed.
+    pub(super) fn lock(&self) -> Result<File, DevError> {
+        self.lock.try_clone().map_err(|error| DevError::Dir { path: self.path.clone().into(), error })
     }
 }
 
-/// Makes a folder, and returns its absolute path.
-pub(super) fn absolute(dir: &Path) -> Result<String, BadDev> {
-    let failed = |error| BadDev::Dir { path: dir.to_owned(), error };
+/// Creates `dir` if necessary and returns its canonical path.
+pub(super) fn absolute(dir: &Path) -> Result<String, DevError> {
+    let failed = |error| DevError::Dir { path: dir.to_owned(), error };
     fs::create_dir_all(dir).map_err(failed)?;
     let path = fs::canonicalize(dir).map_err(failed)?;
-    path.into_os_string().into_string().map_err(|path| BadDev::Path { path: path.into() })
+    path.into_os_string().into_string().map_err(|path| DevError::Path { path: path.into() })
 }
 
-/// Leaves a node only its seeds. In a copy of a project, the remembered addresses lead to the original's nodes, and those would
-/// take the copies for their successors.
+/// Deletes a node's saved peer addresses, so that it only contacts its seeds.
+///
+/// If the project directory was copied, the saved addresses point to the original cluster, whose nodes would mistake
+/// the copies for their own replacements.
 fn forget_addresses(data_dir: &Path) -> io::Result<()> {
     match fs::remove_file(data_dir.join(ADDRESSES)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -66,7 +68,7 @@ fn forget_addresses(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the sorted names of the folders that begin with `prefix`.
+/// Returns the sorted names of the subdirectories that start with `prefix`.
 fn names(dir: &Path, prefix: &str) -> Vec<String> {
     let dirs = fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
     let names = dirs.filter_map(|entry| entry.file_name().into_string().ok());
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_has_one_user_who_inherits_only_the_data() {
+    fn open_locks_directory_and_removes_stale_files() {
         let dir = tempfile::tempdir().unwrap();
         let files = ["node-1/members.json", "node-1/log", ".outpost-build-AbC123/shop", "build-tools/notes"];
         let files = files.map(|file| dir.path().join(file));
@@ -91,6 +93,6 @@ mod tests {
         let first = WorkDir::open(dir.path()).unwrap();
         assert_eq!(first.known_nodes, ["node-1"]);
         assert_eq!(files.map(|file| file.exists()), [false, true, false, true]);
-        assert!(matches!(WorkDir::open(dir.path()), Err(BadDev::DirInUse { .. })));
+        assert!(matches!(WorkDir::open(dir.path()), Err(DevError::DirInUse { .. })));
     }
 }

@@ -1,32 +1,35 @@
-//! Writes and reads the line of one entity in an export. Pure.
+//! The export file format, which stores each entity as one line of JSON.
 
 use data_encoding::BASE64;
 use outpost_proto::{admin::v1::StoredEntity, shard::MAX_KEY};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// A line of an export. The state keeps its text, so that no large number is rounded.
+/// A single entity in an export file.
+///
+/// The state is kept as raw JSON so that large numbers are not rounded.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Line {
+pub(super) struct ExportLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
-    /// A key that is no text.
+    /// The base64-encoded key, used instead of `key` if the key is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     version: i64,
     state: Box<RawValue>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     reminders: String,
-    /// An import ignores the time.
+    /// Time of the last update, in milliseconds since the Unix epoch. Ignored on import.
     #[serde(default)]
     changed_ms: u64,
 }
 
-impl Line {
+impl ExportLine {
     pub(super) fn write(entity: &StoredEntity) -> String {
         let key = String::from_utf8(entity.key.clone()).ok();
-        // Somebody may have edited the row. JSON has line ends only between its values. Any other text becomes a string.
+        // The row may have been edited by hand. Valid JSON only contains newlines between tokens, so replacing them is
+        // safe. If the state is not valid JSON, we export it as a string.
         let state = RawValue::from_string(entity.state().replace(['\n', '\r'], " "));
         let line = Self {
             key_base64: key.is_none().then(|| BASE64.encode(&entity.key)),
@@ -36,21 +39,24 @@ impl Line {
             reminders: BASE64.encode(&entity.reminders),
             changed_ms: entity.changed_ms,
         };
-        serde_json::to_string(&line).expect("a line has nothing that JSON lacks")
+        serde_json::to_string(&line).expect("all fields are representable in JSON")
     }
 
-    /// Returns the entity of a line. The error is for people.
+    /// Parses a line into an entity, returning a human-readable message on failure.
     pub(super) fn read(text: &str) -> Result<StoredEntity, String> {
+        // The caller reports the line number within the file, so we strip the one that serde_json adds.
         let line: Self =
             serde_json::from_str(text).map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
-        let decode = |field, text: &str| BASE64.decode(text.as_bytes()).map_err(|error| format!("`{field}`: {error}"));
+        let decode = |field, text: &str| {
+            BASE64.decode(text.as_bytes()).map_err(|error| format!("invalid base64 in `{field}`: {error}"))
+        };
         let key = match (line.key, line.key_base64) {
             (Some(key), None) => key.into_bytes(),
             (None, Some(key)) => decode("key_base64", &key)?,
-            _ => return Err("it must have either `key` or `key_base64`".to_owned()),
+            _ => return Err("expected exactly one of `key` and `key_base64`".to_owned()),
         };
         if !(1..=MAX_KEY).contains(&key.len()) {
-            return Err(format!("its key has {} bytes, and must have 1 to {MAX_KEY}", key.len()));
+            return Err(format!("invalid key length {}: expected 1 to {MAX_KEY} bytes", key.len()));
         }
         let state = Some(line.state.get().to_owned());
         let reminders = decode("reminders", &line.reminders)?;
@@ -63,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_keeps_any_key_and_each_digit() {
+    fn round_trip_preserves_binary_keys_and_large_numbers() {
         for (key, state) in [(&b"ada\n"[..], r#"{"n":340282366920938463463374607431768211455}"#), (b"\xff", "null")] {
             let entity = StoredEntity {
                 key: key.to_vec(),
@@ -72,8 +78,8 @@ mod tests {
                 reminders: vec![1, 2],
                 ..StoredEntity::default()
             };
-            assert_eq!(Line::read(&Line::write(&entity)), Ok(entity));
+            assert_eq!(ExportLine::read(&ExportLine::write(&entity)), Ok(entity));
         }
-        assert!(Line::read(r#"{"version": 1, "state": 1}"#).unwrap_err().contains("either `key`"));
+        assert!(ExportLine::read(r#"{"version": 1, "state": 1}"#).unwrap_err().contains("exactly one of `key`"));
     }
 }

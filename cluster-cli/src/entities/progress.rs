@@ -1,29 +1,29 @@
-//! Tells on stderr how far a long task is.
+//! Reports the progress of an export or import on stderr.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The time between two lines.
+/// Minimum interval between progress lines.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Progress {
-    /// The verb, in the past.
+pub(super) struct TransferProgress {
+    /// Past-tense verb that starts each line, such as "exported".
     done: &'static str,
     total: Option<u64>,
     pub(super) count: u64,
-    told_at: Instant,
+    last_printed: Instant,
 }
 
-impl Progress {
+impl TransferProgress {
     pub(super) fn new(done: &'static str, total: Option<u64>) -> Self {
-        Self { done, total, count: 0, told_at: Instant::now() }
+        Self { done, total, count: 0, last_printed: Instant::now() }
     }
 
     pub(super) fn add(&mut self, entities: usize) {
         self.count += entities as u64;
-        if self.told_at.elapsed() >= INTERVAL {
-            self.told_at = Instant::now();
+        if self.last_printed.elapsed() >= INTERVAL {
+            self.last_printed = Instant::now();
             let of = self.total.map(|total| format!(" of {total}")).unwrap_or_default();
             eprintln!("{} {}{of} entities", self.done, self.count);
         }

@@ -1,18 +1,20 @@
-//! The errors of `ca`.
+//! Errors for `outpost ca`.
 
 use std::path::PathBuf;
 
-/// The reason why an authority can't be used.
+/// An error from creating or using a certificate authority.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BadAuthority {
-    #[error("{} exists; take another folder with --dir, or remove it: what it has signed is then believed no more", .0.display())]
+pub(crate) enum CaError {
+    #[error(
+        "`{}` already exists and replacing it would invalidate the certificates issued by this CA; choose a different \
+         directory with --dir", .0.display())]
     Exists(PathBuf),
-    #[error("there is no authority in {}; make one with `outpost ca init --dir {}`", .0.display(), .0.display())]
+    #[error("no CA found in `{}`; create one with `outpost ca init --dir {}`", .0.display(), .0.display())]
     Missing(PathBuf),
     #[error("{}: {problem}", path.display())]
     File { path: PathBuf, problem: String },
     #[error("{0}")]
     Name(String),
-    #[error("can't make a certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    #[error("failed to generate certificate: {0}")]
+    Generate(#[from] rcgen::Error),
 }

@@ -1,34 +1,35 @@
-//! The errors of contexts.
+//! Errors for `outpost context`.
 
 use std::path::PathBuf;
 
-/// The reason why contexts can't be used.
+/// An error from loading, selecting or modifying a context.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BadContext {
-    #[error("there is no context `{name}`{}", list_of(.known))]
+pub(crate) enum ContextError {
+    #[error("context `{name}` not found{}", list_of(.known))]
     Unknown { name: String, known: Vec<String> },
     #[error("{}: {problem}", path.display())]
     File { path: PathBuf, problem: String },
-    #[error("can't tell where contexts are kept: neither OUTPOST_CONTEXTS nor XDG_CONFIG_HOME nor HOME is set")]
+    #[error("cannot locate the contexts file; set OUTPOST_CONTEXTS, XDG_CONFIG_HOME or HOME")]
     NoHome,
-    #[error("`{0}` can't name a context; `none` is what no context is called")]
+    #[error("invalid context name `{0}`: the name cannot be empty or `none`")]
     Name(String),
     #[error(
-        "context `{0}` names some of what goes together, and not all: certificate, key and ca; or, to show a token, \
-         ca and cluster; `outpost context set` mends it"
+        "context `{0}` has incomplete credentials; set `certificate`, `key` and `ca` for a client certificate, or \
+         `ca` and `cluster` for a token"
     )]
-    Half(String),
+    IncompleteCredentials(String),
     #[error(
-        "a context of the name `{0}` is there, and not a local cluster's; remove it with `outpost context remove {0}`, or choose another --base-port"
+        "context `{0}` already exists and was not created by `outpost dev`; remove it with `outpost context remove \
+         {0}`, or choose a different --base-port"
     )]
     Taken(String),
-    #[error("several local clusters run: {}; name one with --context", .0.join(", "))]
-    Several(Vec<String>),
+    #[error("multiple local clusters are running ({}); select one with --context", .0.join(", "))]
+    Ambiguous(Vec<String>),
 }
 
 fn list_of(names: &[String]) -> String {
     match names {
-        [] => "; `outpost context set` makes one".to_owned(),
-        names => format!("; there are {}", names.join(", ")),
+        [] => "; create one with `outpost context set`".to_owned(),
+        names => format!("; available contexts: {}", names.join(", ")),
     }
 }

@@ -1,63 +1,66 @@
-//! The errors of `dev`.
+//! Errors for `outpost dev`.
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
 use crate::exit;
 
-/// The reason why a local cluster can't start or go on.
+/// An error from building or running a local cluster.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BadDev {
-    #[error("there is no program {program}{hint}")]
+pub(crate) enum DevError {
+    #[error("program `{program}` not found{hint}")]
     NoProgram { program: String, hint: String },
-    #[error("{program} is not a program: {why}")]
-    NotAProgram { program: String, why: &'static str },
-    #[error(
-        "--bin, --features and --release are for a build, and {program} is built already; leave out one or the other"
-    )]
-    BuiltAlready { program: String },
-    #[error("can't run cargo: {0}; install Rust, or name a program that is built: outpost dev -- PROGRAM")]
+    #[error("cannot run `{program}`: {reason}")]
+    NotAProgram { program: String, reason: &'static str },
+    #[error("--bin, --features and --release cannot be used with the prebuilt program `{program}`")]
+    BuildFlagsWithProgram { program: String },
+    #[error("failed to run cargo: {0}; install Rust, or run a prebuilt program with `outpost dev -- PROGRAM`")]
     NoCargo(io::Error),
-    #[error("{0}\n  run this in a project (`outpost new NAME` creates one), or name a program: outpost dev -- PROGRAM")]
+    #[error(
+        "{0}\n  run this command in a project (create one with `outpost new NAME`), or specify a program with \
+         `outpost dev -- PROGRAM`"
+    )]
     NoProject(String),
-    #[error("the project builds no program; give it a src/main.rs, or go to the folder of a package that has one")]
-    OnlyLibraries,
-    #[error("the project builds {programs}; name one program with --bin")]
-    SeveralPrograms { programs: String },
-    #[error("the build failed")]
+    #[error("the project has no binary target; add a src/main.rs, or run this command in a package that has one")]
+    NoBinary,
+    #[error("the project has multiple binaries ({programs}); select one with --bin")]
+    MultipleBinaries { programs: String },
+    #[error("build failed")]
     BuildFailed,
-    #[error("can't copy {} to the cluster's folder: {error}; make room there, or name another with --dir", path.display())]
+    #[error(
+        "failed to copy `{}` to the data directory: {error}; free up disk space, or choose a different directory with \
+         --dir", path.display())]
     Copy { path: PathBuf, error: io::Error },
-    #[error("no five free ports in a row are left from {from} on; choose others with --base-port")]
+    #[error("could not find five consecutive free ports at or above {from}; choose a different --base-port")]
     NoPorts { from: u16 },
-    #[error("can't listen on {address}: {error}; choose other ports with --base-port")]
+    #[error("failed to listen on {address}: {error}; choose a different --base-port")]
     Listen { address: SocketAddr, error: io::Error },
-    #[error("can't use the folder {}: {error}; name another with --dir", path.display())]
+    #[error("failed to access directory `{}`: {error}; choose a different one with --dir", path.display())]
     Dir { path: PathBuf, error: io::Error },
     #[error(
-        "`outpost dev` already runs with the data in {path}; end it, or name another folder with --dir\n  \
-         if it was killed, end its nodes: pkill -f '{path}/node-'"
+        "`{path}` is in use by another `outpost dev`; stop it, or choose a different directory with --dir\n  if it \
+         was killed, its nodes may still be running; stop them with: pkill -f '{path}/node-'"
     )]
     DirInUse { path: String },
-    #[error("the path {} is not UTF-8, and can't be a setting", path.display())]
+    #[error("path `{}` cannot be used in node settings because it is not valid UTF-8", path.display())]
     Path { path: PathBuf },
-    #[error("can't listen for signals: {0}")]
+    #[error("failed to install signal handlers: {0}")]
     Signals(io::Error),
-    #[error("no node is left")]
-    NoneLeft,
-    #[error("the nodes were killed")]
+    #[error("all nodes have exited")]
+    AllExited,
+    #[error("shutdown was interrupted; the remaining nodes were killed")]
     Killed,
 }
 
-impl BadDev {
+impl DevError {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::NoProgram { .. }
             | Self::NotAProgram { .. }
-            | Self::BuiltAlready { .. }
+            | Self::BuildFlagsWithProgram { .. }
             | Self::NoCargo(_)
             | Self::NoProject(_)
-            | Self::OnlyLibraries
-            | Self::SeveralPrograms { .. }
+            | Self::NoBinary
+            | Self::MultipleBinaries { .. }
             | Self::NoPorts { .. }
             | Self::DirInUse { .. }
             | Self::Path { .. } => exit::USAGE,
@@ -66,7 +69,7 @@ impl BadDev {
             | Self::Copy { .. }
             | Self::Dir { .. }
             | Self::Signals(_)
-            | Self::NoneLeft => exit::FAILURE,
+            | Self::AllExited => exit::FAILURE,
             Self::Killed => exit::INTERRUPTED,
         }
     }

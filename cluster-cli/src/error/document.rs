@@ -1,16 +1,16 @@
-//! The errors of reading a placement document.
+//! Errors for reading placement documents.
 
 use std::path::PathBuf;
 
-/// A document that can't be sent.
+/// An error from reading a placement document before it is sent to the cluster.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BadDocument {
-    #[error("what is {path} written in? end its name in .toml or .json, or say so with --format")]
+pub(crate) enum ReadDocumentError {
+    #[error("cannot infer the format of `{path}`; use a .toml or .json extension, or pass --format")]
     Format { path: PathBuf },
-    #[error("what is stdin written in? say so with --format toml or --format json")]
+    #[error("cannot infer the format of stdin; pass --format toml or --format json")]
     StdinFormat,
-    #[error("{name} is not UTF-8 text")]
+    #[error("{name} is not valid UTF-8")]
     NotText { name: String },
-    #[error("{name} is empty; did the command fail that wrote it? To remove all rules, write a comment into it")]
+    #[error("{name} is empty; to remove all placement rules, apply a document that contains only a comment")]
     Empty { name: String },
 }

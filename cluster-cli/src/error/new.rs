@@ -1,28 +1,28 @@
-//! The errors of `new`.
+//! Errors for `outpost new`.
 
 use std::{io, path::PathBuf};
 
 use crate::exit;
 
-/// The reason why no project was created.
+/// An error from creating a project.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BadProject {
+pub(crate) enum NewProjectError {
     #[error(
-        "`{0}` can't name a program; write up to 40 lower-case letters, digits and hyphens, with a letter first and no \
-         hyphen last, such as my-shop"
+        "invalid project name `{0}`: expected up to 40 lowercase letters, digits and hyphens, starting with a letter \
+         and not ending with a hyphen, such as `my-shop`"
     )]
     Name(String),
-    #[error("cargo, or a crate that the project uses, has the name `{0}` already; choose another")]
+    #[error("project name `{0}` conflicts with a cargo build directory or a dependency; choose a different name")]
     Reserved(String),
-    #[error("{} exists already; choose another name, or remove it", .0.display())]
+    #[error("destination `{}` already exists; remove it or choose a different name", .0.display())]
     Exists(PathBuf),
-    #[error("{} is no checkout of Outpost; name one with --checkout", .0.display())]
+    #[error("`{}` is not an Outpost source checkout; specify one with --checkout", .0.display())]
     NoCheckout(PathBuf),
-    #[error("can't create {}: {error}", path.display())]
+    #[error("failed to create `{}`: {error}", path.display())]
     Write { path: PathBuf, error: io::Error },
 }
 
-impl BadProject {
+impl NewProjectError {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Name(_) | Self::Reserved(_) | Self::Exists(_) | Self::NoCheckout(_) => exit::USAGE,

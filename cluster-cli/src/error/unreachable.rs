@@ -1,10 +1,10 @@
-//! The error of a connection.
+//! Connection errors.
 
 use crate::address::Address;
 
-/// A failure to reach a gRPC server.
+/// Error returned when a connection to a gRPC server cannot be established.
 #[derive(Debug, thiserror::Error)]
-#[error("can't reach {address}: {cause}; {remedy}")]
+#[error("failed to connect to {address}: {cause}; {remedy}")]
 pub(crate) struct Unreachable {
     pub(crate) address: Address,
     pub(crate) cause: String,

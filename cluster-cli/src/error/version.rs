@@ -1,19 +1,21 @@
-//! The errors of `cluster check-compat`.
+//! Errors for `outpost cluster check-compat`.
 
 use std::path::PathBuf;
 
-/// The reason why a version can't be read.
+/// An error from loading one of the program versions to compare.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BadVersion {
-    #[error("`{text}` is no folder of .proto files, no file with descriptors, and no address of a server: {why}")]
-    Nothing { text: String, why: String },
-    #[error("{} has no .proto files", .0.display())]
+pub(crate) enum CompatError {
+    #[error("`{text}` is not a .proto directory, a descriptor set file or a server address: {reason}")]
+    Unrecognized { text: String, reason: String },
+    #[error("no .proto files found in `{}`", .0.display())]
     Empty(PathBuf),
     #[error("{0}")]
     Proto(String),
-    #[error("{} holds no descriptors: {problem}; `buf build -o FILE` and `protoc --include_imports -o FILE` write such a file",
+    #[error(
+        "`{}` is not a valid descriptor set: {problem}; generate one with `buf build -o FILE` or `protoc \
+         --include_imports -o FILE`",
         path.display())]
     Descriptors { path: PathBuf, problem: String },
-    #[error("{0} has no services")]
+    #[error("no services found in `{0}`")]
     NoServices(String),
 }

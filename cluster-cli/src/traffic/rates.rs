@@ -1,4 +1,6 @@
-//! Computes rates from two readings of the nodes' counters. Each node's own clock gives its window.
+//! Computes rates from two readings of the nodes' counters.
+//!
+//! The interval between the readings is measured separately for each node, using that node's uptime.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,53 +10,57 @@ use outpost_proto::{
     graph::{CallStats, Graph},
 };
 
-/// The activity of a cluster in a window of time.
+/// Call rates and resource usage of a cluster over a time window.
 #[derive(Debug, Default)]
-pub(crate) struct Rates {
-    pub(crate) flows: Vec<Flow>,
-    /// The share of its cores that each node has used.
+pub(crate) struct TrafficRates {
+    pub(crate) flows: Vec<CallFlow>,
+    /// CPU utilization of each node, as a fraction of its available cores.
     pub(crate) cpu: BTreeMap<String, f64>,
-    /// The supervision of each module, on each node that has some.
+    /// Supervision status of each module, with one entry for each node that reports on the module.
     pub(crate) supervised: BTreeMap<String, Vec<(String, SupervisedModule)>>,
-    /// The mean seconds that a call of each module spends between nodes, if it goes to another.
+    /// Mean network time of remote calls to each module, in seconds.
     pub(crate) hops: BTreeMap<String, f64>,
-    /// The seconds in each second that the calls of each module have waited for its budget.
+    /// Time that calls spent waiting for capacity in each module's budget, in seconds of waiting per elapsed second.
     pub(crate) queued: BTreeMap<String, f64>,
-    /// The seconds in each second that each module has waited for the store of its entities.
+    /// Time that each module spent waiting for its entity store, in seconds of waiting per elapsed second.
     pub(crate) stored: BTreeMap<String, f64>,
-    /// The modules that have held a thread in the window.
+    /// Modules that blocked a shared thread during the window.
     pub(crate) stalled: BTreeSet<String>,
 }
 
-/// The calls of one method that one caller makes on one node.
+/// The calls made to a method by one caller on one node.
 #[derive(Debug)]
-pub(crate) struct Flow {
+pub(crate) struct CallFlow {
     pub(crate) from: String,
     pub(crate) module: String,
     pub(crate) method: String,
     pub(crate) trace_id: String,
-    pub(crate) sum: Sum,
+    pub(crate) sum: CallRates,
 }
 
-/// Calls, all per second.
+/// Per-second rates for a group of calls.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sum {
+pub(crate) struct CallRates {
+    /// Rate of calls by gRPC status code.
     codes: [f64; NAMES.len()],
     pub(crate) remote: f64,
-    /// The unary calls, by the lower and upper bound of their durations in microseconds.
+    /// Latency histogram of unary calls, keyed by each bucket's lower and upper bound in microseconds.
     buckets: BTreeMap<(u64, u64), f64>,
-    /// The seconds that the unary calls took.
+    /// Total duration of unary calls, in seconds of call time per elapsed second.
     pub(crate) busy: f64,
     is_estimated: bool,
 }
 
-impl Rates {
-    /// Returns the rates since `before`. A node that is new or has restarted counts since its start.
+impl TrafficRates {
+    /// Computes the rates between two readings.
+    ///
+    /// For a node that joined or restarted after `before`, the rates cover the node's entire uptime.
     pub(crate) fn between(before: &TrafficResponse, after: &TrafficResponse) -> Self {
         let mut rates = Self::default();
         let start = NodeTraffic::default();
-        let mut served = BTreeMap::<&str, Sum>::new();
+        let mut served = BTreeMap::<&str, CallRates>::new();
         for node in &after.nodes {
+            // Counters reset on restart, so the earlier reading has to come from the same process.
             let earlier = before
                 .nodes
                 .iter()
@@ -63,11 +69,12 @@ impl Rates {
             let window = node.uptime_us.saturating_sub(earlier.uptime_us).max(1) as f64;
             let known: HashMap<_, _> = earlier.calls.iter().chain(&earlier.served).map(|it| (key(it), it)).collect();
             let none = MethodTraffic::default();
-            let sum =
-                |now| Sum::between(known.get(&key(now)).copied().unwrap_or(&none), now, &node.bounds_us, window / 1e6);
+            let sum = |now| {
+                CallRates::between(known.get(&key(now)).copied().unwrap_or(&none), now, &node.bounds_us, window / 1e6)
+            };
             for (calls, sum) in node.calls.iter().map(|it| (it, sum(it))).filter(|(_, sum)| sum.calls() > 0.0) {
                 let MethodTraffic { from, module, method, trace_id, .. } = calls.clone();
-                rates.flows.push(Flow { from, module, method, trace_id, sum });
+                rates.flows.push(CallFlow { from, module, method, trace_id, sum });
             }
             for it in node.served.iter() {
                 served.entry(&it.module).or_default().add(&sum(it));
@@ -85,25 +92,26 @@ impl Rates {
                 rates.supervised.entry(module.name.clone()).or_default().push((node.name.clone(), module.clone()));
             }
         }
-        let sent = rates.by(|flow| (flow.sum.remote > 0.0).then(|| flow.module.clone()));
-        let hop = |(module, sent): (String, Sum)| {
+        // Network time is the difference between the mean latency seen by callers and by the serving node.
+        let sent = rates.group_by(|flow| (flow.sum.remote > 0.0).then(|| flow.module.clone()));
+        let hop = |(module, sent): (String, CallRates)| {
             Some((module.clone(), (sent.mean()? - served.get(&*module)?.mean()?).max(0.0)))
         };
         Self { hops: sent.into_iter().filter_map(hop).collect(), ..rates }
     }
 
-    /// Adds up the flows that have the same key. Flows without a key are left out.
-    pub(crate) fn by<'a, K: Ord>(&'a self, key: impl Fn(&'a Flow) -> Option<K>) -> BTreeMap<K, Sum> {
-        let mut sums = BTreeMap::<K, Sum>::new();
+    /// Groups flows by `key` and sums each group, skipping flows for which `key` returns `None`.
+    pub(crate) fn group_by<'a, K: Ord>(&'a self, key: impl Fn(&'a CallFlow) -> Option<K>) -> BTreeMap<K, CallRates> {
+        let mut sums = BTreeMap::<K, CallRates>::new();
         for (key, flow) in self.flows.iter().filter_map(|flow| Some((key(flow)?, flow))) {
             sums.entry(key).or_default().add(&flow.sum);
         }
         sums
     }
 
-    /// Returns the sum of each caller and callee.
-    pub(crate) fn edges(&self) -> BTreeMap<(&str, &str), Sum> {
-        self.by(|flow| Some((&*flow.from, &*flow.module)))
+    /// Returns the call rates for each pair of caller and callee.
+    pub(crate) fn edges(&self) -> BTreeMap<(&str, &str), CallRates> {
+        self.group_by(|flow| Some((&*flow.from, &*flow.module)))
     }
 
     pub(crate) fn graph(&self, program: &DescribeResponse) -> Graph {
@@ -115,12 +123,12 @@ fn key(calls: &MethodTraffic) -> [&str; 4] {
     [&calls.module, &calls.method, &calls.from, &calls.route]
 }
 
-impl Sum {
+impl CallRates {
     fn between(before: &MethodTraffic, after: &MethodTraffic, bounds: &[u64], seconds: f64) -> Self {
         let at = |all: &[u64], index| all.get(index).copied().unwrap_or(0_u64);
         let rate = |before, after, index: usize| at(after, index).saturating_sub(at(before, index)) as f64 / seconds;
         let codes = std::array::from_fn(|code| rate(&before.codes, &after.codes, code));
-        // The last bucket has no upper bound, so its calls count at its lower one.
+        // The last bucket is unbounded, so we use its lower bound as its upper bound too.
         let ranges = [0].iter().chain(bounds).copied().zip(bounds.iter().chain(bounds.last()).copied());
         let buckets =
             ranges.enumerate().map(|(index, range)| (range, rate(&before.durations, &after.durations, index)));
@@ -149,7 +157,7 @@ impl Sum {
         self.codes.iter().sum()
     }
 
-    /// Returns the rate of the calls that have a duration.
+    /// Returns the rate of calls whose latency was recorded.
     pub(crate) fn timed(&self) -> f64 {
         self.buckets.values().sum()
     }
@@ -158,12 +166,13 @@ impl Sum {
         (!self.buckets.is_empty()).then(|| self.busy / self.timed())
     }
 
-    /// Returns the rate of each error, by the name of its code.
+    /// Returns the error rates, keyed by status code name.
     pub(crate) fn errors(&self) -> BTreeMap<&'static str, f64> {
+        // Skip code 0, which is `OK`.
         NAMES.into_iter().zip(self.codes).skip(1).filter(|(_, rate)| *rate > 0.0).collect()
     }
 
-    /// Interpolates within a bucket, as Prometheus' `histogram_quantile` does.
+    /// Estimates a latency quantile by interpolating within a bucket, like Prometheus's `histogram_quantile`.
     fn quantile(&self, quantile: f64) -> Option<f64> {
         let mut left = self.timed() * quantile;
         self.buckets.iter().find_map(|(&(lower, upper), rate)| {

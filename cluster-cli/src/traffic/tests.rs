@@ -1,8 +1,9 @@
 use outpost_proto::admin::v1::{MethodTraffic, NodeTraffic, SupervisedModule, TrafficResponse};
 
-use super::{diagnosis, rates::Rates};
+use super::{diagnosis, rates::TrafficRates};
 
-/// Returns the counters of a cluster with steady calls: clients call `front` on `a`, which calls `back` on `b`.
+/// Returns the counters after `seconds` of steady traffic, in which clients call `front` on node `a`, and `front` calls
+/// `back` on node `b`.
 fn counters(seconds: u64) -> TrafficResponse {
     let calls = |from: &str, module: &str, route: &str, rate: u64, us: u64| MethodTraffic {
         module: module.to_owned(),
@@ -31,35 +32,36 @@ fn counters(seconds: u64) -> TrafficResponse {
     TrafficResponse { nodes: vec![NodeTraffic { calls: made, ..node("a") }, b], problems: Vec::new() }
 }
 
-fn rates() -> Rates {
-    Rates::between(&counters(5), &counters(7))
+fn rates() -> TrafficRates {
+    TrafficRates::between(&counters(5), &counters(7))
 }
 
 #[test]
-fn rates_hold_for_a_running_a_new_and_a_restarted_node() {
+fn rates_are_correct_for_running_new_and_restarted_nodes() {
     let mut old = counters(100);
     for node in old.nodes.iter_mut() {
         node.started_ms += 1;
     }
     for before in [counters(5), TrafficResponse::default(), old] {
-        let it = Rates::between(&before, &counters(8)).edges()[&("front", "back")].measured();
+        let it = TrafficRates::between(&before, &counters(8)).edges()[&("front", "back")].measured();
         assert_eq!((it.calls_per_second, it.errors_per_second, it.remote_per_second), (4000.0, 1.0, 4000.0));
         assert_eq!((it.p50_seconds, it.p99_seconds), (Some(0.006), Some(0.0109)));
     }
-    assert!(Rates::between(&counters(5), &counters(5)).flows.is_empty());
+    assert!(TrafficRates::between(&counters(5), &counters(5)).flows.is_empty());
 }
 
 #[test]
 fn diagnosis_blames_the_callee_and_not_its_caller() {
     let rates = rates();
     let profiles = diagnosis::profiles(&rates);
-    let why = |module| diagnosis::explain(module, &profiles[module], &rates).join(" ");
+    let explain = |module| diagnosis::explain(module, &profiles[module], &rates).join(" ");
     assert!(profiles["back"].own > profiles["front"].own);
     assert_eq!(
-        why("front"),
-        "A call takes 10 ms on average. The module waits 9.6 ms of that for other modules, most of all for back."
+        explain("front"),
+        "Calls take 10 ms on average. Of that, 9.6 ms is spent calling other modules, mostly back."
     );
-    assert!(why("back").ends_with(
-        "2.0 ms of that, most of all in back/Get. A call waits 1.5 ms for room in the module's budget (concurrency = 1)."
+    assert!(explain("back").ends_with(
+        "2.0 ms is spent in the module itself, mostly in back/Get. Calls spend 1.5 ms queued for the module's budget \
+         (concurrency = 1)."
     ));
 }

@@ -1,4 +1,4 @@
-//! Reads views of the cluster until a wait ends.
+//! Drives a wait by watching the cluster and printing progress.
 
 use std::{future::pending, time::Duration};
 
@@ -7,108 +7,112 @@ use outpost_proto::admin::v1::{Cluster, MoveStatus};
 use tokio::time::{self, Instant};
 use tonic::Streaming;
 
-use super::{Progress, Wait};
-use crate::{admin::Admin, connect::Target, error::CliError, screen::Screen};
+use super::{WaitProgress, WaitSpec};
+use crate::{admin::Admin, connect::AdminTarget, error::CliError, screen::ProgressDisplay};
 
-/// The time without any move after which the remaining targets count as missed.
-const QUIET: Duration = Duration::from_secs(2);
-const RECONNECT: Duration = Duration::from_millis(300);
+/// How long to keep waiting for the requested placement once no modules are moving.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 const TICK: Duration = Duration::from_millis(100);
 
-/// The outcome of a wait that neither the time limit nor the user ended.
+/// The outcome of a wait that ended without a timeout or an interruption.
 #[derive(Debug)]
-pub(crate) enum Outcome {
-    /// The cluster has reached the goal, except for what `missing` names.
+pub(crate) enum WaitOutcome {
+    /// The cluster reached the goal, apart from any unmet targets described by `missing`.
     Done {
         cluster: Box<Cluster>,
         missing: Option<String>,
-        /// The last state of the move that the wait was about.
+        /// The last observed status of the move, if the wait was for a move.
         movement: Option<MoveStatus>,
     },
     Failed(String),
 }
 
-/// Reads views, beginning with `first`, until the goal is reached. Waits at most until `limit` after `began`.
+/// Watches the cluster, starting with the view `first`, until the goal is reached or becomes unreachable.
 ///
 /// # Errors
-/// The end of the time limit, or Ctrl-C. In both cases the change continues.
+/// Returns an error if `limit` has elapsed since `start_time` or if the user presses Ctrl-C. In both cases, the cluster
+/// continues to carry out the change.
 pub(crate) async fn follow(
-    node: &Target,
+    node: &AdminTarget,
     first: Cluster,
     rest: Streaming<Cluster>,
-    wait: &Wait,
-    began: Instant,
+    wait: &WaitSpec,
+    start_time: Instant,
     limit: Duration,
-) -> Result<Outcome, CliError> {
-    let mut screen = Screen::stderr();
+) -> Result<WaitOutcome, CliError> {
+    let mut screen = ProgressDisplay::stderr();
     let mut views = std::pin::pin!(stream::iter([first]).chain(views(node.clone(), rest)));
-    let mut now = "begun".to_owned();
-    if let Some(opening) = &wait.opening {
-        screen.step(began.elapsed(), opening);
-        now.clone_from(opening);
+    let mut now = "started".to_owned();
+    if let Some(initial_message) = &wait.initial_message {
+        screen.step(start_time.elapsed(), initial_message);
+        now.clone_from(initial_message);
     }
-    let mut reached = String::new();
+    let mut last_phase = String::new();
     let mut movement = None;
-    // The text that a terminal shows beside the time until the next view.
+    // On a terminal, this text is redrawn on every tick with an updated elapsed time.
     let mut live = now.clone();
-    let mut quiet_until: Option<Instant> = None;
+    let mut idle_deadline: Option<Instant> = None;
     let mut last = Box::new(Cluster::default());
     let mut ticks = time::interval(TICK);
-    let goes_on = || wait.goes_on.clone();
+    let progress_hint = || wait.progress_hint.clone();
     loop {
-        let quiet = async {
-            match quiet_until {
+        let idle = async {
+            match idle_deadline {
                 Some(until) => time::sleep_until(until).await,
                 None => pending().await,
             }
         };
         tokio::select! {
             Some(cluster) = views.next() => {
-                let quiet_before = quiet_until.take();
+                let previous_deadline = idle_deadline.take();
                 let progress = wait.on_cluster(&cluster);
+                // The final view no longer lists the move, so retain the last status that we saw.
                 movement = wait.movement(&cluster).cloned().or(movement);
                 last = Box::new(cluster);
                 match progress {
-                    Progress::Done => return Ok(Outcome::Done { cluster: last, missing: None, movement }),
-                    Progress::Failed(why) => return Ok(Outcome::Failed(why)),
-                    Progress::Behind(text) => now = text,
-                    Progress::Step { phase, text } => {
-                        match phase == reached {
-                            true => screen.more(began.elapsed(), &text),
-                            false => screen.step(began.elapsed(), &text),
+                    WaitProgress::Done => return Ok(WaitOutcome::Done { cluster: last, missing: None, movement }),
+                    WaitProgress::Failed(reason) => return Ok(WaitOutcome::Failed(reason)),
+                    WaitProgress::Stale(text) => now = text,
+                    WaitProgress::Step { phase, text } => {
+                        match phase == last_phase {
+                            true => screen.more(start_time.elapsed(), &text),
+                            false => screen.step(start_time.elapsed(), &text),
                         }
-                        reached = phase;
+                        last_phase = phase;
                         now = text.clone();
                         live = text;
                     }
-                    Progress::Going(text) => {
-                        screen.now(began.elapsed(), &text);
+                    WaitProgress::Pending(text) => {
+                        screen.now(start_time.elapsed(), &text);
                         now = text.clone();
                         live = text;
                     }
-                    Progress::Quiet(text) => {
-                        // A busy cluster has new views all the time. They must not put the end off.
-                        quiet_until = quiet_before.or_else(|| Some(Instant::now() + QUIET));
+                    WaitProgress::Idle(text) => {
+                        // Keep the existing deadline. A busy cluster produces new views constantly, which would
+                        // otherwise postpone it forever.
+                        idle_deadline = previous_deadline.or_else(|| Some(Instant::now() + IDLE_TIMEOUT));
                         now = text;
                     }
                 }
             }
-            () = quiet => return Ok(Outcome::Done { cluster: last, missing: Some(now), movement }),
-            () = time::sleep_until(began + limit) => {
-                let last = wait.in_full(&last).unwrap_or(now);
-                return Err(CliError::WaitTimedOut { what: wait.what.clone(), limit, last, goes_on: goes_on() });
+            () = idle => return Ok(WaitOutcome::Done { cluster: last, missing: Some(now), movement }),
+            () = time::sleep_until(start_time + limit) => {
+                let last = wait.details(&last).unwrap_or(now);
+                return Err(CliError::WaitTimedOut { what: wait.what.clone(), limit, last, progress_hint: progress_hint() });
             }
             Ok(()) = tokio::signal::ctrl_c() => {
-                return Err(CliError::Interrupted { what: wait.what.clone(), goes_on: goes_on() });
+                return Err(CliError::Interrupted { what: wait.what.clone(), progress_hint: progress_hint() });
             }
-            _ = ticks.tick(), if screen.is_terminal() => screen.now(began.elapsed(), &live),
+            _ = ticks.tick(), if screen.is_terminal() => screen.now(start_time.elapsed(), &live),
         }
     }
 }
 
-/// Streams a node's views. If the stream breaks, the function connects again, since the change continues without the
-/// tool.
-pub(crate) fn views(node: Target, stream: Streaming<Cluster>) -> impl Stream<Item = Cluster> {
+/// Returns an endless stream of cluster views from `node`.
+///
+/// The stream reconnects if the connection is lost, since the change being watched continues regardless.
+pub(crate) fn views(node: AdminTarget, stream: Streaming<Cluster>) -> impl Stream<Item = Cluster> {
     stream::unfold((node, Some(stream)), |(node, mut stream)| async move {
         loop {
             match &mut stream {
@@ -117,7 +121,7 @@ pub(crate) fn views(node: Target, stream: Streaming<Cluster>) -> impl Stream<Ite
                     Ok(None) | Err(_) => stream = None,
                 },
                 None => {
-                    time::sleep(RECONNECT).await;
+                    time::sleep(RECONNECT_DELAY).await;
                     let again = async { Admin::at(node.clone()).await?.watch().await };
                     if let Ok((cluster, open)) = again.await {
                         return Some((cluster, (node, Some(open))));

@@ -1,4 +1,4 @@
-//! Counts by name. Each name is an entity, and each change is stored before its answer leaves.
+//! A durable counter. Each name is an entity, and every change is committed before the response is sent.
 
 use outpost::{BoxError, Entities, Entity, KeyedService};
 use serde::{Deserialize, Serialize};
@@ -9,12 +9,12 @@ use crate::v1::{Count, Name};
 
 type Server = CounterServer<KeyedService<Counter, Tally>>;
 
-/// The factory of the module.
+/// Creates the module's service.
 pub async fn new(tallies: Entities<Tally>) -> Result<Server, BoxError> {
     Ok(CounterServer::new(tallies.serve(Counter)))
 }
 
-/// The state of one name. With `serde(default)`, a later version may add fields.
+/// The state of a single counter. `serde(default)` allows later versions to add fields.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tally {
@@ -23,7 +23,7 @@ pub struct Tally {
 
 pub struct Counter;
 
-// Unlike tonic's trait, this one takes no `#[async_trait]`.
+// Unlike tonic's service traits, this trait doesn't need `#[async_trait]`.
 impl KeyedCounter for Counter {
     type State = Tally;
 

@@ -1,4 +1,4 @@
-//! Makes one program out of the modules.
+//! Assembles the modules into an application.
 
 mod counter;
 mod site;
@@ -7,7 +7,7 @@ mod tests;
 
 use outpost::{App, Module, Shards};
 
-/// The messages, servers and handles of the `.proto` file.
+/// Message types, servers and handles generated from the `.proto` file.
 mod v1 {
     tonic::include_proto!("app.v1");
 }

@@ -1,4 +1,4 @@
-//! Serves a page with a button. This is an ordinary router of axum.
+//! A regular axum router that serves a page with a button.
 
 use axum::extract::State;
 use axum::http::Response;
@@ -10,7 +10,7 @@ use crate::v1::{CounterHandle, Name};
 
 type HandlerResult<T> = Result<T, Response<String>>;
 
-/// The factory of the module. The handle reaches the counter on any node.
+/// Creates the module's router. The handle can call the counter on whichever node hosts it.
 pub async fn new(counter: CounterHandle) -> Result<Router, BoxError> {
     let router = Router::new().route("/", get(page).post(click));
     Ok(router.with_state(counter))

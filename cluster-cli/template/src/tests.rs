@@ -1,4 +1,4 @@
-//! Runs the program on three real nodes in the test's own process.
+//! Tests the application on a three-node cluster running inside the test process.
 
 use tonic::Status;
 

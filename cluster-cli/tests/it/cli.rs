@@ -1,8 +1,8 @@
-//! The built tool against the example shop, as a shell sees it: stdout, stderr and the exit code.
+//! Runs the CLI against the shop example and checks its stdout, stderr and exit code.
 
 use std::{net::SocketAddr, path::Path, process::Stdio};
 
-use crate::tool::{HANG, Ran, outpost, ran, send};
+use crate::tool::{CliOutput, TIMEOUT, outpost, output, send};
 use outpost::{ConfigSources, Node};
 use outpost_identity::token::Token;
 use tokio::{
@@ -36,35 +36,36 @@ impl Shop {
         command
     }
 
-    pub(crate) async fn run(&self, args: &[&str]) -> Ran {
-        ran(self.command(args).spawn().unwrap()).await
+    pub(crate) async fn run(&self, args: &[&str]) -> CliOutput {
+        output(self.command(args).spawn().unwrap()).await
     }
 
-    /// Runs it until it says something. A node tells that it is ready a moment after it has begun to serve.
-    pub(crate) async fn until(&self, args: &[&str], says: &str) -> String {
-        let end = Instant::now() + HANG;
+    /// Reruns a command until its output contains `expected`. Polling is needed because a node reports that it is ready
+    /// shortly after it starts serving.
+    pub(crate) async fn until(&self, args: &[&str], expected: &str) -> String {
+        let end = Instant::now() + TIMEOUT;
         loop {
-            let said = self.run(args).await.ok();
-            if said.contains(says) {
-                return said;
+            let stdout = self.run(args).await.ok();
+            if stdout.contains(expected) {
+                return stdout;
             }
-            assert!(Instant::now() < end, "no `{says}` in: {said}");
+            assert!(Instant::now() < end, "expected `{expected}` in: {stdout}");
         }
     }
 
-    pub(crate) async fn run_with_stdin(&self, args: &[&str], stdin: &str) -> Ran {
+    pub(crate) async fn run_with_stdin(&self, args: &[&str], stdin: &str) -> CliOutput {
         let mut child = self.command(args).stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(stdin.as_bytes()).await.unwrap();
-        ran(child).await
+        output(child).await
     }
 }
 
 #[tokio::test]
-async fn replicated_module_moves_to_one_node_and_scale_undoes_that() {
+async fn scale_reverts_move_of_replicated_module() {
     let shop = Shop::start().await;
     let moved = shop.run(&["move", "storefront", "--to", "node-1"]).await.done();
-    assert!(moved.starts_with("storefront runs on node-1 alone"), "{moved}");
-    assert!(shop.run(&["placement", "history"]).await.ok().contains("move storefront to node-1 alone"));
+    assert!(moved.starts_with("storefront now runs only on node-1"), "{moved}");
+    assert!(shop.run(&["placement", "history"]).await.ok().contains("make storefront exclusive on node-1"));
     shop.run(&["module", "scale", "storefront", "every"]).await.done();
     let modules = shop.run(&["module", "list"]).await.ok();
     assert!(modules.lines().any(|line| line.contains("storefront") && line.contains("replicated")), "{modules}");
@@ -111,14 +112,14 @@ async fn server_stream_prints_one_message_per_line() {
 }
 
 #[tokio::test]
-async fn client_stream_with_an_invalid_message_sends_nothing() {
+async fn client_stream_with_invalid_message_sends_nothing() {
     let shop = Shop::start().await;
     let review = |rating: &str| format!(r#"{{"review": {{"product_id": "mug", "user_id": "a", "rating": {rating}}}}}"#);
     let good = format!("{}{}", review("5"), review("4"));
     let bad = format!("{}\n{}", review("5"), review("\"x\""));
 
     let broken = shop.run_with_stdin(&["call", "Reviews/Upload", "-d", "-"], &bad).await.failed(2);
-    assert!(broken.contains("bad JSON at line 2") && broken.contains("field `review.rating`"), "{broken}");
+    assert!(broken.contains("invalid JSON at line 2") && broken.contains("field `review.rating`"), "{broken}");
     let list = ["call", "Reviews/List", r#"{"product_id": "mug"}"#, "-o", "json"];
     assert_eq!(shop.run(&list).await.ok(), "{\"summary\":{}}\n");
 
@@ -127,20 +128,24 @@ async fn client_stream_with_an_invalid_message_sends_nothing() {
 }
 
 #[tokio::test]
-async fn bidirectional_call_prints_each_answer_at_once() {
+async fn bidirectional_call_prints_responses_immediately() {
     let shop = Shop::start().await;
     let mut child =
         shop.command(&["call", "Support/Chat", "-d", "-", "-o", "json"]).stdin(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let mut responses = BufReader::new(child.stdout.take().unwrap()).lines();
-    // Each message is sent only when the last was answered, as by a person.
+    // Wait for each response before sending the next message, as an interactive user would.
     for (text, response) in [("hello", "Hello!"), ("can I return it?", "30 days"), ("thanks", "welcome")] {
         stdin.write_all(format!("{{\"user_id\": \"ada\", \"text\": \"{text}\"}}\n").as_bytes()).await.unwrap();
-        let line = tokio::time::timeout(HANG, responses.next_line()).await.expect("no answer").unwrap().unwrap();
+        let line = tokio::time::timeout(TIMEOUT, responses.next_line())
+            .await
+            .expect("timed out waiting for a response")
+            .unwrap()
+            .unwrap();
         assert!(line.contains(response), "{line}");
     }
     drop(stdin);
-    assert_eq!(ran(child).await.ok(), "");
+    assert_eq!(output(child).await.ok(), "");
 }
 
 #[tokio::test]
@@ -158,23 +163,23 @@ async fn call_without_method_lists_methods_and_examples() {
 }
 
 #[tokio::test]
-async fn errors_name_the_fault_and_have_their_exit_codes() {
+async fn error_messages_and_exit_codes() {
     let shop = Shop::start().await;
     let ingress = shop.node.ingress_address().to_string();
     for (args, code, message) in [
         (&["call", "Catalog/Get", r#"{"product_id": "nope"}"#][..], 1, "error: NOT_FOUND: "),
         (&["call", "Health/Watch", "--timeout", "1ms"], 1, "DEADLINE_EXCEEDED"),
-        (&["status", "--node", &ingress], 1, "has no admin API"),
-        (&["call", "Admin/Describe"], 2, "use --internal to call a private one"),
+        (&["status", "--node", &ingress], 1, "does not serve the admin API"),
+        (&["call", "Admin/Describe"], 2, "use --internal to call a private method"),
         (&["call", "Catlog/Get"], 2, "did you mean `shop.v1.Catalog`?"),
         (&["call", "Catalog/Gte"], 2, "did you mean `Get`?"),
-        (&["call", "Catalog/Get", r#"{"id": 1}"#], 2, "fields of `shop.v1.CatalogGetRequest` are product_id"),
-        (&["call", "Catalog/Get", r#"{"product_id": "#], 2, "bad JSON at line 1, column 15"),
-        (&["call", "Catalog/Get", "{}{}"], 2, "takes one message, and the input has 2"),
-        (&["call", "Catalog/Get", "-d", "@/no/such/file"], 2, "can't read /no/such/file: "),
-        (&["call", "Reviews/Upload"], 2, "takes a stream of messages"),
-        (&["call", "Catalog/Get", "-H", "no colon"], 2, "has no colon"),
-        (&["status", "--node", "localhost"], 2, "has no port"),
+        (&["call", "Catalog/Get", r#"{"id": 1}"#], 2, "valid fields of `shop.v1.CatalogGetRequest`: product_id"),
+        (&["call", "Catalog/Get", r#"{"product_id": "#], 2, "invalid JSON at line 1, column 15"),
+        (&["call", "Catalog/Get", "{}{}"], 2, "exactly one request message, but the input contains 2"),
+        (&["call", "Catalog/Get", "-d", "@/no/such/file"], 2, "failed to read `/no/such/file`: "),
+        (&["call", "Reviews/Upload"], 2, "expects a stream of request messages"),
+        (&["call", "Catalog/Get", "-H", "no colon"], 2, "missing colon in header"),
+        (&["status", "--node", "localhost"], 2, "missing port in address"),
         (&["stauts"], 2, "unrecognized subcommand"),
     ] {
         let err = shop.run(args).await.failed(code);
@@ -184,10 +189,11 @@ async fn errors_name_the_fault_and_have_their_exit_codes() {
 
 #[tokio::test]
 async fn absent_or_non_grpc_server_is_reported_unreachable() {
-    // Taken and given back, so that nothing listens there.
-    let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-    let err = ran(outpost(&["status", "--node", &nobody]).spawn().unwrap()).await.failed(4);
-    assert!(err.contains(&format!("can't reach {nobody}: connection refused; is the application running")), "{err}");
+    // Bind a port and release it immediately to get an address that nothing is listening on.
+    let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
+    let err = output(outpost(&["status", "--node", &unused]).spawn().unwrap()).await.failed(4);
+    let expected = format!("failed to connect to {unused}: connection refused; check that the application is running");
+    assert!(err.contains(&expected), "{err}");
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -198,8 +204,8 @@ async fn absent_or_non_grpc_server_is_reported_unreachable() {
             let _ = connection.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n").await;
         }
     });
-    let err = ran(outpost(&["call", "--address", &address]).spawn().unwrap()).await.failed(4);
-    assert!(err.contains("does not answer as a gRPC server") && err.contains("--tls"), "{err}");
+    let err = output(outpost(&["call", "--address", &address]).spawn().unwrap()).await.failed(4);
+    assert!(err.contains("no valid gRPC response") && err.contains("--tls"), "{err}");
 }
 
 #[tokio::test]
@@ -217,8 +223,8 @@ async fn server_without_reflection_is_reported() {
     let server = tonic::transport::Server::builder();
     let mut tasks = JoinSet::new();
     tasks.spawn(server.serve_with_incoming(health, TcpListenerStream::new(listener)));
-    let err = ran(outpost(&["call", "--address", &address]).spawn().unwrap()).await.failed(1);
-    assert!(err.contains("has no server reflection"), "{err}");
+    let err = output(outpost(&["call", "--address", &address]).spawn().unwrap()).await.failed(1);
+    assert!(err.contains("does not support server reflection"), "{err}");
 }
 
 #[tokio::test]
@@ -241,34 +247,35 @@ async fn call_works_with_v1alpha_reflection() {
     let mut tasks = JoinSet::new();
     tasks.spawn(server.serve_with_incoming(both, TcpListenerStream::new(listener)));
     let args = ["call", "Health/Check", "--address", &address.to_string()];
-    let response = ran(outpost(&args).spawn().unwrap()).await.ok();
+    let response = output(outpost(&args).spawn().unwrap()).await.ok();
     assert_eq!(response, "{\n  \"status\": \"SERVING\"\n}\n");
 }
 
 #[cfg(unix)]
 #[tokio::test]
-async fn ctrl_c_ends_a_call_at_once() {
+async fn ctrl_c_cancels_call() {
     let shop = Shop::start().await;
     let mut child = shop.command(&["call", "Health/Watch", "-o", "json"]).spawn().unwrap();
     let mut responses = BufReader::new(child.stdout.take().unwrap()).lines();
-    let first = tokio::time::timeout(HANG, responses.next_line()).await.expect("no answer").unwrap();
+    let first =
+        tokio::time::timeout(TIMEOUT, responses.next_line()).await.expect("timed out waiting for a response").unwrap();
     assert_eq!(first.as_deref(), Some("{\"status\":\"SERVING\"}"));
     send("-INT", &child).await;
-    assert_eq!(ran(child).await.failed(130), "");
+    assert_eq!(output(child).await.failed(130), "");
 }
 
 #[tokio::test]
-async fn closed_stdout_is_no_failure() {
+async fn closed_stdout_is_not_an_error() {
     let shop = Shop::start().await;
-    // One fails to write, the other has nothing more to write and would wait for ever.
+    // The first command notices when a write fails. The second has nothing more to write and would otherwise hang.
     for args in [&["module", "list", "--local", "-o", "json"][..], &["call", "Health/Watch", "-o", "json"]] {
         let mut child = shop.command(args).spawn().unwrap();
         drop(child.stdout.take());
-        assert_eq!(ran(child).await.ok(), "");
+        assert_eq!(output(child).await.ok(), "");
     }
 }
 
-/// The shop as it runs, its sources, and sources that were changed.
+/// Compares the running shop, its `.proto` files, and a modified copy of those files.
 #[tokio::test]
 async fn check_compat_reports_wire_incompatibility() {
     let shop = Shop::start().await;
@@ -290,7 +297,7 @@ async fn check_compat_reports_wire_incompatibility() {
     for old in [&*ingress, sources] {
         let apart = shop.run(&["cluster", "check-compat", old, &changed]).await;
         assert!(apart.out.contains("user_id") && apart.out.contains("field-type"), "{apart:?}");
-        assert!(apart.failed(1).ends_with("error: one difference keeps the two versions apart\n"));
+        assert!(apart.failed(1).ends_with("error: found 1 incompatible change between the two versions\n"));
     }
     let json = shop.run(&["cluster", "check-compat", sources, &changed, "-o", "json"]).await;
     assert!(json.out.contains("\"compatible\": false") && json.out.contains("\"rule\": \"field-type\""), "{json:?}");
@@ -298,7 +305,7 @@ async fn check_compat_reports_wire_incompatibility() {
 }
 
 #[tokio::test]
-async fn check_compat_lets_a_retired_method_go() {
+async fn check_compat_allows_removing_retired_method() {
     let version = |methods: &str| {
         let dir = tempfile::tempdir().unwrap();
         let text =
@@ -309,12 +316,12 @@ async fn check_compat_lets_a_retired_method_go() {
     let old = version("rpc On(M) returns (M) { option (outpost.v1.retired) = true; }");
     let new = version("");
     let command = ["cluster", "check-compat", old.path().to_str().unwrap(), new.path().to_str().unwrap()];
-    let said = ran(outpost(&command).spawn().unwrap()).await.ok();
-    assert!(said.starts_with("compatible: "), "{said}");
+    let stdout = output(outpost(&command).spawn().unwrap()).await.ok();
+    assert!(stdout.starts_with("compatible: "), "{stdout}");
 }
 
 #[tokio::test]
-async fn check_compat_refuses_an_invalid_version_source() {
+async fn check_compat_rejects_invalid_version_source() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(path("bad.binpb"), b"\xff\xff").unwrap();
@@ -322,29 +329,29 @@ async fn check_compat_refuses_an_invalid_version_source() {
     std::fs::create_dir(path("broken")).unwrap();
     std::fs::write(path("broken/a.proto"), "syntax = \"proto3\";\nmessage {").unwrap();
     for (version, part) in [
-        ("no such thing".to_owned(), "no folder of .proto files"),
-        (path("bad.binpb"), "holds no descriptors"),
-        (path("empty"), "has no .proto files"),
+        ("no such thing".to_owned(), "is not a .proto directory"),
+        (path("bad.binpb"), "is not a valid descriptor set"),
+        (path("empty"), "no .proto files found"),
         (path("broken"), "a.proto:2"),
     ] {
-        let error = ran(outpost(&["cluster", "check-compat", &version, &version]).spawn().unwrap()).await.failed(2);
+        let error = output(outpost(&["cluster", "check-compat", &version, &version]).spawn().unwrap()).await.failed(2);
         assert!(error.contains(part), "{part} in {error}");
     }
 }
 
-/// A `kubectl` that forwards to ports that are there, and writes down what it was asked for and its process.
+/// Installs a fake `kubectl` that logs its PID and arguments and then runs `body`. Returns a `PATH` that includes it.
 fn kubectl(dir: &std::path::Path, body: &str) -> String {
     use std::os::unix::fs::PermissionsExt as _;
     let path = dir.join("kubectl");
-    let said = dir.join("said");
-    let script = format!("#!/bin/sh\necho \"$$ $*\" >> {}\nfor last; do :; done\n{body}\n", said.display());
+    let log = dir.join("kubectl.log");
+    let script = format!("#!/bin/sh\necho \"$$ $*\" >> {}\nfor last; do :; done\n{body}\n", log.display());
     std::fs::write(&path, script).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
     format!("{}:{}", dir.display(), std::env::var("PATH").unwrap())
 }
 
 #[tokio::test]
-async fn context_reaches_cluster_by_kubectl_port_forward() {
+async fn context_connects_through_kubectl_port_forward() {
     let shop = Shop::start().await;
     let dir = tempfile::tempdir().unwrap();
     let admin = shop.node.admin_address().unwrap().port();
@@ -357,28 +364,28 @@ async fn context_reaches_cluster_by_kubectl_port_forward() {
     let contexts = dir.path().join("contexts.toml");
     let run = async |args: &[&str]| {
         let mut command = outpost(args);
-        ran(command.env("PATH", &path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
+        output(command.env("PATH", &path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
     };
     let set =
         ["context", "set", "k", "--kubernetes", "statefulset/shop", "--namespace", "shop", "--kube-context", "kind"];
     run(&set).await.ok();
-    assert!(run(&["context", "list"]).await.ok().contains("statefulset/shop of namespace shop"));
+    assert!(run(&["context", "list"]).await.ok().contains("statefulset/shop in namespace shop"));
     assert!(run(&["status", "--local"]).await.ok().contains("serving"));
     let called = run(&["call", "Catalog/Get", r#"{"product_id": "kettle"}"#, "-o", "json"]).await.ok();
     assert!(called.contains("kettle"), "{called}");
 
-    let said = std::fs::read_to_string(dir.path().join("said")).unwrap();
-    let asked: Vec<(&str, &str)> = said.lines().map(|line| line.split_once(' ').unwrap()).collect();
+    let log = std::fs::read_to_string(dir.path().join("kubectl.log")).unwrap();
+    let requests: Vec<(&str, &str)> = log.lines().map(|line| line.split_once(' ').unwrap()).collect();
     let expected = |port: u16| {
         format!("--context=kind --namespace=shop port-forward --address 127.0.0.1 statefulset/shop :{port}")
     };
-    let arguments: Vec<&str> = asked.iter().map(|(_, arguments)| *arguments).collect();
+    let arguments: Vec<&str> = requests.iter().map(|(_, arguments)| *arguments).collect();
     assert_eq!(arguments, [expected(7001), expected(7001), expected(ingress)]);
-    // Nothing is left of it.
-    for (process, _) in asked {
-        let deadline = tokio::time::Instant::now() + HANG;
+    // No kubectl process should outlive the CLI.
+    for (process, _) in requests {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while std::path::Path::new("/proc").join(process).exists() {
-            assert!(tokio::time::Instant::now() < deadline, "kubectl {process} goes on");
+            assert!(tokio::time::Instant::now() < deadline, "kubectl {process} is still running");
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
     }
@@ -392,17 +399,17 @@ async fn kubectl_errors_are_shown() {
         .unwrap();
     for (body, part) in [
         ("echo 'Error from server (NotFound): statefulsets.apps \"shop\" not found' >&2; exit 1", "\"shop\" not found"),
-        ("echo hello", "said `hello`"),
+        ("echo hello", "got `hello`"),
     ] {
         let path = kubectl(dir.path(), body);
         let mut command = outpost(&["status"]);
-        let failed = ran(command.env("PATH", path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
+        let failed = output(command.env("PATH", path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
         let error = failed.failed(4);
         assert!(error.contains(part) && error.contains("statefulset/shop"), "{error}");
     }
     let mut command = outpost(&["status"]);
-    let missing = ran(command.env("PATH", "/none").env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
-    assert!(missing.failed(4).contains("can't run kubectl"));
+    let missing = output(command.env("PATH", "/none").env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
+    assert!(missing.failed(4).contains("failed to run kubectl"));
 }
 
 #[tokio::test]
@@ -410,7 +417,7 @@ async fn token_generate_prints_secret_and_hash_setting() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let dir = tempfile::tempdir().unwrap();
-    let run = async |args: &[&str]| ran(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
+    let run = async |args: &[&str]| output(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
     let printed = run(&["token", "generate"]).await.ok();
     let (secret, setting) = printed.trim_end().split_once('\n').unwrap();
     let hash = secret.parse::<Token>().unwrap().hash();
@@ -423,7 +430,7 @@ async fn token_generate_prints_secret_and_hash_setting() {
     assert_eq!(setting, format!("token_sha256 = [\"{}\"]\n", token.hash()));
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let taken = run(&["token", "generate", "--out", "ci.token"]).await.failed(2);
-    assert!(taken.contains("ci.token") && taken.contains("name a new file"), "{taken}");
+    assert!(taken.contains("ci.token") && taken.contains("choose a different path"), "{taken}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), written);
 
     let json = run(&["token", "generate", "-o", "json"]).await.ok();
@@ -440,13 +447,13 @@ async fn token_generate_prints_secret_and_hash_setting() {
 #[tokio::test]
 async fn certificates_are_revoked_by_name_or_by_file() {
     let dir = tempfile::tempdir().unwrap();
-    let run = async |args: &[&str]| ran(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
+    let run = async |args: &[&str]| output(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
     run(&["ca", "init"]).await.ok();
     run(&["ca", "issue", "node-1", "node-2", "--cluster", "shop"]).await.ok();
     let printed = run(&["ca", "revoke", "node-1"]).await.ok();
     let name = "spiffe://outpost.local/outpost/shop/node/node-1";
     assert!(printed.starts_with(&format!("trust/node-1.pem  {name}  revoked\n")), "{printed}");
-    assert!(printed.contains("trust/crl.pem  number 1, 1 revoked, to be renewed by 2"), "{printed}");
+    assert!(printed.contains("trust/crl.pem  CRL number 1, 1 revoked, renew by 2"), "{printed}");
     let json = run(&["ca", "revoke", "trust/node-1.pem", "trust/node-2.pem", "--days", "30", "-o", "json"]).await.ok();
     let list: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((&list["number"], &list["entries"], &list["list"]), (&2.into(), &2.into(), &"trust/crl.pem".into()));
@@ -459,10 +466,11 @@ async fn certificates_are_revoked_by_name_or_by_file() {
     let serial = first["serial"].as_str().unwrap();
     assert!(!serial.is_empty() && serial.bytes().all(|byte| byte.is_ascii_hexdigit()), "{json}");
     let unknown = run(&["ca", "revoke", "node-3"]).await.failed(2);
-    assert!(unknown.contains("there is no certificate for `node-3` in trust"), "{unknown}");
+    assert!(unknown.contains("certificate `node-3` not found in `trust`"), "{unknown}");
 }
 
-/// A shop whose operator `ci` shows a token, a file with that, and one with another that is none.
+/// Starts a shop with an operator `ci` that authenticates with a token. Also returns the paths of a valid token file
+/// and a malformed one.
 pub(crate) async fn with_token(dir: &Path, scope: &str, settings: &[(&str, &str)]) -> (Shop, String, String) {
     let token = Token::new([1; 32]);
     let write = |name: &str, content: &str| {
@@ -479,15 +487,15 @@ pub(crate) async fn with_token(dir: &Path, scope: &str, settings: &[(&str, &str)
 }
 
 #[tokio::test]
-async fn token_authenticates_the_tool_to_the_admin_api() {
+async fn token_authenticates_to_admin_api() {
     let dir = tempfile::tempdir().unwrap();
     let (shop, token, bad) = with_token(dir.path(), "operate", &[]).await;
-    let nobody = shop.run(&["status"]).await.failed(1);
-    assert!(nobody.contains("UNAUTHENTICATED") && nobody.contains("--token-file"), "{nobody}");
+    let anonymous = shop.run(&["status"]).await.failed(1);
+    assert!(anonymous.contains("UNAUTHENTICATED") && anonymous.contains("--token-file"), "{anonymous}");
     shop.until(&["status", "--token-file", &token], "1 ready").await;
     let by_variable = shop.command(&["node", "list"]).env("OUTPOST_TOKEN_FILE", &token).spawn().unwrap();
-    assert!(ran(by_variable).await.ok().contains("ready"));
-    // The token is for the node's admin API only; its ingress is another matter.
+    assert!(output(by_variable).await.ok().contains("ready"));
+    // The token only applies to the admin API, not to the ingress.
     let called = ["call", "Catalog/Get", r#"{"product_id": "kettle"}"#, "--token-file", &token];
     assert!(shop.run(&called).await.ok().contains("kettle"));
     let small = shop.run(&["cluster", "voters", "set", "3", "--token-file", &token]).await.failed(1);
@@ -497,11 +505,11 @@ async fn token_authenticates_the_tool_to_the_admin_api() {
     assert!(unreadable.contains("bad.token") && !unreadable.contains("0101"), "{unreadable}");
     for node in ["10.0.0.1:7001", "node.example:7001"] {
         let plain = shop.run(&["status", "--node", node, "--token-file", &token]).await.failed(2);
-        assert!(plain.contains("the token is not sent to") && plain.contains("plain text"), "{plain}");
+        assert!(plain.contains("refusing to send the token to") && plain.contains("plaintext"), "{plain}");
     }
 
     let contexts = dir.path().join("contexts.toml");
-    let run = async |args: &[&str]| ran(outpost(args).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
+    let run = async |args: &[&str]| output(outpost(args).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
     run(&["context", "set", "here", "--node", &shop.admin(), "--token-file", &token]).await.ok();
     assert!(run(&["status"]).await.ok().contains("1 ready"));
     let listed = run(&["context", "list"]).await.ok();
@@ -516,7 +524,7 @@ async fn token_is_sent_only_to_the_intended_cluster() {
     let contexts = dir.path().join("contexts.toml");
     let run = async |args: &[&str]| {
         let mut command = outpost(args);
-        ran(command.current_dir(dir.path()).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
+        output(command.current_dir(dir.path()).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
     };
     run(&["ca", "init"]).await.ok();
     run(&["ca", "issue", "node-1", "--cluster", "shop"]).await.ok();
@@ -533,7 +541,7 @@ async fn token_is_sent_only_to_the_intended_cluster() {
     }
     run(&["status"]).await.ok();
     let other = run(&["status", "--context", "bank"]).await.failed(4);
-    assert!(other.contains("which does not belong to cluster `bank`"), "{other}");
+    assert!(other.contains("which is not part of cluster `bank`"), "{other}");
     let half = run(&["context", "set", "x", "--node", &admin, "--ca", &authorities]).await.failed(2);
-    assert!(half.contains("ca and cluster"), "{half}");
+    assert!(half.contains("`ca` and `cluster`"), "{half}");
 }

@@ -1,4 +1,4 @@
-//! `outpost delivery`, and the commands that must not leave pending calls behind.
+//! Tests for `outpost delivery` and for commands that check for pending calls.
 
 use std::sync::{
     Arc,
@@ -9,7 +9,7 @@ use auctions::mail::Mailer;
 use outpost::ConfigSources;
 use serde_json::Value;
 
-use crate::{cli::Shop, fake::Fake};
+use crate::{cli::Shop, fake::FakeCluster};
 
 /// Starts the auctions example, whose mail provider fails while `is_down` is set.
 async fn start(is_down: Arc<AtomicBool>) -> Shop {
@@ -24,7 +24,7 @@ async fn start(is_down: Arc<AtomicBool>) -> Shop {
     cli
 }
 
-/// Sells a mug, and returns the summary once the event for `mail` is a dead letter.
+/// Sells a mug, waits for the event sent to `mail` to be dead-lettered, and returns the delivery summary.
 async fn sell_mug(cli: &Shop) -> String {
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
     cli.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
@@ -36,7 +36,7 @@ fn has_row(table: &str, cells: &[&str]) -> bool {
 }
 
 #[tokio::test]
-async fn job_runs_on_request_and_jobs_and_reminders_are_listed() {
+async fn list_and_run_jobs_and_reminders() {
     let cli = start(Arc::default()).await;
     assert!(cli.run(&["module", "graph", "--window", "100ms"]).await.out.contains("mail (event Sold)"));
     cli.until(&["delivery", "list", "specials", "--kind", "job"], "nightly").await;
@@ -54,7 +54,7 @@ async fn job_runs_on_request_and_jobs_and_reminders_are_listed() {
         cli.run(&["delivery", "list", "auctions", "--dead-letters"])
             .await
             .ok()
-            .starts_with("found no dead letter that auctions")
+            .starts_with("no dead letters found for auctions")
     );
 }
 
@@ -64,10 +64,10 @@ async fn dead_letter_is_listed_and_discarded() {
     let summary = sell_mug(&cli).await;
     assert!(has_row(&summary, &["auctions", "call", "mail", "1", "1", "-", "Unavailable:"]), "{summary}");
     let listed = cli.run(&["delivery", "list", "auctions", "--dead-letters"]).await.ok();
-    assert!(listed.contains("auctions.v1.Mail/OnSold") && listed.contains("1, dead"), "{listed}");
+    assert!(listed.contains("auctions.v1.Mail/OnSold") && listed.contains("1 (dead letter)"), "{listed}");
 
     let error = cli.run(&["delivery", "discard", "auctions", "--key", "cup"]).await.failed(1);
-    assert!(error.contains("no dead letter of auctions matches"), "{error}");
+    assert!(error.contains("no matching dead letters found for `auctions`"), "{error}");
     let discard = ["delivery", "discard", "auctions", "--key", "mug", "--name", "Mail/OnSold", "--reason", "by hand"];
     assert_eq!(cli.run(&discard).await.ok(), "discarded 1 delivery\n");
     let audit = cli.run(&["cluster", "audit"]).await.ok();
@@ -76,7 +76,7 @@ async fn dead_letter_is_listed_and_discarded() {
         cli.run(&["delivery", "list", "auctions", "--dead-letters"])
             .await
             .ok()
-            .starts_with("found no dead letter that auctions")
+            .starts_with("no dead letters found for auctions")
     );
     cli.run(&["delivery", "retry", "auctions"]).await.failed(1);
 }
@@ -101,7 +101,7 @@ async fn export_fails_until_the_pending_call_is_delivered() {
     is_down.store(false, Ordering::SeqCst);
     assert_eq!(cli.run(&["delivery", "retry", "auctions"]).await.ok(), "retrying 1 delivery\n");
     let exported = async { while cli.run(&export).await.code != Some(0) {} };
-    tokio::time::timeout(crate::tool::HANG, exported).await.unwrap();
+    tokio::time::timeout(crate::tool::TIMEOUT, exported).await.unwrap();
     assert!(path.exists());
 }
 
@@ -109,18 +109,18 @@ async fn export_fails_until_the_pending_call_is_delivered() {
 async fn export_fails_if_a_call_becomes_pending_while_it_runs() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("cart.jsonl");
-    // The fake finds none at the first check, one with the only page, and two at the last check.
-    let error = Fake::start().await.run(&["entity", "export", "cart", path.to_str().unwrap()]).await.failed(1);
-    assert!(error.contains("cart has 2 pending calls"), "{error}");
+    // The fake reports no pending calls on the initial check, one with the only page, and two on the final check.
+    let error = FakeCluster::start().await.run(&["entity", "export", "cart", path.to_str().unwrap()]).await.failed(1);
+    assert!(error.contains("module `cart` has 2 pending calls"), "{error}");
     assert!(!path.exists());
 }
 
 #[tokio::test]
 async fn store_switch_refuses_to_leave_pending_calls_behind() {
-    let fake = Fake::start().await;
+    let fake = FakeCluster::start().await;
     let error = fake.run(&["cluster", "adopt-store", "9b1d"]).await.failed(1);
     assert!(error.contains("20 from cart to checkout") && error.contains("--leave-pending"), "{error}");
-    assert_eq!(fake.asked(), Vec::<String>::new());
+    assert_eq!(fake.requests(), Vec::<String>::new());
 
     fake.change_module("checkout", |checkout| {
         checkout.state_class = "durable".to_owned();
@@ -129,18 +129,18 @@ async fn store_switch_refuses_to_leave_pending_calls_behind() {
     let forced = fake.run(&["cluster", "adopt-store", "9b1d", "--leave-pending"]).await;
     assert_eq!(forced.code, Some(0), "{forced:?}");
     assert!(forced.err.contains("20 from cart") && forced.err.contains("module checkout is unplaced"), "{forced:?}");
-    assert_eq!(fake.asked(), ["adopt store 9b1d"]);
+    assert_eq!(fake.requests(), ["adopt store 9b1d"]);
 }
 
 #[tokio::test]
-async fn retry_fails_if_it_has_missed_a_node_or_a_shard() {
-    let fake = Fake::start().await;
+async fn retry_fails_if_node_or_shard_is_unreachable() {
+    let fake = FakeCluster::start().await;
     fake.change_module("cart", |cart| {
         cart.state_class = "durable".to_owned();
         cart.state = "degraded".to_owned();
     });
-    let ran = fake.run(&["delivery", "retry", "cart"]).await;
-    assert_eq!(ran.out, "retrying 2 deliveries\n");
-    let error = ran.failed(1);
-    assert!(error.contains("node-3: the node is dead") && error.contains("module cart is degraded"), "{error}");
+    let output = fake.run(&["delivery", "retry", "cart"]).await;
+    assert_eq!(output.out, "retrying 2 deliveries\n");
+    let error = output.failed(1);
+    assert!(error.contains("node-3: node is down") && error.contains("module cart is degraded"), "{error}");
 }

@@ -1,15 +1,16 @@
-//! `outpost dev` with a shell script for an application: what nodes are started with, and that none is left behind.
+//! Tests for `outpost dev`. Most use a shell script as the application to check how nodes are started and that no
+//! processes are leaked.
 
 use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt as _, path::Path, process::Stdio, sync::Arc};
 
-use crate::tool::{HANG, line_with, outpost, ran, send};
+use crate::tool::{TIMEOUT, line_with, outpost, output, send};
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
     process::{Child, ChildStdin, ChildStdout, Command},
 };
 
-/// Prints its arguments and number; ends in an orderly way when asked to.
+/// An application that prints its arguments and PID, and exits cleanly on SIGTERM.
 const APPLICATION: &str = "#!/bin/sh
 trap 'echo bye; exit 0' TERM
 echo \"args $*\"
@@ -17,15 +18,15 @@ echo \"pid $$\"
 while :; do sleep 0.05; done
 ";
 
-/// Does not end when asked to.
-const STUBBORN: &str = "#!/bin/sh
+/// An application that ignores SIGTERM.
+const IGNORES_SIGTERM: &str = "#!/bin/sh
 trap 'echo no' TERM
 echo \"pid $$\"
 while :; do sleep 0.05; done
 ";
 
 struct Dev {
-    /// Removed with this.
+    /// Working directory, which is deleted on drop.
     dir: Arc<TempDir>,
     child: Child,
     stdin: ChildStdin,
@@ -51,12 +52,12 @@ impl Dev {
         Self { dir, stdin: child.stdin.take().unwrap(), child, lines }
     }
 
-    /// What the tool would find in another terminal.
+    /// Returns the contexts file that the CLI would read in another terminal.
     fn contexts(&self) -> String {
         fs::read_to_string(self.dir.path().join("contexts.toml")).unwrap()
     }
 
-    async fn types(&mut self, line: &str) {
+    async fn type_line(&mut self, line: &str) {
         self.stdin.write_all(format!("{line}\n").as_bytes()).await.unwrap();
     }
 
@@ -64,16 +65,16 @@ impl Dev {
         line_with(&mut self.lines, text).await
     }
 
-    /// The process of a node that has just started.
+    /// Waits for a newly started node to print its PID, and returns it.
     async fn pid(&mut self, node: &str) -> String {
         let line = self.line(&format!("{node} | pid ")).await;
         line.rsplit(' ').next().unwrap().to_owned()
     }
 
     async fn code(mut self) -> Option<i32> {
-        // Until it ends, it must be able to write.
+        // Keep draining stdout so that the process doesn't block on a full pipe.
         let rest = async { while let Ok(Some(_)) = self.lines.next_line().await {} };
-        tokio::time::timeout(HANG, rest).await.expect("it hangs");
+        tokio::time::timeout(TIMEOUT, rest).await.expect("timed out waiting for `outpost dev` to exit");
         self.child.wait().await.unwrap().code()
     }
 }
@@ -85,7 +86,7 @@ fn write_program(dir: &Path, text: &str) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Below the ports that the system gives out. Clusters that run at once pass over each other's ports.
+/// Base port, chosen below the ephemeral range. Concurrent tests can share it because occupied ports are skipped.
 const BASE: &str = "20000";
 
 async fn is_alive(pid: &str) -> bool {
@@ -109,7 +110,8 @@ async fn dev_starts_a_cluster_and_stops_it_gracefully() {
     for part in [
         "node-2 | args --listen 127.0.0.1:",
         "--set node.name=node-3 ",
-        "--set cluster.initial_voters=[\"node-1\",\"node-2\",\"node-3\"] --set cluster.name=\"dev\" --set trust.certificate=",
+        "--set cluster.initial_voters=[\"node-1\",\"node-2\",\"node-3\"] --set cluster.name=\"dev\" --set \
+         trust.certificate=",
         "data/trust/node-2.pem\" ",
         "data/trust/gossip.keys\" --set log.filter=debug --config x.toml\n",
         "data/node-1\"",
@@ -122,86 +124,89 @@ async fn dev_starts_a_cluster_and_stops_it_gracefully() {
     dev.line("| bye").await;
     let dir = Arc::clone(&dev.dir);
     assert_eq!(dev.code().await, Some(0));
-    assert!(!fs::read_to_string(dir.path().join("contexts.toml")).unwrap().contains("dev"), "the context went with it");
+    assert!(
+        !fs::read_to_string(dir.path().join("contexts.toml")).unwrap().contains("dev"),
+        "the context should be removed on exit"
+    );
     for pid in pids {
-        assert!(!is_alive(&pid).await, "{pid} was left behind");
+        assert!(!is_alive(&pid).await, "process {pid} is still running");
     }
 }
 
 #[tokio::test]
 async fn typed_commands_restart_kill_start_and_add_nodes() {
     let mut dev = Dev::start(APPLICATION, &["--nodes", "2"]);
-    // In whichever order they come.
+    // The nodes can start in either order.
     dev.line("| pid ").await;
     dev.line("| pid ").await;
-    dev.types("r 2").await;
+    dev.type_line("r 2").await;
     dev.line("node-2 | bye").await;
-    dev.line("node-2 has stopped: exit code 0").await;
+    dev.line("node-2 stopped (exit code 0)").await;
     let second = dev.pid("node-2").await;
-    dev.types("kill node-2").await;
-    dev.line("node-2 is down: killed; `s 2` starts it again").await;
+    dev.type_line("kill node-2").await;
+    dev.line("node-2 is down (killed); type `s 2` to start it").await;
     assert!(!is_alive(&second).await);
-    dev.types("what").await;
-    dev.line("`what` is not a command").await;
-    dev.types("s 2").await;
+    dev.type_line("what").await;
+    dev.line("unknown command `what`").await;
+    dev.type_line("s 2").await;
     let second = dev.pid("node-2").await;
-    dev.types("add").await;
+    dev.type_line("add").await;
     let third = dev.line("node-3 | args ").await;
     assert!(
         third.contains("initial_voters=[\"node-1\"]"),
-        "the cluster is there already, and this of no effect: {third}"
+        "adding a node should not change the initial voters: {third}"
     );
-    assert_eq!(third.matches("2\"").count(), 2, "it knows the other two: {third}");
+    assert_eq!(third.matches("2\"").count(), 2, "the other two nodes should be seeds: {third}");
     dev.pid("node-3").await;
-    dev.types("q").await;
+    dev.type_line("q").await;
     assert_eq!(dev.code().await, Some(0));
     assert!(!is_alive(&second).await);
 }
 
 #[tokio::test]
-async fn a_node_that_ends_by_itself_is_reported() {
+async fn unexpected_node_exit_is_reported() {
     let mut dev = Dev::start("#!/bin/sh\necho bad settings >&2\nexit 2\n", &["--nodes", "1"]);
     dev.line("node-1 | bad settings").await;
-    dev.line("node-1 ended by itself: exit code 2").await;
+    dev.line("node-1 exited unexpectedly (exit code 2)").await;
     drop(std::mem::replace(&mut dev.stdin, placeholder_stdin()));
-    assert_eq!(dev.code().await, Some(1), "nobody is left, and nobody can type");
+    assert_eq!(dev.code().await, Some(1), "should fail once all nodes are down and stdin is closed");
 }
 
 #[tokio::test]
-async fn node_gets_the_override_for_a_change_of_its_state() {
+async fn node_restarts_with_override_after_incompatible_state_change() {
     let program = r#"#!/bin/sh
 case "$*" in *schema:cart:01*) echo "it is allowed"; exit 2;; esac
-echo 'add to the settings: `cluster.allow_incompatible = ["schema:cart:01"]`' >&2
+echo 'set `cluster.allow_incompatible = ["schema:cart:01"]`' >&2
 exit 2
 "#;
     let mut dev = Dev::start(program, &["--nodes", "1"]);
     dev.line("node-1 | it is allowed").await;
-    dev.line("node-1 ended by itself").await;
+    dev.line("node-1 exited unexpectedly").await;
 }
 
-/// A stdin of something else, so that the tool's own can be closed.
+/// Returns an unrelated stdin handle to swap in, so that the CLI's stdin can be closed.
 fn placeholder_stdin() -> ChildStdin {
     Command::new("true").stdin(Stdio::piped()).spawn().unwrap().stdin.take().unwrap()
 }
 
 #[tokio::test]
 async fn second_ctrl_c_or_stop_timeout_kills_nodes() {
-    let mut dev = Dev::start(STUBBORN, &["--nodes", "1"]);
+    let mut dev = Dev::start(IGNORES_SIGTERM, &["--nodes", "1"]);
     let pid = dev.pid("node-1").await;
     send("-INT", &dev.child).await;
     dev.line("node-1 | no").await;
-    assert!(is_alive(&pid).await, "it may take its time");
-    // Until it counts as another wish.
+    assert!(is_alive(&pid).await, "the first Ctrl-C should not kill the node");
+    // Signals are debounced, so keep sending until one counts as a second Ctrl-C.
     while dev.child.try_wait().unwrap().is_none() {
         send("-INT", &dev.child).await;
     }
     assert_eq!(dev.code().await, Some(130));
     assert!(!is_alive(&pid).await);
 
-    let mut dev = Dev::start(STUBBORN, &["--nodes", "1", "--stop-timeout", "100ms"]);
+    let mut dev = Dev::start(IGNORES_SIGTERM, &["--nodes", "1", "--stop-timeout", "100ms"]);
     let pid = dev.pid("node-1").await;
     send("-INT", &dev.child).await;
-    dev.line("node-1 did not stop in time, and is killed").await;
+    dev.line("node-1 did not stop in time; killing it").await;
     assert_eq!(dev.code().await, Some(0));
     assert!(!is_alive(&pid).await);
 }
@@ -213,7 +218,7 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     let data = dir.path().join("data");
     fs::create_dir_all(data.join("node-1")).unwrap();
     fs::create_dir_all(data.join("node-4")).unwrap();
-    // No other test has ports here.
+    // No other test uses this port range.
     let base = 19_500;
     let _taken = TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
     let args = [
@@ -227,34 +232,33 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
         &base.to_string(),
         &program,
     ];
-    // Nobody types, from the start.
+    // Stdin is closed from the start.
     let mut child = outpost(&args).env("OUTPOST_CONTEXTS", dir.path().join("contexts.toml")).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    line_with(&mut lines, "the cluster has 19510-19514, because ports from 19500 on are in use").await;
+    line_with(&mut lines, "ports starting at 19500 are in use; using 19510-19514 for the cluster").await;
     line_with(&mut lines, "from an earlier run").await;
-    line_with(&mut lines, "part of this cluster: node-4. If they are most of its voters, the cluster waits for them")
-        .await;
+    line_with(&mut lines, "were not started: node-4. The cluster cannot form a quorum without a majority").await;
     line_with(&mut lines, "export OUTPOST_CONTEXT=dev-19510").await;
     let started = line_with(&mut lines, "node-1 | args ").await;
     assert!(started.contains("initial_voters=[\"node-1\"]"), "{started}");
     send("-TERM", &child).await;
-    line_with(&mut lines, "node-1 has stopped").await;
+    line_with(&mut lines, "node-1 stopped").await;
     assert_eq!(child.wait().await.unwrap().code(), Some(0));
 }
 
 #[tokio::test]
-async fn node_of_a_killed_tool_keeps_the_folder_taken() {
+async fn orphaned_node_keeps_directory_locked() {
     let mut dev = Dev::start(APPLICATION, &["--nodes", "1"]);
     let pid = dev.pid("node-1").await;
     dev.child.kill().await.unwrap();
     let again = outpost(&["dev", "--dir", "data", "--", "./application"]).current_dir(&*dev.dir).spawn().unwrap();
-    let refused = ran(again).await;
+    let refused = output(again).await;
     Command::new("kill").args(["-KILL", &pid]).status().await.unwrap();
-    assert!(refused.failed(2).contains("if it was killed, end its nodes: pkill"));
+    assert!(refused.failed(2).contains("may still be running; stop them with: pkill"));
 }
 
 #[tokio::test]
-async fn watcher_quits_although_no_build_has_succeeded() {
+async fn watch_can_quit_before_first_successful_build() {
     let project = tempfile::tempdir().unwrap();
     let manifest = "package = { name = 'app', edition = '2024' }\nbin = [{ name = 'app', path = 'main.rs' }]";
     fs::write(project.path().join("Cargo.toml"), manifest).unwrap();
@@ -262,19 +266,21 @@ async fn watcher_quits_although_no_build_has_succeeded() {
     let mut command = outpost(&["dev", "--watch", "--insecure"]);
     let mut child = command.current_dir(&project).env_remove("CARGO_TARGET_DIR").stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(b"q\n").await.unwrap();
-    let ran = ran(child).await;
-    assert!(ran.code == Some(0) && ran.out.contains("the build failed"), "{ran:?}");
+    let output = output(child).await;
+    assert!(output.code == Some(0) && output.out.contains("build failed"), "{output:?}");
 }
 
 #[tokio::test]
 async fn missing_program_is_reported_before_any_start() {
-    let err = ran(outpost(&["dev", "--", "target/release/no-shop"]).spawn().unwrap()).await.failed(2);
-    assert!(err.contains("there is no program target/release/no-shop; build it: cargo build --release -p no-shop"));
+    let err = output(outpost(&["dev", "--", "target/release/no-shop"]).spawn().unwrap()).await.failed(2);
+    assert!(
+        err.contains("program `target/release/no-shop` not found; build it with `cargo build --release -p no-shop`")
+    );
 }
 
-/// The application of this project only tells its version, so no node is ever ready.
+/// The project's binary only prints the contents of `page.txt`, so its node never becomes ready.
 #[tokio::test]
-async fn watcher_builds_after_each_edit_and_outlasts_a_build_that_fails() {
+async fn watch_rebuilds_on_edit_and_survives_failed_build() {
     let project = tempfile::tempdir().unwrap();
     let write = |path: &str, text: &str| fs::write(project.path().join(path), text).unwrap();
     let program = r#"fn main() { println!("{}", include_str!("page.txt")); loop { std::thread::park() } }"#;
@@ -288,29 +294,29 @@ async fn watcher_builds_after_each_edit_and_outlasts_a_build_that_fails() {
     let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
 
     line_with(&mut errors, "cannot find value `broken`").await;
-    line_with(&mut lines, "the build failed").await;
+    line_with(&mut lines, "build failed").await;
     write("main.rs", program);
     line_with(&mut lines, "node-1 | first").await;
     write("page.txt", "the second");
-    line_with(&mut lines, "page.txt has changed").await;
+    line_with(&mut lines, "page.txt changed").await;
     line_with(&mut lines, "node-1 | the second").await;
     write("main.rs", "fn main() { broken }");
-    line_with(&mut lines, "the build failed").await;
+    line_with(&mut lines, "build failed").await;
     send("-TERM", &child).await;
-    // The failed build has stopped no node.
-    assert_eq!(line_with(&mut lines, "stopping").await, "dev    | stopping all; Ctrl-C kills them");
-    line_with(&mut lines, "node-1 has stopped").await;
+    // The failed build must not have stopped the node.
+    assert_eq!(line_with(&mut lines, "stopping").await, "dev    | stopping all nodes; press Ctrl-C to kill them");
+    line_with(&mut lines, "node-1 stopped").await;
     assert_eq!(child.wait().await.unwrap().code(), Some(0));
 }
 
 #[tokio::test]
-async fn new_writes_a_project_and_replaces_nothing() {
+async fn new_creates_project_without_overwriting() {
     let dir = tempfile::tempdir().unwrap();
-    let new = async |args: &[&str]| ran(outpost(args).current_dir(&dir).spawn().unwrap()).await;
-    assert!(new(&["new", "shop", "--checkout", "."]).await.failed(2).contains("no checkout of Outpost"));
-    assert!(new(&["dev"]).await.failed(2).contains("`outpost new NAME` creates one"));
+    let new = async |args: &[&str]| output(outpost(args).current_dir(&dir).spawn().unwrap()).await;
+    assert!(new(&["new", "shop", "--checkout", "."]).await.failed(2).contains("not an Outpost source checkout"));
+    assert!(new(&["dev"]).await.failed(2).contains("create one with `outpost new NAME`"));
     assert!(new(&["new", "shop"]).await.ok().contains("cd shop"));
-    assert!(new(&["new", "shop"]).await.failed(2).contains("exists already"));
+    assert!(new(&["new", "shop"]).await.failed(2).contains("already exists"));
     assert!(fs::read_to_string(dir.path().join("shop/Cargo.toml")).unwrap().contains("name = \"shop\""));
-    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "nothing else is left");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "no temporary files should remain");
 }

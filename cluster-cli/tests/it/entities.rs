@@ -1,4 +1,4 @@
-//! `outpost entity` against the charges of the example shop.
+//! Tests for `outpost entity`, using the shop example's payment module.
 
 use crate::cli::Shop;
 
@@ -6,13 +6,13 @@ const CHARGE: &str = r#"{"idempotencyKey": "KEY", "amount": {"currencyCode": "EU
     "card": {"number": "4111111111111111", "expiryMonth": 1, "expiryYear": 2099}}"#;
 
 #[tokio::test]
-async fn export_leads_to_another_store_and_a_bad_line_imports_nothing() {
+async fn export_and_import_round_trip_with_validation() {
     let (source, target) = tokio::join!(Shop::start(), Shop::start());
     for key in ["a", "b", "c"] {
         source.run(&["call", "--internal", "Payment/Charge", &CHARGE.replace("KEY", key)]).await.ok();
     }
     let listed = source.run(&["entity", "list", "payment", "--limit", "2"]).await.ok();
-    assert!(listed.contains("2 of 3; the next ones: --after"), "{listed}");
+    assert!(listed.contains("showing 2 of 3; for the next page, pass --after"), "{listed}");
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("payment.jsonl");
     let file = path.to_str().unwrap();
@@ -22,19 +22,20 @@ async fn export_leads_to_another_store_and_a_bad_line_imports_nothing() {
     std::fs::write(&path, exported.clone() + r#"{"key": "x", "version": 1, "state": {"colour": 1}}"#).unwrap();
     let refused = target.run(&["entity", "import", "payment", file]).await;
     assert!(refused.code == Some(1) && refused.err.contains(r#"entity "x""#), "{refused:?}");
-    assert_eq!(target.run(&["entity", "list", "payment"]).await.ok(), "there is no entity\n");
+    assert_eq!(target.run(&["entity", "list", "payment"]).await.ok(), "no entities found\n");
 
     std::fs::write(&path, &exported).unwrap();
     assert_eq!(target.run(&["entity", "import", "payment", file]).await.ok(), "imported 3 entities into payment\n");
     let key = exported.split('"').nth(3).unwrap();
     let refund = format!(r#"{{"chargeId": "{key}"}}"#);
     target.run(&["call", "--internal", "Payment/Refund", &refund]).await.ok();
-    assert!(target.run(&["entity", "import", "payment", file]).await.ok().contains("3 existed"));
+    assert!(target.run(&["entity", "import", "payment", file]).await.ok().contains("skipped 3 that already existed"));
     assert!(target.run(&["entity", "get", "payment", key]).await.ok().contains(r#""refunded":true"#));
 
     target.run(&["entity", "delete", "payment", key]).await.ok();
     assert_eq!(target.run(&["entity", "get", "payment", key]).await.code, Some(1));
     let gone = target.run(&["call", "--internal", "Payment/Refund", &refund]).await;
-    assert!(gone.err.contains("there is no charge"), "the owner's memory follows: {gone:?}");
-    assert!(target.run(&["entity", "list", "cart"]).await.err.contains("has no entities in the store"));
+    let expected = format!("charge `{key}` not found");
+    assert!(gone.err.contains(&expected), "the entity should also be evicted from memory: {gone:?}");
+    assert!(target.run(&["entity", "list", "cart"]).await.err.contains("has no stored entities"));
 }

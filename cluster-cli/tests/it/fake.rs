@@ -1,4 +1,4 @@
-//! A node's admin API over a cluster that a test makes up and changes, and the tool that speaks to it.
+//! A fake admin API backed by cluster state that tests can modify, with helpers to run the CLI against it.
 
 use std::sync::{Arc, Mutex};
 
@@ -25,36 +25,36 @@ use tokio::{
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
 use tonic::{Request, Response, Status, codegen::BoxStream};
 
-use crate::tool::{Ran, outpost, ran};
+use crate::tool::{CliOutput, outpost, output};
 
 #[derive(Clone)]
-pub(crate) struct Fake {
+pub(crate) struct FakeCluster {
     pub(crate) address: String,
     cluster: Arc<watch::Sender<Cluster>>,
     events: Arc<watch::Sender<Vec<Event>>>,
-    /// Who asked for what, and why.
-    asked: Arc<Mutex<Vec<String>>>,
+    /// Log of the requests that the server received.
+    requests: Arc<Mutex<Vec<String>>>,
     hang_up: Arc<Notify>,
-    // The server ends with the last handle.
+    // The server is aborted when the last clone is dropped.
     _server: Arc<Mutex<JoinSet<()>>>,
 }
 
-impl Fake {
-    /// Three nodes, of which node-1 leads, and the modules cart, catalog and checkout on node-1.
+impl FakeCluster {
+    /// Starts a three-node cluster with `node-1` as the leader and the host of `cart`, `catalog` and `checkout`.
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let fake = Self {
             address: listener.local_addr().unwrap().to_string(),
             cluster: Arc::new(watch::Sender::new(cluster())),
             events: Arc::new(watch::Sender::new(vec![event(1, "placed", "cart", "cart is on node-1")])),
-            asked: Arc::default(),
+            requests: Arc::default(),
             hang_up: Arc::default(),
             _server: Arc::default(),
         };
-        let service = Operators {
+        let service = FakeAdmin {
             cluster: fake.cluster.clone(),
             events: fake.events.clone(),
-            asked: fake.asked.clone(),
+            requests: fake.requests.clone(),
             hang_up: fake.hang_up.clone(),
         };
         let server = tonic::transport::Server::builder();
@@ -64,12 +64,12 @@ impl Fake {
         fake
     }
 
-    /// One entry of the log, which changes a module.
+    /// Simulates a placement log entry that modifies a module.
     pub(crate) fn change_module(&self, name: &str, change: impl FnOnce(&mut ClusterModule)) {
         self.change(|cluster| change(cluster.modules.iter_mut().find(|module| module.name == name).unwrap()));
     }
 
-    /// One entry of the log.
+    /// Simulates a placement log entry that modifies the cluster.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Cluster)) {
         self.cluster.send_modify(|cluster| {
             cluster.index += 1;
@@ -77,12 +77,12 @@ impl Fake {
         });
     }
 
-    /// Ends the streams of the cluster that are open, as a node that stops does.
+    /// Closes all open watch streams, as a node does when it shuts down.
     pub(crate) fn hang_up(&self) {
         self.hang_up.notify_waiters();
     }
 
-    /// The move of a module gets to a phase, with so many bytes of state.
+    /// Advances a module's move to `phase`, with `bytes` of state copied.
     pub(crate) fn phase(&self, name: &str, phase: &str, bytes: u64) {
         self.change_module(name, |module| {
             let movement = module.active_move.as_mut().unwrap();
@@ -91,12 +91,12 @@ impl Fake {
         });
     }
 
-    pub(crate) fn happened(&self, event: Event) {
+    pub(crate) fn push_event(&self, event: Event) {
         self.events.send_modify(|events| events.push(event));
     }
 
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 
     pub(crate) fn command(&self, args: &[&str]) -> Command {
@@ -105,11 +105,11 @@ impl Fake {
         command
     }
 
-    pub(crate) async fn run(&self, args: &[&str]) -> Ran {
-        ran(self.command(args).spawn().unwrap()).await
+    pub(crate) async fn run(&self, args: &[&str]) -> CliOutput {
+        output(self.command(args).spawn().unwrap()).await
     }
 
-    /// Starts it, for a test that looks at what it says on the way.
+    /// Spawns the CLI and returns its stderr, so that a test can follow the progress output.
     pub(crate) fn begin(&self, args: &[&str]) -> (Child, Lines<BufReader<ChildStderr>>) {
         let mut child = self.command(args).spawn().unwrap();
         let stderr = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -179,19 +179,19 @@ fn cluster() -> Cluster {
     }
 }
 
-struct Operators {
+struct FakeAdmin {
     cluster: Arc<watch::Sender<Cluster>>,
     events: Arc<watch::Sender<Vec<Event>>>,
-    asked: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<String>>>,
     hang_up: Arc<Notify>,
 }
 
-impl Operators {
+impl FakeAdmin {
     fn log(&self, what: String) {
-        self.asked.lock().unwrap().push(what);
+        self.requests.lock().unwrap().push(what);
     }
 
-    /// One entry of the log that a request asked for.
+    /// Commits a placement log entry on behalf of a request.
     fn commit(&self, change: impl FnOnce(&mut Cluster)) -> Result<Response<Changed>, Status> {
         let mut changed = Changed { changed: true, ..Changed::default() };
         self.cluster.send_modify(|cluster| {
@@ -203,7 +203,7 @@ impl Operators {
         Ok(Response::new(changed))
     }
 
-    fn already(&self) -> Result<Response<Changed>, Status> {
+    fn unchanged(&self) -> Result<Response<Changed>, Status> {
         let cluster = self.cluster.borrow();
         Ok(Response::new(Changed { index: cluster.index, placement: cluster.placement, changed: false }))
     }
@@ -212,7 +212,7 @@ impl Operators {
         let placement = self.cluster.borrow().placement;
         match index {
             Some(index) if index != placement => {
-                Err(Status::aborted(format!("version {placement} is in force, not {index}")))
+                Err(Status::aborted(format!("expected version {index}, found {placement}")))
             }
             _ => Ok(()),
         }
@@ -227,7 +227,7 @@ fn module<'a>(cluster: &'a mut Cluster, name: &str) -> &'a mut ClusterModule {
     cluster.modules.iter_mut().find(|module| module.name == name).unwrap()
 }
 
-/// What the entry at `cluster.index` does.
+/// Starts a move whose ID is the current log index.
 pub(crate) fn start_move(cluster: &mut Cluster, name: &str, to: &str, by: &str) {
     let id = cluster.index;
     let module = module(cluster, name);
@@ -244,7 +244,7 @@ pub(crate) fn start_move(cluster: &mut Cluster, name: &str, to: &str, by: &str) 
     });
 }
 
-/// The module stays where it is.
+/// Ends a module's move without changing its host.
 pub(crate) fn end_move(module: &mut ClusterModule) {
     module.state = "serving".to_owned();
     module.moving_to = String::new();
@@ -252,8 +252,8 @@ pub(crate) fn end_move(module: &mut ClusterModule) {
 }
 
 #[tonic::async_trait]
-impl Admin for Operators {
-    /// Twenty calls wait on their way from cart to checkout.
+impl Admin for FakeAdmin {
+    /// Reports a backlog of 20 calls from `cart` to `checkout`.
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
         let backlog =
             v1::Backlog { kind: "call".to_owned(), target: "checkout".to_owned(), waiting: 20, ..Default::default() };
@@ -263,23 +263,23 @@ impl Admin for Operators {
     }
 
     async fn traffic(&self, _: Request<v1::TrafficRequest>) -> Result<Response<v1::TrafficResponse>, Status> {
-        Err(Status::unimplemented("the tests of this are run against a node"))
+        Err(Status::unimplemented("only tested against a real node"))
     }
 
     async fn top(&self, _: Request<v1::TopRequest>) -> Result<Response<v1::TopResponse>, Status> {
-        Err(Status::unimplemented("the tests of this are run against a node"))
+        Err(Status::unimplemented("only tested against a real node"))
     }
 
     async fn change_deliveries(
         &self,
         _: Request<v1::ChangeDeliveriesRequest>,
     ) -> Result<Response<v1::ChangeDeliveriesResponse>, Status> {
-        let problems = vec!["node-3: the node is dead".to_owned()];
+        let problems = vec!["node-3: node is down".to_owned()];
         Ok(Response::new(v1::ChangeDeliveriesResponse { count: 2, problems }))
     }
 
     async fn run_job(&self, _: Request<v1::RunJobRequest>) -> Result<Response<v1::Changed>, Status> {
-        Err(Status::unimplemented("a real node answers this in tests"))
+        Err(Status::unimplemented("only tested against a real node"))
     }
 
     async fn adopt_store(&self, request: Request<v1::AdoptStoreRequest>) -> Result<Response<v1::Changed>, Status> {
@@ -287,9 +287,9 @@ impl Admin for Operators {
         self.commit(|_| {})
     }
 
-    /// The module is empty, and each request finds one more pending call than the one before.
+    /// Returns no entities, and a pending call count that grows by one with each request.
     async fn entities(&self, _: Request<v1::EntitiesRequest>) -> Result<Response<v1::EntitiesResponse>, Status> {
-        let pending_calls = self.asked.lock().unwrap().len() as u64;
+        let pending_calls = self.requests.lock().unwrap().len() as u64;
         self.log("entities".to_owned());
         Ok(Response::new(v1::EntitiesResponse { pending_calls, ..Default::default() }))
     }
@@ -298,7 +298,7 @@ impl Admin for Operators {
         &self,
         _: Request<v1::PutEntitiesRequest>,
     ) -> Result<Response<v1::PutEntitiesResponse>, Status> {
-        Err(Status::unimplemented("a real node answers this in tests"))
+        Err(Status::unimplemented("only tested against a real node"))
     }
 
     async fn adopt(&self, request: Request<v1::AdoptRequest>) -> Result<Response<v1::Changed>, Status> {
@@ -308,14 +308,14 @@ impl Admin for Operators {
     }
 
     async fn deliveries(&self, _: Request<v1::DeliveriesRequest>) -> Result<Response<v1::DeliveriesResponse>, Status> {
-        Err(Status::unimplemented("the tests of this are run against a node"))
+        Err(Status::unimplemented("only tested against a real node"))
     }
 
     async fn split(&self, _: Request<v1::SplitRequest>) -> Result<Response<v1::SplitResponse>, Status> {
-        Err(Status::unimplemented("the tests of this are run against a node"))
+        Err(Status::unimplemented("only tested against a real node"))
     }
 
-    /// One change, by ada.
+    /// Returns an audit log with a single entry.
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {
         let entry = AuditEntry {
             index: 7,
@@ -323,11 +323,11 @@ impl Admin for Operators {
             author: "ada".to_owned(),
             from: "127.0.0.1:5 at node-1".to_owned(),
             kind: "node-cordoned".to_owned(),
-            text: "node-2 gets nothing new".to_owned(),
+            text: "marked node-2 as unschedulable".to_owned(),
             hash: String::new(),
         };
-        let entry = AuditEntry { hash: audit::hash(audit::FIRST, &entry), ..entry };
-        Ok(Response::new(AuditResponse { previous: audit::FIRST.to_owned(), entries: vec![entry] }))
+        let entry = AuditEntry { hash: audit::hash(audit::GENESIS_HASH, &entry), ..entry };
+        Ok(Response::new(AuditResponse { previous: audit::GENESIS_HASH.to_owned(), entries: vec![entry] }))
     }
 
     async fn describe(&self, _: Request<DescribeRequest>) -> Result<Response<DescribeResponse>, Status> {
@@ -352,7 +352,7 @@ impl Admin for Operators {
         Ok(Response::new(ExplainResponse {
             module: Some(self.module(&name)),
             rules: vec!["kind = exclusive (registration)".to_owned()],
-            nodes: vec![verdict("node-1", true, "is its host"), verdict("node-2", false, "another is its host")],
+            nodes: vec![verdict("node-1", true, "current host"), verdict("node-2", false, "hosted elsewhere")],
             events: self.events.borrow().clone(),
         }))
     }
@@ -377,7 +377,7 @@ impl Admin for Operators {
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
         let document = request.into_inner().document.unwrap();
         if document.text.contains("wrong") {
-            return Err(Status::invalid_argument(format!("{}:1: there is no rule `wrong`", document.name)));
+            return Err(Status::invalid_argument(format!("{}:1: unknown rule `wrong`", document.name)));
         }
         let index = self.cluster.borrow().placement;
         if document.text.trim().is_empty() {
@@ -398,11 +398,11 @@ impl Admin for Operators {
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<Changed>, Status> {
-        let ApplyRequest { document, check_index, author: by, reason: why } = request.into_inner();
+        let ApplyRequest { document, check_index, author, reason } = request.into_inner();
         self.check(check_index)?;
-        self.log(format!("apply by {by}: {why}"));
+        self.log(format!("apply by {author}: {reason}"));
         if document.unwrap().text.trim().is_empty() {
-            return self.already();
+            return self.unchanged();
         }
         self.commit(|cluster| cluster.placement += 1)
     }
@@ -419,9 +419,9 @@ impl Admin for Operators {
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<Changed>, Status> {
-        let RollbackRequest { version, check_index, author: by, reason: why } = request.into_inner();
+        let RollbackRequest { version, check_index, author, reason } = request.into_inner();
         self.check(check_index)?;
-        self.log(format!("rollback to {version} by {by}: {why}"));
+        self.log(format!("rollback to {version} by {author}: {reason}"));
         self.commit(|cluster| cluster.placement += 1)
     }
 
@@ -429,7 +429,7 @@ impl Admin for Operators {
         let ScaleRequest { module: name, replicas, check_index, .. } = request.into_inner();
         self.check(check_index)?;
         if self.module(&name).kind != "replicated" {
-            return Err(Status::failed_precondition(format!("{name} is exclusive, and has one host")));
+            return Err(Status::failed_precondition(format!("cannot scale exclusive module `{name}`")));
         }
         self.log(format!("scale {name} to {replicas}"));
         self.commit(|cluster| {
@@ -450,49 +450,48 @@ impl Admin for Operators {
     }
 
     async fn unpin(&self, _: Request<UnpinRequest>) -> Result<Response<Changed>, Status> {
-        self.already()
+        self.unchanged()
     }
 
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Changed>, Status> {
-        let MoveRequest { module: name, node, check_index, discard_state: lose_state, author: by, .. } =
-            request.into_inner();
+        let MoveRequest { module: name, node, check_index, discard_state, author, .. } = request.into_inner();
         let now = self.module(&name);
         if check_index.is_some_and(|index| index != now.index) {
             return Err(Status::aborted(format!("{name} is at index {}", now.index)));
         }
         if let Some(movement) = now.active_move {
-            // The one that is under way, for whoever asks again.
+            // Repeating a request returns the move that is already in progress.
             if movement.to == node {
                 let placement = self.cluster.borrow().placement;
                 return Ok(Response::new(Changed { index: movement.id, placement, changed: false }));
             }
-            return Err(Status::failed_precondition(format!("it is on its way to {} already", movement.to)));
+            return Err(Status::failed_precondition(format!("the module is already moving to {}", movement.to)));
         }
         if now.hosts.iter().any(|host| host.node == node) {
-            return self.already();
+            return self.unchanged();
         }
-        self.log(format!("move {name} to {node} by {by}, lose_state {lose_state}"));
-        self.commit(|cluster| start_move(cluster, &name, &node, &by))
+        self.log(format!("move {name} to {node} by {author}, discard_state {discard_state}"));
+        self.commit(|cluster| start_move(cluster, &name, &node, &author))
     }
 
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
-        let AbortMoveRequest { module: name, move_id, author: by, reason: why } = request.into_inner();
+        let AbortMoveRequest { module: name, move_id, author, reason } = request.into_inner();
         let Some(movement) = self.module(&name).active_move else {
-            return Err(Status::failed_precondition("no move of it is under way"));
+            return Err(Status::failed_precondition("no move is in progress"));
         };
         if move_id != 0 && move_id != movement.id {
-            return Err(Status::failed_precondition(format!("the move that is under way is {}", movement.id)));
+            return Err(Status::failed_precondition(format!("a different move is in progress (move {})", movement.id)));
         }
-        self.log(format!("abort {name} by {by}: {why}"));
+        self.log(format!("abort {name} by {author}: {reason}"));
         self.commit(|cluster| end_move(module(cluster, &name)))
     }
 
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Changed>, Status> {
-        let DrainRequest { node, author: by, reason: why, discard_state: lose_state } = request.into_inner();
+        let DrainRequest { node, author, reason, discard_state } = request.into_inner();
         if self.cluster.borrow().nodes.iter().any(|it| it.name == node && it.drained) {
-            return self.already();
+            return self.unchanged();
         }
-        self.log(format!("drain {node} by {by}: {why}, lose_state {lose_state}"));
+        self.log(format!("drain {node} by {author}: {reason}, discard_state {discard_state}"));
         self.commit(|cluster| {
             let node = cluster.nodes.iter_mut().find(|it| it.name == node).unwrap();
             node.cordoned = true;

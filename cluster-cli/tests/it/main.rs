@@ -1,6 +1,6 @@
-//! The built tool, as a shell sees it.
+//! Integration tests that run the `outpost` binary.
 
-#![expect(clippy::unwrap_used, reason = "the helpers are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod cli;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The built tool, as a shell runs it.
+//! Helpers for running the `outpost` binary and inspecting its output.
 
 use std::{process::Stdio, time::Duration};
 
@@ -7,57 +7,60 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// Far beyond what anything here takes: only a hang gets there.
-pub(crate) const HANG: Duration = Duration::from_secs(60);
+/// Timeout for all waits. It is generous enough that only a hung test will reach it.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn outpost(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_outpost"));
     command.args(args).env("USER", "ada").kill_on_drop(true);
     command.env_remove("OUTPOST_NODE").env_remove("OUTPOST_CONTEXT").env_remove("OUTPOST_TOKEN_FILE");
-    // Not those of whoever runs the tests; nobody can write there.
+    // Use an unwritable path so that tests never touch the developer's own contexts.
     command.env("OUTPOST_CONTEXTS", "/proc/none/contexts.toml");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct CliOutput {
     pub(crate) out: String,
     pub(crate) err: String,
     pub(crate) code: Option<i32>,
 }
 
-impl Ran {
-    /// Its stdout, if all went well.
+impl CliOutput {
+    /// Asserts that the command succeeded with an empty stderr, and returns its stdout.
     pub(crate) fn ok(self) -> String {
         assert_eq!((self.code, self.err.as_str()), (Some(0), ""), "{self:?}");
         self.out
     }
 
-    /// Its stdout, if a change went well. Its stderr has progress if the change was not done at once, and nothing else.
+    /// Like [`Self::ok`], but allows the progress lines that are written to stderr while the CLI waits for a change.
     pub(crate) fn done(mut self) -> String {
         let is_progress = |line: &str| line.split_once(" ms  ").is_some_and(|(ms, _)| ms.trim().parse::<u64>().is_ok());
         self.err = self.err.lines().filter(|line| !is_progress(line)).collect();
         self.ok()
     }
 
-    /// Its stderr, if it failed with this code.
+    /// Asserts that the command exited with `code`, and returns its stderr.
     pub(crate) fn failed(self, code: i32) -> String {
         assert_eq!(self.code, Some(code), "{self:?}");
         self.err
     }
 }
 
-pub(crate) async fn ran(child: Child) -> Ran {
-    let output = tokio::time::timeout(HANG, child.wait_with_output()).await.expect("the tool hangs").unwrap();
-    Ran {
+pub(crate) async fn output(child: Child) -> CliOutput {
+    let output = tokio::time::timeout(TIMEOUT, child.wait_with_output())
+        .await
+        .expect("timed out waiting for the CLI to exit")
+        .unwrap();
+    CliOutput {
         out: String::from_utf8(output.stdout).unwrap(),
         err: String::from_utf8(output.stderr).unwrap(),
         code: output.status.code(),
     }
 }
 
-/// Reads on until a line contains the text, and returns that line.
+/// Reads lines until one contains `text`, and returns that line.
 pub(crate) async fn line_with<R: AsyncRead + Unpin>(lines: &mut Lines<BufReader<R>>, text: &str) -> String {
     let mut seen = Vec::new();
     let found = async {
@@ -65,11 +68,11 @@ pub(crate) async fn line_with<R: AsyncRead + Unpin>(lines: &mut Lines<BufReader<
             match lines.next_line().await.unwrap() {
                 Some(line) if line.contains(text) => return line,
                 Some(line) => seen.push(line),
-                None => panic!("`{text}` never came in\n{}", seen.join("\n")),
+                None => panic!("output ended without `{text}`:\n{}", seen.join("\n")),
             }
         }
     };
-    tokio::time::timeout(HANG, found).await.unwrap_or_else(|_| panic!("`{text}` did not come"))
+    tokio::time::timeout(TIMEOUT, found).await.unwrap_or_else(|_| panic!("timed out waiting for `{text}`"))
 }
 
 pub(crate) async fn send(signal: &str, child: &Child) {

@@ -1,4 +1,5 @@
-//! `module graph` and the dashboard's server, against real nodes. `tests/e2e/dashboard.py` has the pages.
+//! Tests `module graph` and the dashboard server against real nodes. The dashboard's pages are tested in
+//! `tests/e2e/dashboard.py`.
 
 use outpost::ConfigSources;
 use shop::v1::{Review, ReviewsHandle, UploadRequest};
@@ -24,8 +25,8 @@ async fn graph_shows_whether_calls_cross_between_nodes() {
     };
     let shop = Shop { node: shop::app().start(&sources("a")).await.unwrap() };
     let apply = async |text: &str| {
-        let ran = shop.run_with_stdin(&["placement", "apply", "-", "--format", "toml"], text).await;
-        assert_eq!(ran.code, Some(0), "{ran:?}");
+        let output = shop.run_with_stdin(&["placement", "apply", "-", "--format", "toml"], text).await;
+        assert_eq!(output.code, Some(0), "{output:?}");
     };
     apply("module.catalog.replicas = 1\nmodule.recommendations.replicas = 1").await;
     let other = shop::app()
@@ -58,7 +59,7 @@ async fn graph_shows_whether_calls_cross_between_nodes() {
 }
 
 #[tokio::test]
-async fn dashboard_needs_its_key_and_has_the_rights_of_its_operator() {
+async fn dashboard_requires_key_and_uses_operator_permissions() {
     let dir = tempfile::tempdir().unwrap();
     let (shop, token, _) = with_token(dir.path(), "read", &[]).await;
     assert!(shop.run(&["dashboard", "--no-open"]).await.failed(1).contains("UNAUTHENTICATED"));
@@ -67,11 +68,11 @@ async fn dashboard_needs_its_key_and_has_the_rights_of_its_operator() {
     let (address, key) = url.trim_start_matches("http://").split_once("/#key=").unwrap();
     for (request, key, status, part) in [
         ("GET /", "", 200, "default-src 'self'"),
-        ("GET /api/cluster", "", 401, "open the address"),
-        ("POST /api/move/cart/a", &key[1..], 401, "open the address"),
+        ("GET /api/cluster", "", 401, "missing or invalid key"),
+        ("POST /api/move/cart/a", &key[1..], 401, "missing or invalid key"),
         ("GET /api/cluster", key, 200, "\"name\":\"checkout\""),
-        ("GET /api/module/kart", key, 502, "no module `kart`"),
-        ("GET /api/move/cart/a", key, 404, "no such page"),
+        ("GET /api/module/kart", key, 502, "module `kart` not found"),
+        ("GET /api/move/cart/a", key, 404, "not found"),
         ("POST /api/move/cart/a", key, 502, "PERMISSION_DENIED"),
     ] {
         let mut stream = TcpStream::connect(address).await.unwrap();

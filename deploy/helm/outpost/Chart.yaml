@@ -1,6 +1,6 @@
 apiVersion: v2
 name: outpost
-description: A cluster of nodes that run one Outpost application
+description: A Helm chart for running an Outpost application as a cluster on Kubernetes
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,18 +1,20 @@
-# Every value of the chart, with its default. README.md has the table, values.schema.json the types.
+# Default values for the Outpost chart. See README.md for a reference table and values.schema.json for the types.
 
-# The label app.kubernetes.io/name. Empty: outpost.
+# Overrides the app.kubernetes.io/name label. Defaults to the chart name.
 nameOverride: ""
-# What everything is called, and so the nodes: NAME-0, NAME-1. Empty: the release's name.
+# Overrides the base name of all resources, and therefore the node names (NAME-0, NAME-1, and so on). Defaults to the
+# release name.
 fullnameOverride: ""
 
-# The application's image. Its entry point is the application; nothing else need be in it.
+# Application image. The entrypoint must be the application binary. The chart does not need a shell or any other tools
+# in the image.
 image:
-  repository: "" # required
-  tag: "" # a tag or a digest is required
-  digest: "" # sha256:...; wins over the tag
+  repository: "" # Required.
+  tag: "" # Either a tag or a digest is required.
+  digest: "" # In the form sha256:... Takes precedence over the tag.
   pullPolicy: IfNotPresent
 
-# The image of the operator's tool, for the placement job and `helm test`.
+# Image that contains the `outpost` CLI. Used by the placement Job and by `helm test`.
 cli:
   image:
     repository: ""
@@ -22,126 +24,136 @@ cli:
 
 imagePullSecrets: []
 
-# Nodes that keep the placement log on disk, and vote.
+# Number of StatefulSet replicas. These nodes persist the placement log and are eligible to be voters.
 replicas: 3
 
 cluster:
-  # `cluster.name`, which is in the certificates too. Empty: the full name.
+  # Cluster name (the `cluster.name` setting). Must match the cluster name in the certificates. Defaults to the full
+  # name of the release.
   name: ""
-  # How many nodes a new cluster begins with: the first 1, 3 or 5 pods. Of no effect on a cluster that exists. It is a
-  # value of its own, and not computed from `replicas`, so that scaling changes no pod.
+  # Number of voters used to bootstrap a new cluster: 1, 3 or 5. Has no effect on an existing cluster. This is
+  # deliberately not derived from `replicas`, so that scaling does not restart the pods.
   initialVoters: 3
-  # The DNS domain of the Kubernetes cluster.
+  # DNS domain of the Kubernetes cluster.
   domain: cluster.local
-  # How nodes find each other by the headless Service: dns asks for its addresses; endpointslices watches them through
-  # Kubernetes' API, which takes a Role, a token in the pods, and a program with the cargo feature `kubernetes`.
+  # How nodes discover their peers through the headless Service:
+  #   dns:            Resolve the Service's DNS name.
+  #   endpointslices: Watch the Service's EndpointSlices. This creates a Role and mounts a service account token. The
+  #                   application must be built with the `kubernetes` Cargo feature.
   discovery: dns
-  # Where nodes look for each other. Empty: the headless Service.
+  # Seed addresses for peer discovery. Defaults to the headless Service.
   seeds: []
-  # IPv4 or IPv6: how the pods' first address is written.
+  # IP family of the pods' primary address: IPv4 or IPv6.
   ipFamily: IPv4
 
-# `node.stop_timeout`. A pod's grace period is this, `preStopSleepSeconds` and 15 seconds more.
+# Graceful shutdown timeout (the `node.stop_timeout` setting). The pod's termination grace period is the sum of this
+# value, `preStopSleepSeconds` and a 15-second margin.
 stopTimeoutSeconds: 20
-# How long a pod that is to stop serves on, so that load balancers take it out first. 0: not at all. Needs Kubernetes 1.30.
+# How long a terminating pod keeps serving before it receives SIGTERM, which gives load balancers time to deregister it.
+# Set to 0 to disable. Requires Kubernetes 1.30 or later.
 preStopSleepSeconds: 3
-# How long a pod must be ready before the next one is replaced. A node that is back votes again within 20 seconds; with
-# less, a rolling restart goes on with a single voter.
+# How long a pod must be ready before a rolling update replaces the next one. A restarted node can take up to 20 seconds
+# to become a voter again, so a lower value can leave the cluster with a single voter during a rollout.
 minReadySeconds: 20
 
 updateStrategy:
   type: RollingUpdate
 
-# Other settings of the node, as in outpost.toml. A key that a value of the chart sets is refused.
+# Additional node settings, using the same structure as outpost.toml. Settings that the chart manages are rejected.
 #   settings: {cluster: {lease_duration: 8s}, log: {format: json}, modules: {cart: {max_carts: 100}}}
 settings: {}
-# Whether a change of `settings` restarts the pods, one after the other. A node reads them only when it starts.
+# Whether to perform a rolling restart when `settings` changes. Nodes only read their settings at startup.
 rollOnSettingsChange: true
 
-# How nodes and operators know each other.
+# Mutual TLS authentication for nodes and operators.
 trust:
-  # secret: certificates in a Secret; csi: cert-manager's CSI driver makes them; none: plain text, whoever reaches the
-  # cluster's port is trusted.
+  # Source of the node certificates:
+  #   secret: Read them from an existing Secret.
+  #   csi:    Issue them with the cert-manager CSI driver.
+  #   none:   Disable TLS. Anyone who can reach the cluster port is trusted.
   mode: secret
-  # A Secret with NAME.pem and NAME.key of each pod, and ca.pem, as `outpost ca` makes them.
+  # Existing Secret that contains ca.pem, plus NAME.pem and NAME.key for each pod, as generated by `outpost ca`.
   secret:
     name: ""
   csi:
-    # The first part of every name: spiffe://DOMAIN/outpost/CLUSTER/node/POD
+    # SPIFFE trust domain. Node identities have the form spiffe://DOMAIN/outpost/CLUSTER/node/POD.
     trustDomain: ""
     issuer:
       name: ""
       kind: Issuer
       group: cert-manager.io
     duration: 24h
-    # More attributes of the volume, or others.
+    # Additional CSI volume attributes. These take precedence over the attributes that the chart sets.
     attributes: {}
-  # The Secret with the keys of gossip. Empty: `trust.secret.name`.
+  # Secret that contains the gossip encryption keys. Defaults to `trust.secret.name` when `trust.mode` is secret.
   gossipKeys:
     secretName: ""
     key: gossip.keys
-  # The lists of revoked certificates: a key of a Secret, in PEM, as `outpost ca revoke` makes one. Followed without a restart.
-  # Empty: nothing is revoked.
+  # Optional Secret that contains PEM-encoded certificate revocation lists, as generated by `outpost ca revoke`. Changes
+  # are picked up without a restart.
   crl:
     secretName: ""
     key: crl.pem
 
-# Who may do what: `admin.operators`. Taken up without a restart. Empty: every operator's certificate is good for everything.
+# Operator permissions (the `admin.operators` setting). If empty, any valid operator certificate grants full access.
+# Changes are picked up without a restart.
 #   operators: {deploy: {scope: admin}, alice: {scope: operate, modules: [cart]}}
 operators: {}
 
-# Who the placement job and `helm test` are. With trust.mode secret, `secretName` has NAME.pem, NAME.key and ca.pem.
+# Operator identity used by the placement Job and by `helm test`. When `trust.mode` is secret, `secretName` must refer
+# to a Secret that contains NAME.pem, NAME.key and ca.pem.
 operator:
   name: ""
   secretName: ""
 
-# The listener for clients.
+# Client-facing listener. To create a Kubernetes Ingress resource, see `route`.
 ingress:
-  # Allows clients to connect without TLS: everybody on the network can read and change calls.
+  # Allow clients to connect without TLS. Anyone with access to the network will be able to read and modify requests.
   plaintext: false
   tls:
-    # A Secret with tls.crt and tls.key. Followed without a restart.
+    # Name of a Secret that contains tls.crt and tls.key. Changes are picked up without a restart.
     secretName: ""
-    # Who may sign clients' certificates: a key of a Secret, in PEM. Followed without a restart. Empty: clients are asked
-    # for none.
+    # Secret that contains the PEM-encoded CA bundle used to verify client certificates. If unset, client certificates
+    # are not requested. Changes are picked up without a restart.
     clientCA:
       secretName: ""
       key: ca.crt
-      # Whether clients have to show a certificate: without one, there is no connection.
+      # Whether to reject connections from clients that do not present a certificate.
       required: false
-    # The lists of revoked certificates of clients: a key of a Secret, in PEM. Followed without a restart. Empty: nothing is
-    # revoked.
+    # Optional Secret that contains PEM-encoded revocation lists for client certificates. Changes are picked up without
+    # a restart.
     clientCRL:
       secretName: ""
       key: crl.pem
 
-# Which clients, and which modules, may call what.
+# Authentication and authorization for calls from clients and from other modules.
 auth:
-  # enforce: what is forbidden is refused; audit: it is served, and told in the log.
+  # Set to `enforce` to reject unauthorized calls, or to `audit` to allow and log them.
   mode: enforce
-  # `auth.policy`. Taken up without a restart; only the first one, and the last, restart the pods.
+  # Authorization policy (the `auth.policy` setting). Changes are picked up without a restart, but switching between an
+  # empty and a non-empty policy restarts the pods.
   #   policy: {orders: {clients: [token], modules: [checkout]}}
   policy: {}
-  # Whose tokens (JSON Web Tokens) are believed. Empty: tokens are the modules' to read.
+  # JSON Web Token validation. If this is not configured, tokens are passed to modules without being validated.
   jwt:
-    # The claim `iss`.
+    # Expected value of the `iss` claim.
     issuer: ""
-    # One of them has to be in the claim `aud`.
+    # Accepted audiences. The `aud` claim must contain at least one of these.
     audiences: []
-    # Empty: ES256, EdDSA, RS256.
+    # Accepted signature algorithms. Defaults to ES256, EdDSA and RS256.
     algorithms: []
-    # Empty: scope.
+    # Name of the claim that holds the token's scopes. Defaults to `scope`.
     scopesClaim: ""
-    # A key of a ConfigMap: the issuer's public keys, a JWK Set. Followed without a restart.
+    # ConfigMap that contains the issuer's public keys as a JWK Set. Changes are picked up without a restart.
     keys:
       configMapName: ""
       key: keys.json
 
-# The Service for clients.
+# Client-facing Service.
 service:
   type: ClusterIP
   port: 7000
-  # Empty: kubernetes.io/h2c, or https with `ingress.tls`.
+  # Defaults to https if `ingress.tls` is configured, and to kubernetes.io/h2c otherwise.
   appProtocol: ""
   annotations: {}
   loadBalancerClass: ""
@@ -149,81 +161,89 @@ service:
   externalTrafficPolicy: ""
   trafficDistribution: ""
 
-# The way from outside to that Service, for pages and for calls. The gateway's own TLS ends before it.
+# Exposes the Service outside the Kubernetes cluster, for both web and API traffic. External TLS is terminated at the
+# ingress controller or gateway.
 route:
-  # Ingress, HTTPRoute (Gateway API), or empty for neither.
+  # Kind of resource to create: Ingress or HTTPRoute (Gateway API). Leave empty to create neither.
   kind: ""
-  # Empty: every host.
+  # Hostnames to route. If empty, all hosts are matched.
   hosts: []
   annotations: {}
-  # Of an Ingress: its class, and a Secret with tls.crt and tls.key for the hosts.
+  # Ingress only: the ingress class, and a Secret that contains tls.crt and tls.key for the hosts.
   className: ""
   tlsSecretName: ""
-  # Of an HTTPRoute: its Gateways.
+  # HTTPRoute only: the Gateways to attach to.
   #   parentRefs: [{name: public, namespace: gateways}]
   parentRefs: []
 
-# A job that runs a command of the application before each install and upgrade. If it fails, no pod changes.
+# Job that runs an application command, such as a database migration, before each install and upgrade. If the Job fails,
+# the release is aborted before any pods are changed.
 migration:
-  # The command and its arguments, such as [migrate]. Empty: no job.
+  # Command and arguments, for example [migrate]. If empty, the Job is not created.
   args: []
   deadlineSeconds: 280
 
-# The database of durable modules and of checkpoints. Without one, each pod has a file of its own on its volume, and only one
+# Database for durable modules and checkpoints. If unset, each pod uses a SQLite file on its own volume, and only one
 # pod can host the durable modules.
 store:
-  # A Secret whose key has the URL: postgres://USER:PASSWORD@HOST/DATABASE. Pods read it when they start.
+  # Secret that contains the connection URL (postgres://USER:PASSWORD@HOST/DATABASE). The URL is only read at startup.
   secretName: ""
   key: url
-  # A Secret whose key has the authority of the server's certificate. Add sslrootcert=/etc/outpost/store/ca.crt to the URL.
+  # Secret that contains the CA certificate of the database server. To use it, add sslrootcert=/etc/outpost/store/ca.crt
+  # to the URL.
   ca:
     secretName: ""
     key: ca.crt
 
 persistence:
-  # claim: a volume for each pod, kept when the pod goes; emptyDir: lost with the pod; none: no `node.data_dir`, for a
-  # single node that remembers nothing.
+  # Storage for the node's data directory:
+  #   claim:    One PersistentVolumeClaim per pod. Data survives pod deletion.
+  #   emptyDir: Data is lost when the pod is deleted.
+  #   none:     No data directory. Only supported with a single replica.
   mode: claim
   size: 1Gi
-  # Empty: the default class.
+  # If empty, the default StorageClass is used.
   storageClass: ""
   accessModes: [ReadWriteOnce]
   annotations: {}
-  # What becomes of the volumes of pods that are scaled away, and of a StatefulSet that is deleted: Retain or Delete.
+  # PersistentVolumeClaim retention policy when the StatefulSet is scaled down or deleted: Retain or Delete.
   whenScaled: Retain
   whenDeleted: Retain
 
 zone:
-  # The pod's label topology.kubernetes.io/zone becomes the node's label `zone`. Kubernetes 1.35 sets it by itself
-  # (feature PodTopologyLabels, 1.33); where there is none, `zone` is empty.
+  # Whether to copy the pod's topology.kubernetes.io/zone label to the node's `zone` label. Kubernetes 1.35 and later
+  # set the pod label automatically (the PodTopologyLabels feature, introduced in 1.33). If the pod does not have the
+  # label, `zone` is empty.
   fromPodLabel: true
 
-# A placement document that a job applies after each install and upgrade. No pod restarts. If the document names modules,
-# nodes or labels that come with the same upgrade, run Helm with --wait.
+# Applies a placement document from a Job after each install and upgrade, without restarting any pods. If the document
+# refers to modules, nodes or labels that are introduced by the same upgrade, run Helm with --wait.
 placement:
   enabled: false
-  # As in a placement document: {module: {catalog: {kind: replicated, replicas: 3}}}
+  # The placement document, for example {module: {catalog: {kind: replicated, replicas: 3}}}.
   document: {}
-  # For the history. Empty: the release and its revision.
+  # Reason to record in the placement history. Defaults to the release name and revision.
   reason: ""
-  # How long the job waits until all modules are where they should be.
+  # How long each attempt waits for the cluster to converge on the new placement.
   timeoutSeconds: 120
-  # How long the job may take, with all its attempts.
+  # Overall deadline for the Job, including retries.
   deadlineSeconds: 280
-  # How often it is tried again, for as long as no node answers yet. A document that is refused is not tried again.
+  # Maximum number of retries, for example while the nodes are still starting. The Job is not retried if the cluster
+  # rejects the document.
   backoffLimit: 20
   resources:
     requests: {cpu: 10m, memory: 16Mi}
     limits: {memory: 64Mi}
 
-# Nodes without a disk, which never vote. They come and go as load does. Needs trust.mode csi or none.
+# Additional nodes that have no persistent storage and never vote, which makes them suitable for autoscaling. Requires
+# `trust.mode` to be csi or none.
 stateless:
   enabled: false
   replicas: 2
-  # Labels that placement rules can ask for.
+  # Outpost node labels, for use in placement rules.
   labels:
     role: stateless
-  # Empty: `resources`.
+  # Defaults to the top-level `resources`.
   resources: {}
   podDisruptionBudget:
     maxUnavailable: 1
@@ -232,51 +252,53 @@ stateless:
     minReplicas: 2
     maxReplicas: 6
     targetCPUUtilizationPercentage: 70
-    # More metrics, or in place of the processor's: set the target to 0.
+    # Additional autoscaling metrics. To scale on these metrics alone, set `targetCPUUtilizationPercentage` to 0.
     metrics: []
     behavior: {}
 
-# The machines of each pool, by module: a Deployment whose pods host only that module, and whose size follows the pool. The
-# placement makes the module a pool. Needs trust.mode csi or none, and a program with the cargo feature `kubernetes`.
+# Dedicated nodes for pools, keyed by module name. Each entry creates a Deployment that only hosts that module and is
+# scaled to match the pool's demand. The module must also be declared as a pool in the placement. Requires `trust.mode`
+# to be csi or none, and an application built with the `kubernetes` Cargo feature.
 #   pools: {embeddings: {resources: {}, labels: {}, nodeSelector: {}, tolerations: [], runtimeClassName: ""}}
 pools: {}
 
 podDisruptionBudget:
   enabled: true
-  # More than one at a time can cost the quorum.
+  # Evicting more than one pod at a time can cause the cluster to lose quorum.
   maxUnavailable: 1
 
 topologySpread:
   enabled: true
-  # ScheduleAnyway or DoNotSchedule
+  # The `whenUnsatisfiable` policy for each topology key: ScheduleAnyway or DoNotSchedule.
   zone: ScheduleAnyway
   hostname: ScheduleAnyway
 
 networkPolicy:
   enabled: true
-  # Who may connect to the ingress: NetworkPolicyPeers. Empty: everybody.
+  # NetworkPolicyPeers that are allowed to connect to the client port. If empty, all sources are allowed.
   ingressFrom: []
-  # Who may connect to the admin API, beside the release's own pods.
+  # Peers that are allowed to connect to the admin API, in addition to the pods in this release.
   adminFrom: []
-  # Nodes of the same cluster in other releases.
+  # Peers that are allowed to connect to the cluster port, for clusters that span several releases.
   clusterFrom: []
-  # Who may ask for metrics: Prometheus. Nobody may if it is empty, so `metrics.enabled` needs it.
+  # Peers that are allowed to scrape metrics. Required when `metrics.enabled` is true.
   #   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
   metricsFrom: []
 
-# What Prometheus asks: http://POD:7004/metrics, plain HTTP. It tells the names of modules and nodes, and how busy they are.
+# Prometheus metrics, served over plain HTTP at http://POD:7004/metrics. Note that the metrics reveal module names, node
+# names and traffic levels.
 metrics:
-  # Needs networkPolicy.metricsFrom, unless there is no NetworkPolicy.
+  # Requires `networkPolicy.metricsFrom`, unless the NetworkPolicy is disabled.
   enabled: false
-  # The annotations prometheus.io/scrape, port and path on the pods.
+  # Whether to add the prometheus.io/scrape, prometheus.io/port and prometheus.io/path annotations to the pods.
   podAnnotations: false
-  # For the Prometheus operator: a ServiceMonitor.
+  # Creates a ServiceMonitor for the Prometheus Operator.
   serviceMonitor:
     enabled: false
     interval: 30s
-    # What the operator's Prometheus selects it by.
+    # Additional labels, typically to match the `serviceMonitorSelector` of your Prometheus resource.
     labels: {}
-  # For the Prometheus operator: a PrometheusRule with the alerts of files/alerts.yaml.
+  # Creates a PrometheusRule for the Prometheus Operator, containing the alerts in files/alerts.yaml.
   prometheusRule:
     enabled: false
     labels: {}
@@ -300,6 +322,7 @@ probes:
     timeoutSeconds: 3
     failureThreshold: 2
 
+# No CPU limit is set by default, because throttling can slow a node down until its peers consider it dead.
 resources:
   requests: {cpu: 100m, memory: 128Mi}
   limits: {memory: 512Mi}
@@ -326,7 +349,8 @@ affinity: {}
 priorityClassName: ""
 runtimeClassName: ""
 
-# Secrets of modules go here: {name: OUTPOST_MODULES__PAYMENT__MERCHANT_KEY, valueFrom: {secretKeyRef: ...}}
+# Additional environment variables. Use these to pass secrets to modules:
+#   extraEnv: [{name: OUTPOST_MODULES__PAYMENT__MERCHANT_KEY, valueFrom: {secretKeyRef: ...}}]
 extraEnv: []
 extraEnvFrom: []
 extraVolumes: []

@@ -1,4 +1,4 @@
-# What the placement's job is rendered from, together with ../values.yaml.
+# Values used to generate the placement Job. These are merged over ../values.yaml.
 cli: {image: {repository: registry.example.org/outpost, tag: 0.1.0}}
 operator: {name: deploy, secretName: shop-deploy}
 placement:

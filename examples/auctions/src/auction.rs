@@ -1,4 +1,6 @@
-//! Keeps an entity for each auction. A reminder closes it when no bid has come for a while.
+//! The `auctions` module, in which each auction is a durable entity.
+//!
+//! Every bid reschedules a reminder, which closes the auction once the bidding has stopped.
 
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use crate::v1::{
     auction_server::{AuctionCall, AuctionServer, KeyedAuction},
 };
 
+/// Creates the module's service. The factory's parameters declare its dependencies, which Outpost injects.
 pub(crate) async fn new(
     auctions: Entities<Auction>,
     sold: Topic<Sold>,
@@ -19,10 +22,13 @@ pub(crate) async fn new(
     Ok(AuctionServer::new(auctions.serve(Auctions { sold, lots })))
 }
 
+/// The state of a single auction.
+///
+/// `#[serde(default)]` allows a later version to add fields and still load existing auctions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Auction {
-    /// Empty until the auction opens.
+    /// Title of the lot, or empty if the auction has not been opened yet.
     title: String,
     bidder: String,
     cents: u64,
@@ -39,56 +45,60 @@ impl KeyedAuction for Auctions {
     type State = Auction;
 
     async fn get(&self, auction: &Entity<Auction>, LotId { id }: LotId) -> Result<Lot, Status> {
+        // Entities are created on first use, so an unknown ID shows up here as the default state.
         if auction.title.is_empty() {
-            return Err(Status::not_found(format!("there is no auction `{id}`")));
+            return Err(Status::not_found(format!("auction `{id}` not found")));
         }
         Ok(lot(auction))
     }
 
     async fn open(&self, auction: &mut Entity<Auction>, request: OpenRequest) -> Result<Lot, Status> {
         let OpenRequest { id, title, seconds } = request;
-        check("title", &title)?;
+        check_length("title", &title)?;
         if !auction.title.is_empty() {
-            return Err(Status::already_exists(format!("there is an auction `{id}` already")));
+            return Err(Status::already_exists(format!("auction `{id}` already exists")));
         }
         **auction = Auction { title, seconds, is_open: true, ..Auction::default() };
-        self.wait_for_bids(auction, id)
+        self.restart_countdown(auction, id)
     }
 
     async fn bid(&self, auction: &mut Entity<Auction>, request: BidRequest) -> Result<Lot, Status> {
         let BidRequest { id, bidder, cents } = request;
-        check("bidder", &bidder)?;
+        check_length("bidder", &bidder)?;
         if !auction.is_open {
             return Err(Status::failed_precondition("the auction is not open"));
         }
+        // Calls to the same entity run one at a time, so no other bid can arrive between this check and the update.
         if cents <= auction.cents {
-            return Err(Status::failed_precondition(format!("bid more than {} cents", auction.cents)));
+            return Err(Status::failed_precondition(format!("the bid must be higher than {} cents", auction.cents)));
         }
         auction.bidder = bidder;
         auction.cents = cents;
-        self.wait_for_bids(auction, id)
+        self.restart_countdown(auction, id)
     }
 
     async fn close(&self, auction: &mut Entity<Auction>, _: LotId) -> Result<Lot, Status> {
         let Lot { id, title, bidder, cents, .. } = lot(auction);
         if !bidder.is_empty() {
+            // The event is committed in the same transaction as the state change, so it is published if and only if the
+            // auction closes.
             self.sold.publish(auction, &Sold { id, title, buyer: bidder, cents })?;
         }
         auction.is_open = false;
-        self.show(auction)
+        self.broadcast_lot(auction)
     }
 }
 
 impl Auctions {
-    /// Sets the reminder that closes the auction. It replaces that of the last bid.
-    fn wait_for_bids(&self, auction: &mut Entity<Auction>, id: String) -> Result<Lot, Status> {
-        let pause = Duration::from_secs(auction.seconds.into());
-        auction.remind("close", AuctionCall::close(&LotId { id }).after(pause))?;
-        self.show(auction)
+    /// Schedules the reminder that closes the auction, replacing the previous reminder of the same name.
+    fn restart_countdown(&self, auction: &mut Entity<Auction>, id: String) -> Result<Lot, Status> {
+        let delay = Duration::from_secs(auction.seconds.into());
+        auction.remind("close", AuctionCall::close(&LotId { id }).after(delay))?;
+        self.broadcast_lot(auction)
     }
 
-    /// Returns an auction that has changed. Its open pages get it too, after the commit.
-    fn show(&self, auction: &Entity<Auction>) -> Result<Lot, Status> {
+    /// Broadcasts the updated auction to any open pages and returns it. The broadcast is sent after the commit.
+    fn broadcast_lot(&self, auction: &Entity<Auction>) -> Result<Lot, Status> {
         self.lots.send(auction.key(), lot(auction))?;
         Ok(lot(auction))
     }
@@ -105,7 +115,7 @@ fn lot(auction: &Entity<Auction>) -> Lot {
     }
 }
 
-fn check(field: &str, text: &str) -> Result<(), Status> {
-    let fits = (1..=100).contains(&text.len());
-    fits.then_some(()).ok_or_else(|| Status::invalid_argument(format!("`{field}` must have 1 to 100 bytes")))
+fn check_length(field: &str, text: &str) -> Result<(), Status> {
+    let is_valid = (1..=100).contains(&text.len());
+    is_valid.then_some(()).ok_or_else(|| Status::invalid_argument(format!("`{field}` must be 1 to 100 bytes long")))
 }

@@ -1,4 +1,4 @@
-//! Keeps the open invoices of each buyer.
+//! The `billing` module, which tracks each buyer's unpaid invoices.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use crate::v1::{
     billing_server::{BillingServer, KeyedBilling},
 };
 
-/// The cents of each invoice, by the id of its auction.
+/// Invoice amounts in cents, keyed by auction ID.
 type Invoices = HashMap<String, u64>;
 
 pub(crate) async fn new(
@@ -28,13 +28,17 @@ impl KeyedBilling for Billing {
         Ok(Account { invoices: (**account).clone() })
     }
 
-    /// An event changes a durable entity exactly once. So an invoice that was settled never comes back.
+    /// Creates an invoice for a sold lot.
+    ///
+    /// An event is applied to a durable entity exactly once, so a redelivery cannot recreate an invoice that has
+    /// already been paid.
     async fn on_sold(&self, account: &mut Entity<Invoices>, sold: Sold) -> Result<(), Status> {
         account.insert(sold.id, sold.cents);
         Ok(())
     }
 
     async fn settle(&self, account: &mut Entity<Invoices>, payment: Payment) -> Result<(), Status> {
+        // Removing the invoice is idempotent, so it is safe for the bank to retry its webhook.
         account.remove(&payment.id);
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Auctions with live bids. `README.md` beside this crate walks through them.
+//! An auction site with live bidding. See this crate's `README.md` for a walkthrough.
 //!
 //! ```text
-//! site ─ Bid ─▶ auctions ─ a reminder: Close ─ event: Sold ─┬─▶ billing ◀─ Settle ─ site ◀─ the bank's webhook
-//!   ▲ live: Lot ──┘  ▲                                      └─▶ mail
-//!                    └─ Open ─ specials, each night
+//! site ─ Bid ─▶ auctions ─ reminder: Close ─ event: Sold ─┬─▶ billing ◀─ Settle ─ site ◀─ bank webhook
+//!   ▲ live: Lot ──┘  ▲                                    └─▶ mail
+//!                    └─ Open ─ specials (nightly)
 //! ```
 
 mod auction;
@@ -16,7 +16,7 @@ mod tests;
 
 use outpost::{App, Module, Shards};
 
-/// The wire contract: messages, servers, clients and handles.
+/// Generated messages, servers, clients and handles.
 #[allow(
     clippy::allow_attributes_without_reason,
     clippy::missing_errors_doc,
@@ -27,11 +27,12 @@ pub mod v1 {
     tonic::include_proto!("auctions.v1");
 }
 
-/// Returns the application.
+/// Builds the application from its modules and resources.
 #[must_use]
 pub fn app() -> App {
     App::new("auctions", env!("CARGO_PKG_VERSION"))
         .provide("mailer", mail::Mailer::connect)
+        // Clients can only call `Get` directly. Bids come in through the `site` module.
         .add(Module::new("auctions", auction::new).sharded(Shards::new(16)).durable().public_methods(["Get"]))
         .add(Module::new("billing", billing::new).sharded(Shards::new(16)).durable())
         .add(Module::new("mail", mail::new).stateless())

@@ -1,4 +1,4 @@
-//! Tells each buyer of a purchase.
+//! The `mail` module, which emails the winner of each auction.
 
 use outpost::{BoxError, Resource};
 use tonic::{Request, Response, Status};
@@ -8,25 +8,27 @@ use crate::v1::{
     mail_server::{self, MailServer},
 };
 
-/// A mail, with the id by which a provider knows a repeat.
+/// An outgoing email.
 #[derive(Debug)]
-pub struct Letter {
-    /// Each attempt has the same id.
+pub struct Email {
+    /// Idempotency key. The key is the same for every delivery attempt, which lets the provider discard duplicates.
     pub id: String,
-    /// The buyer.
+    /// Recipient of the email.
     pub to: String,
-    /// The message.
+    /// Body of the email.
     pub text: String,
 }
 
-/// The way to a provider of mail. This example writes to the log.
-#[expect(missing_debug_implementations, reason = "it is a function")]
-pub struct Mailer(pub Box<dyn Fn(Letter) -> Result<(), Status> + Send + Sync>);
+/// A client for an email provider.
+///
+/// This example only logs each email. The mailer is registered as a resource so that tests can replace it with a fake.
+#[expect(missing_debug_implementations, reason = "closures do not implement `Debug`")]
+pub struct Mailer(pub Box<dyn Fn(Email) -> Result<(), Status> + Send + Sync>);
 
 impl Mailer {
     pub(crate) async fn connect() -> Result<Self, BoxError> {
-        Ok(Self(Box::new(|Letter { id, to, text }| {
-            tracing::info!(id, to, text, "sent a mail");
+        Ok(Self(Box::new(|Email { id, to, text }| {
+            tracing::info!(id, to, text, "email sent");
             Ok(())
         })))
     }
@@ -42,12 +44,15 @@ pub(crate) struct Mail {
 
 #[tonic::async_trait]
 impl mail_server::Mail for Mail {
-    /// After an error the event comes again, and the later ones of its auction wait.
+    /// Sends the email for a sold lot.
+    ///
+    /// If this method returns an error, the event is redelivered with backoff. Later events from the same auction are
+    /// held back in the meantime, to preserve their order.
     async fn on_sold(&self, request: Request<Sold>) -> Result<Response<()>, Status> {
+        // Delivery to a stateless module is at least once, so pass the event's idempotency key on to the provider.
         let id = request.metadata().get("idempotency-key").and_then(|id| id.to_str().ok());
         let id = id.unwrap_or_default().to_owned();
         let Sold { title, buyer, cents, .. } = request.into_inner();
-        (self.mailer.0)(Letter { id, to: buyer, text: format!("{title} is yours for {cents} cents") })
-            .map(Response::new)
+        (self.mailer.0)(Email { id, to: buyer, text: format!("{title} is yours for {cents} cents") }).map(Response::new)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the auctions.
+//! Entry point of the auctions example.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,6 @@
-//! Shows an auction in a browser, and takes the webhook of the bank. The template is in `templates/`.
+//! The `site` module, an axum router that serves the auction page and receives the bank's webhook.
+//!
+//! The page template is in `templates/`.
 
 use std::sync::Arc;
 
@@ -22,11 +24,11 @@ use tonic::Status;
 
 use crate::v1::{AuctionHandle, BidRequest, BillingHandle, Lot, LotId, Payment};
 
-/// The table `[modules.site]` of the configuration.
+/// Settings from the `[modules.site]` table of the configuration file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Settings {
-    /// The secret with which the bank signs its webhooks, in Base64. Without one, each webhook is refused.
+pub(crate) struct SiteSettings {
+    /// Base64-encoded secret that the bank uses to sign its webhooks. If unset, all webhooks are rejected.
     bank_secret: Secret,
 }
 
@@ -40,7 +42,7 @@ struct Site {
 type HandlerResult<T> = Result<T, Response<String>>;
 
 pub(crate) async fn new(
-    settings: Config<Settings>,
+    settings: Config<SiteSettings>,
     auctions: AuctionHandle,
     billing: BillingHandle,
     lots: Broadcast<Lot>,
@@ -50,22 +52,22 @@ pub(crate) async fn new(
     let router = Router::new()
         .route("/lots/{id}", get(page).post(bid))
         .route("/lots/{id}/live", get(live))
-        .route("/hooks/bank", post(paid))
+        .route("/hooks/bank", post(payment_webhook))
         .layer(outpost::web::routes(MatchedPath::as_str));
     Ok(router.with_state(Arc::new(Site { auctions, billing, lots, bank })))
 }
 
 #[derive(Template)]
 #[template(path = "lot.html")]
-struct Page(Lot);
+struct LotPage(Lot);
 
 async fn page(State(site): State<Arc<Site>>, Path(id): Path<String>) -> HandlerResult<Html<String>> {
     let lot = site.auctions.get(LotId { id }).await.map_err(error)?.into_inner();
-    Page(lot).render().map(Html).map_err(|failure| error(Status::from_error(failure.into())))
+    LotPage(lot).render().map(Html).map_err(|failure| error(Status::from_error(failure.into())))
 }
 
 #[derive(Deserialize)]
-struct Offer {
+struct BidForm {
     bidder: String,
     cents: u64,
 }
@@ -73,15 +75,16 @@ struct Offer {
 async fn bid(
     State(site): State<Arc<Site>>,
     Path(id): Path<String>,
-    Form(offer): Form<Offer>,
+    Form(form): Form<BidForm>,
 ) -> HandlerResult<StatusCode> {
-    site.auctions.bid(BidRequest { id, bidder: offer.bidder, cents: offer.cents }).await.map_err(error)?;
+    site.auctions.bid(BidRequest { id, bidder: form.bidder, cents: form.cents }).await.map_err(error)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Sends the auction as it is now, and then after each change.
+/// Streams the auction as server-sent events, starting with its current state and followed by every update.
 async fn live(State(site): State<Arc<Site>>, Path(id): Path<String>) -> impl IntoResponse {
     let auctions = site.auctions.clone();
+    // `watch` calls the closure to read the initial state, and again to catch up if it misses a broadcast.
     let lots = site.lots.watch(&id.clone(), move || {
         let auctions = auctions.clone();
         let lot = LotId { id: id.clone() };
@@ -92,17 +95,20 @@ async fn live(State(site): State<Arc<Site>>, Path(id): Path<String>) -> impl Int
 }
 
 #[derive(Deserialize)]
-struct Paid {
+struct PaymentNotification {
     buyer: String,
     auction: String,
 }
 
-/// Takes a payment, which is signed as <https://www.standardwebhooks.com> says.
-async fn paid(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> HandlerResult<StatusCode> {
+/// Handles a payment notification, which must be signed according to <https://www.standardwebhooks.com>.
+async fn payment_webhook(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> HandlerResult<StatusCode> {
+    // The signature covers the raw bytes, so verify it before parsing the body.
     if site.bank.as_ref().is_none_or(|bank| bank.verify(&body, &headers).is_err()) {
         return Ok(StatusCode::UNAUTHORIZED);
     }
-    let Ok(Paid { buyer, auction }) = serde_json::from_slice(&body) else { return Ok(StatusCode::BAD_REQUEST) };
+    let Ok(PaymentNotification { buyer, auction }) = serde_json::from_slice(&body) else {
+        return Ok(StatusCode::BAD_REQUEST);
+    };
     site.billing.settle(Payment { buyer, id: auction }).await.map_err(error)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,4 +1,4 @@
-//! Opens the special of the day, each night.
+//! The `specials` worker, a cron job that opens a new "special of the day" auction every night.
 
 use std::time::UNIX_EPOCH;
 
@@ -16,11 +16,12 @@ pub(crate) async fn new(ctx: Context, auctions: AuctionHandle) -> Result<(), Box
 }
 
 async fn open(ctx: Context, auctions: AuctionHandle) -> Result<(), BoxError> {
+    // Unlike the system clock, `ctx.now()` can be advanced in tests.
     let day = ctx.now().duration_since(UNIX_EPOCH)?.as_secs() / u64::from(DAY);
     let special =
         OpenRequest { id: format!("special-{day}"), title: "The special of the day".to_owned(), seconds: DAY };
     match auctions.open(special).await {
-        // A job runs at least once, so the auction may exist already.
+        // Jobs run at least once, so an earlier attempt may have opened the auction already.
         Err(status) if status.code() != Code::AlreadyExists => Err(status.into()),
         _ => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! Runs the program on real nodes in this process, and turns their clock.
+//! Tests that run the application on an in-process cluster and advance its clock to trigger reminders and jobs.
 
 use std::{
     sync::{
@@ -18,13 +18,13 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    mail::{Letter, Mailer},
+    mail::{Email, Mailer},
     v1::{AuctionHandle, BidRequest, BillingHandle, Buyer, LotId, OpenRequest},
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Opens an auction that lasts for a week after its last bid, and bids for it.
+/// Opens an auction that closes a week after its last bid, and places a first bid.
 async fn bid_for_mug(cluster: &TestCluster) -> Result<(), Status> {
     let auctions: AuctionHandle = cluster.handle("n1");
     auctions.open(OpenRequest { id: "mug".into(), title: "A mug".into(), seconds: 7 * 86_400 }).await?;
@@ -37,9 +37,9 @@ async fn owed(cluster: &TestCluster, buyer: &str) -> Result<u64, Status> {
 }
 
 #[tokio::test]
-async fn last_bidder_gets_an_invoice_and_a_mail_after_a_week() -> Result<(), Status> {
-    let (mailbox, letters) = mpsc::channel::<Letter>();
-    let mailer = Mailer(Box::new(move |letter| mailbox.send(letter).map_err(|_| Status::internal("the test is over"))));
+async fn winner_is_invoiced_and_emailed_after_a_week() -> Result<(), Status> {
+    let (mailbox, emails) = mpsc::channel::<Email>();
+    let mailer = Mailer(Box::new(move |email| mailbox.send(email).map_err(|_| Status::internal("the test has ended"))));
     let cluster = nodes(1).provide(mailer).start(crate::app).await;
     bid_for_mug(&cluster).await?;
 
@@ -51,14 +51,14 @@ async fn last_bidder_gets_an_invoice_and_a_mail_after_a_week() -> Result<(), Sta
 
     cluster.advance(DAY).await;
     assert_eq!([owed(&cluster, "ada").await?, owed(&cluster, "bob").await?], [0, 700]);
-    assert_eq!(letters.try_iter().map(|letter| letter.text).collect::<Vec<_>>(), ["A mug is yours for 700 cents"]);
+    assert_eq!(emails.try_iter().map(|email| email.text).collect::<Vec<_>>(), ["A mug is yours for 700 cents"]);
     let late = auctions.bid(BidRequest { id: "mug".into(), bidder: "ada".into(), cents: 900 }).await;
     assert_eq!(late.unwrap_err().code(), Code::FailedPrecondition);
     Ok(())
 }
 
 #[tokio::test]
-async fn invoice_comes_after_a_crash_and_although_mail_fails() -> Result<(), Status> {
+async fn invoice_is_created_despite_crash_and_mail_outage() -> Result<(), Status> {
     let broken = Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))));
     let mut cluster = nodes(3).provide(broken).start(crate::app).await;
     cluster.move_module("auctions", "n3").await;
@@ -70,33 +70,34 @@ async fn invoice_comes_after_a_crash_and_although_mail_fails() -> Result<(), Sta
 }
 
 #[tokio::test]
-async fn mail_is_sent_after_its_provider_was_down_for_a_day() -> Result<(), Status> {
-    let (mailbox, letters) = mpsc::channel::<Letter>();
+async fn email_is_sent_after_day_long_provider_outage() -> Result<(), Status> {
+    let (mailbox, emails) = mpsc::channel::<Email>();
     let is_down = Arc::new(AtomicBool::new(true));
     let provider_is_down = Arc::clone(&is_down);
-    let mailer = Mailer(Box::new(move |letter| {
+    let mailer = Mailer(Box::new(move |email| {
         if provider_is_down.load(SeqCst) {
             return Err(Status::unavailable("the provider is down"));
         }
-        mailbox.send(letter).map_err(|_| Status::internal("the test is over"))
+        mailbox.send(email).map_err(|_| Status::internal("the test has ended"))
     }));
     let cluster = nodes(1).provide(mailer).start(crate::app).await;
     bid_for_mug(&cluster).await?;
     cluster.advance(7 * DAY).await;
 
-    // Each `advance` causes one more attempt, however far it goes.
+    // Each call to `advance` triggers one retry, no matter how far it moves the clock.
     cluster.advance(DAY).await;
-    assert_eq!(letters.try_iter().count(), 0);
+    assert_eq!(emails.try_iter().count(), 0);
     is_down.store(false, SeqCst);
     cluster.advance(Duration::from_secs(600)).await;
-    assert_eq!(letters.try_iter().count(), 1);
+    assert_eq!(emails.try_iter().count(), 1);
     Ok(())
 }
 
 #[tokio::test]
-async fn special_opens_each_night() -> Result<(), Status> {
+async fn special_opens_every_night() -> Result<(), Status> {
     let cluster = nodes(1).start(crate::app).await;
-    // The clock goes to noon in two days. So a night has passed, and no midnight comes during the test.
+    // Advance to noon two days from now. This guarantees that the nightly job has run and that the date does not change
+    // during the test.
     let now = cluster.now().duration_since(UNIX_EPOCH).unwrap();
     let day = now.as_secs() / DAY.as_secs() + 2;
     cluster.advance(Duration::from_secs(day * DAY.as_secs()) + DAY / 2 - now).await;
@@ -105,7 +106,7 @@ async fn special_opens_each_night() -> Result<(), Status> {
     Ok(())
 }
 
-/// Sends a request to the site, as a browser or a bank would.
+/// Sends a raw HTTP request to the site and returns the lines of the response.
 async fn send(cluster: &TestCluster, head: &str, body: &str) -> Lines<BufReader<TcpStream>> {
     let mut site = TcpStream::connect(cluster.node("n1").ingress_address()).await.unwrap();
     let request = format!("{head}\r\nhost: auctions\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -113,12 +114,13 @@ async fn send(cluster: &TestCluster, head: &str, body: &str) -> Lines<BufReader<
     BufReader::new(site).lines()
 }
 
+/// Reads the response until a line contains `part`.
 async fn expect(response: &mut Lines<BufReader<TcpStream>>, part: &str) {
     within(part, async { while !response.next_line().await.unwrap().unwrap().contains(part) {} }).await;
 }
 
 #[tokio::test]
-async fn page_shows_bids_live_and_the_bank_settles_the_invoice() -> Result<(), Status> {
+async fn page_streams_bids_and_webhook_settles_invoice() -> Result<(), Status> {
     const SECRET: &str = "c2VjcmV0";
     let cluster = nodes(1).set("modules.site.bank_secret", SECRET).start(crate::app).await;
     bid_for_mug(&cluster).await?;

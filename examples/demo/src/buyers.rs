@@ -1,4 +1,4 @@
-//! Runs buyers: gRPC clients that place orders continuously, and record the outcome of each call.
+//! The load generator: simulated buyers that continuously place orders over gRPC and record the outcome of each call.
 
 use std::{
     error::Error,
@@ -25,47 +25,50 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use crate::{
-    nodes::{Nodes, connect},
-    tally::{Outcome, Tally},
+    nodes::{DemoNodes, connect},
+    tally::{CallOutcome, Tally},
 };
 
-/// The deadline of a buyer's call.
+/// Deadline for each call that a buyer makes.
 const DEADLINE: Duration = Duration::from_secs(15);
-/// The largest number of buyers that wait at the same time. No new buyer starts while there are so many.
+/// Maximum number of concurrent buyers. New orders are skipped while this limit is reached.
 const MAX_BUYERS: usize = 2_000;
 
-/// The tally, which buyers write and the screen reads.
+/// Call statistics, shared between the buyers that update them and the screen that displays them.
 #[derive(Debug, Default)]
-pub(crate) struct Record {
+pub(crate) struct LoadStats {
     tally: Mutex<Tally>,
     ended: Notify,
-    /// The ids of the orders that the shop has acknowledged, since they were last looked up.
+    /// IDs of the orders that the shop has acknowledged since the last lookup.
     acknowledged: Mutex<Vec<String>>,
 }
 
-impl Record {
+impl LoadStats {
     pub(crate) fn tally(&self) -> MutexGuard<'_, Tally> {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks up each order that was acknowledged since the last call. Returns their number, and how many are gone.
+    /// Looks up every order that was acknowledged since the previous lookup.
+    ///
+    /// Returns the number of orders that were checked and the number that could not be retrieved.
     pub(crate) async fn look_up_orders(&self, node: Channel) -> (usize, usize) {
         let ids = std::mem::take(&mut *self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner));
-        let is_gone = |id: &String| {
+        let is_missing = |id: &String| {
             let mut orders = OrdersClient::new(node.clone());
             let request = OrdersGetRequest { selector: Some(Selector::OrderId(id.clone())) };
             async move { orders.get(request).await.is_err() }
         };
-        let gone = stream::iter(&ids).map(is_gone).buffer_unordered(32).filter(|is_gone| ready(*is_gone));
-        (ids.len(), gone.count().await)
+        let missing = stream::iter(&ids).map(is_missing).buffer_unordered(32).filter(|is_missing| ready(*is_missing));
+        (ids.len(), missing.count().await)
     }
 
-    /// Waits until every call that is under way now has ended.
-    pub(crate) async fn calls_under_way(&self) {
+    /// Waits for all calls that are currently in flight to complete.
+    pub(crate) async fn wait_for_in_flight_calls(&self) {
         let newest = self.tally().newest();
         loop {
+            // Create the future before checking, so that a call that completes in between still wakes us.
             let ended = self.ended.notified();
-            if self.tally().have_ended(newest) {
+            if self.tally().completed_up_to(newest) {
                 return;
             }
             ended.await;
@@ -73,24 +76,25 @@ impl Record {
     }
 }
 
-/// Running buyers. Dropping this value stops them.
+/// A handle to the running load generator. Dropping the handle stops all buyers.
 #[derive(Debug)]
 pub(crate) struct Buyers {
     _tasks: JoinSet<()>,
 }
 
 impl Buyers {
-    /// Places a fixed number of orders a second, in turn through each of the nodes.
-    pub(crate) fn start(nodes: &Nodes, orders_a_second: u32, record: Arc<Record>) -> Self {
-        let nodes = nodes.all().iter().map(|node| connect(node.clients())).collect();
-        let shop = Arc::new(Shop { nodes, next: AtomicUsize::new(0), record });
+    /// Starts placing orders at a fixed rate, spreading the calls over the nodes in round-robin order.
+    pub(crate) fn start(nodes: &DemoNodes, orders_per_second: u32, stats: Arc<LoadStats>) -> Self {
+        let nodes = nodes.all().iter().map(|node| connect(node.ingress_addr())).collect();
+        let shop = Arc::new(ShopClient { nodes, next: AtomicUsize::new(0), stats });
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut buyers = JoinSet::new();
-            let mut ticks = interval(Duration::from_secs(1) / orders_a_second);
+            let mut ticks = interval(Duration::from_secs(1) / orders_per_second);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             for number in 0_u64.. {
                 ticks.tick().await;
+                // Reap finished tasks, so that `len` only counts active buyers.
                 while buyers.try_join_next().is_some() {}
                 if buyers.len() < MAX_BUYERS {
                     let shop = Arc::clone(&shop);
@@ -102,14 +106,14 @@ impl Buyers {
     }
 }
 
-struct Shop {
+struct ShopClient {
     nodes: Vec<Channel>,
     next: AtomicUsize,
-    record: Arc<Record>,
+    stats: Arc<LoadStats>,
 }
 
-impl Shop {
-    /// Puts a mug into a cart, and orders it.
+impl ShopClient {
+    /// Adds a mug to a new buyer's cart and checks out.
     async fn order(&self, number: u64) {
         let user_id = format!("buyer-{number}");
         let add = CartAddRequest { user_id: user_id.clone(), product_id: "mug".to_owned(), quantity: 1 };
@@ -134,26 +138,28 @@ impl Shop {
         let placed = self.call(&order, |node, order| async move { CheckoutClient::new(node).place_order(order).await });
         match placed.await {
             Ok(placed) => {
-                self.record.tally().order_placed();
-                let mut acknowledged = self.record.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+                self.stats.tally().order_placed();
+                let mut acknowledged = self.stats.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
                 acknowledged.extend(placed.order.map(|order| order.id));
             }
-            Err(status) if is_response(&status) => self.record.tally().cart_lost(),
+            Err(status) if is_module_error(&status) => self.stats.tally().cart_lost(),
             Err(_) => {}
         }
     }
 
-    /// Makes a call, and records its outcome. A node that can't be reached or is about to stop has not read the call,
-    /// so the next node gets it. gRPC clients of other languages do this by themselves.
+    /// Makes a call and records its outcome.
+    ///
+    /// If a node is unreachable or shutting down, it never read the request, so the call can safely be retried on the
+    /// next node. Most other gRPC implementations do this automatically, but tonic does not.
     async fn call<T, U, F>(&self, message: &T, call: impl Fn(Channel, Request<T>) -> F) -> Result<U, Status>
     where
         T: Clone,
         F: Future<Output = Result<Response<U>, Status>>,
     {
-        let number = self.record.tally().begin();
-        let began = Instant::now();
+        let number = self.stats.tally().begin();
+        let started = Instant::now();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
-        let mut result = Err(Status::unavailable("there is no node"));
+        let mut result = Err(Status::unavailable("no node is available"));
         for node in (first..).map(|index| &self.nodes[index % self.nodes.len()]).take(2 * self.nodes.len()) {
             let mut request = Request::new(message.clone());
             request.set_timeout(DEADLINE);
@@ -163,22 +169,23 @@ impl Shop {
             }
         }
         let now = Instant::now();
-        self.record.tally().end(number, now, now - began, outcome(&result));
-        self.record.ended.notify_waiters();
+        self.stats.tally().end(number, now, now - started, outcome(&result));
+        self.stats.ended.notify_waiters();
         result
     }
 }
 
-/// Returns whether a failed call was never read by a server, as far as the client knows.
+/// Returns `true` if the error shows that the server never read the request.
 fn was_not_sent(status: &Status) -> bool {
     let mut cause = status.source();
     while let Some(error) = cause {
         let refused = error.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
         let unsent = error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_canceled);
-        let told_to_go = error
+        // A graceful GOAWAY only fails the streams that the server has not started to process.
+        let graceful_goaway = error
             .downcast_ref::<h2::Error>()
             .is_some_and(|it| it.is_go_away() && it.is_remote() && it.reason() == Some(h2::Reason::NO_ERROR));
-        if refused || unsent || told_to_go {
+        if refused || unsent || graceful_goaway {
             return true;
         }
         cause = error.source();
@@ -186,19 +193,19 @@ fn was_not_sent(status: &Status) -> bool {
     false
 }
 
-/// Returns whether the module itself refused the call, because the cart is empty.
-fn is_response(status: &Status) -> bool {
+/// Returns `true` if the error came from the module itself, which rejects an order when the cart is empty.
+fn is_module_error(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && !status.metadata().contains_key(metadata::OUTCOME)
 }
 
-fn outcome<T>(result: &Result<T, Status>) -> Outcome {
-    let Err(status) = result else { return Outcome::Responded };
-    let told = status.metadata().get(metadata::OUTCOME).and_then(|outcome| outcome.to_str().ok());
-    match told {
-        Some("not-executed") => Outcome::NotExecuted,
-        None if is_response(status) => Outcome::Responded,
-        None if was_not_sent(status) => Outcome::NotExecuted,
-        _ => Outcome::Unknown,
+fn outcome<T>(result: &Result<T, Status>) -> CallOutcome {
+    let Err(status) = result else { return CallOutcome::Responded };
+    let reported = status.metadata().get(metadata::OUTCOME).and_then(|outcome| outcome.to_str().ok());
+    match reported {
+        Some("not-executed") => CallOutcome::NotExecuted,
+        None if is_module_error(status) => CallOutcome::Responded,
+        None if was_not_sent(status) => CallOutcome::NotExecuted,
+        _ => CallOutcome::Unknown,
     }
 }
 
@@ -206,25 +213,26 @@ fn outcome<T>(result: &Result<T, Status>) -> Outcome {
 mod tests {
     use super::*;
 
-    fn marked(outcome: &'static str) -> Status {
+    fn status_with_outcome(outcome: &'static str) -> Status {
         let mut status = Status::unavailable("");
         status.metadata_mut().insert(metadata::OUTCOME, outcome.parse().unwrap());
         status
     }
 
     #[test]
-    fn failed_call_is_counted_by_its_outcome_metadata() {
-        assert_eq!(outcome(&Ok(())), Outcome::Responded);
-        assert_eq!(outcome::<()>(&Err(marked("not-executed"))), Outcome::NotExecuted);
-        assert_eq!(outcome::<()>(&Err(marked("unknown"))), Outcome::Unknown);
-        assert_eq!(outcome::<()>(&Err(Status::failed_precondition("the cart is empty"))), Outcome::Responded);
-        assert_eq!(outcome::<()>(&Err(Status::internal(""))), Outcome::Unknown);
+    fn failed_call_is_classified_by_outcome_metadata() {
+        assert_eq!(outcome(&Ok(())), CallOutcome::Responded);
+        assert_eq!(outcome::<()>(&Err(status_with_outcome("not-executed"))), CallOutcome::NotExecuted);
+        assert_eq!(outcome::<()>(&Err(status_with_outcome("unknown"))), CallOutcome::Unknown);
+        assert_eq!(outcome::<()>(&Err(Status::failed_precondition("the cart is empty"))), CallOutcome::Responded);
+        assert_eq!(outcome::<()>(&Err(Status::internal(""))), CallOutcome::Unknown);
     }
 
     #[tokio::test]
     async fn refused_connection_means_call_was_not_sent() {
-        let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let called = CartClient::new(connect(nobody)).add(CartAddRequest::default()).await;
+        // The listener is dropped immediately, which leaves an address that refuses connections.
+        let closed_addr = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let called = CartClient::new(connect(closed_addr)).add(CartAddRequest::default()).await;
         assert!(was_not_sent(&called.unwrap_err()));
         assert!(!was_not_sent(&Status::unavailable("")));
     }

@@ -1,4 +1,4 @@
-//! Acts as the operator: watches the cluster, moves modules, and stops and kills nodes.
+//! Drives the cluster the way an operator would, by watching its status, moving modules, and stopping or killing nodes.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,87 +11,92 @@ use tokio::{
 
 use crate::{
     DemoError,
-    buyers::Record,
-    nodes::{Nodes, connect},
-    tally::Counts,
+    buyers::LoadStats,
+    nodes::{DemoNodes, connect},
+    tally::CallCounts,
 };
 
-/// The time limit for the cluster to complete a step.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Maximum time to wait for the cluster to reach an expected state.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A change to the cluster while buyers order.
+/// An action that disrupts the cluster while it is under load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Step {
-    /// Moves a module to another node.
+pub(crate) enum DemoStep {
+    /// Move a module to another node.
     Move,
-    /// Stops a node in order, and starts it again.
+    /// Shut a node down gracefully, then restart it.
     Stop,
-    /// Kills a node, and starts it again.
+    /// Kill a node, then restart it.
     Kill,
 }
 
-impl Step {
-    /// Returns the text on the screen until the step is done.
-    pub(crate) fn begins(self) -> &'static str {
+impl DemoStep {
+    /// Returns the message to display while the step is in progress.
+    pub(crate) fn progress_message(self) -> &'static str {
         match self {
-            Self::Move => "a module moves ...",
-            Self::Stop => "a node gives away its modules and stops ...",
-            Self::Kill => "a node was killed; calls to its modules wait ...",
+            Self::Move => "moving a module...",
+            Self::Stop => "draining and stopping a node...",
+            Self::Kill => "killed a node; calls to its modules are waiting for failover...",
         }
     }
 }
 
-/// The result of a step, and its cost to the buyers.
+/// The result of a step, including its impact on the buyers' calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Report {
-    pub(crate) step: Step,
+pub(crate) struct StepReport {
+    pub(crate) step: DemoStep,
     text: String,
-    pub(crate) cost: Counts,
-    /// The acknowledged orders that were looked up after a kill, and how many of them the shop lacks.
+    pub(crate) impact: CallCounts,
+    /// Number of acknowledged orders that were looked up after a kill.
     looked_up: usize,
-    pub(crate) gone: usize,
+    /// Number of acknowledged orders that the shop could no longer find.
+    pub(crate) missing: usize,
 }
 
-impl Report {
-    /// Returns the result and its cost, in lines of less than 80 characters.
+impl StepReport {
+    /// Formats the report as lines that fit an 80-column terminal.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let Counts { waited, not_executed, unknown, lost_carts, .. } = self.cost;
-        let cost = match self.step {
-            Step::Kill => vec![
-                format!("{waited} calls waited, {not_executed} failed without having run, {unknown} may have run"),
-                format!("{lost_carts} carts were lost: the shop keeps carts only in memory"),
-                format!("{} of {} acknowledged orders are gone: orders are durable", self.gone, self.looked_up),
+        let CallCounts { delayed, not_executed, unknown, lost_carts, .. } = self.impact;
+        let impact = match self.step {
+            DemoStep::Kill => vec![
+                format!(
+                    "{delayed} calls delayed, {not_executed} failed before running, {unknown} with unknown outcome"
+                ),
+                format!("{lost_carts} carts lost (carts are only stored in memory)"),
+                format!("{} of {} acknowledged orders lost (orders are durable)", self.missing, self.looked_up),
             ],
-            Step::Move | Step::Stop => {
-                let carts = if lost_carts > 0 { format!(", {lost_carts} carts were lost") } else { String::new() };
-                vec![format!("{} of {} calls failed{carts}", self.cost.failed(), self.cost.calls())]
+            DemoStep::Move | DemoStep::Stop => {
+                let carts = if lost_carts > 0 { format!(", {lost_carts} carts lost") } else { String::new() };
+                vec![format!("{} of {} calls failed{carts}", self.impact.failed(), self.impact.calls())]
             }
         };
-        [vec![self.text.clone()], cost].concat()
+        [vec![self.text.clone()], impact].concat()
     }
 }
 
-/// The nodes, and the state of the running demo.
+/// Owns the node processes and runs steps against them.
 #[derive(Debug)]
-pub(crate) struct Operator {
-    pub(crate) nodes: Nodes,
+pub(crate) struct ClusterDriver {
+    pub(crate) nodes: DemoNodes,
     view: watch::Receiver<Cluster>,
-    /// The node that was stopped or killed, until it is started again. The cluster notices its end later.
+    /// The node that was stopped or killed and has not rejoined yet.
+    ///
+    /// This is tracked separately from `view` because the cluster takes a while to detect that a node is down.
     down: watch::Sender<Option<String>>,
-    record: Arc<Record>,
-    /// The number of steps so far, which selects the next module or node.
-    taken: usize,
+    stats: Arc<LoadStats>,
+    /// Number of steps run so far, used to rotate through the modules and nodes.
+    steps_run: usize,
     _watching: JoinSet<()>,
 }
 
-impl Operator {
-    /// Starts three nodes, and does not wait until they serve.
-    pub(crate) fn new(record: Arc<Record>) -> Result<Self, DemoError> {
-        let nodes = Nodes::start()?;
-        let (seen, view) = watch::channel(Cluster::default());
+impl ClusterDriver {
+    /// Starts three nodes without waiting for them to become ready.
+    pub(crate) fn new(stats: Arc<LoadStats>) -> Result<Self, DemoError> {
+        let nodes = DemoNodes::start()?;
+        let (view_tx, view) = watch::channel(Cluster::default());
         let mut watching = JoinSet::new();
-        watching.spawn(follow(nodes.all().iter().map(|node| node.operators()).collect(), seen));
-        Ok(Self { nodes, view, down: watch::Sender::new(None), record, taken: 0, _watching: watching })
+        watching.spawn(watch_cluster(nodes.all().iter().map(|node| node.admin_addr()).collect(), view_tx));
+        Ok(Self { nodes, view, down: watch::Sender::new(None), stats, steps_run: 0, _watching: watching })
     }
 
     pub(crate) fn view(&self) -> watch::Receiver<Cluster> {
@@ -102,66 +107,67 @@ impl Operator {
         self.down.subscribe()
     }
 
-    pub(crate) async fn take(&mut self, step: Step) -> Result<Report, DemoError> {
-        let before = self.record.tally().counts();
-        self.taken += 1;
+    /// Runs a step to completion and reports its impact.
+    pub(crate) async fn run_step(&mut self, step: DemoStep) -> Result<StepReport, DemoError> {
+        let before = self.stats.tally().counts();
+        self.steps_run += 1;
         let text = match step {
-            Step::Move => self.move_module().await?,
-            Step::Stop => self.stop_node().await?,
-            Step::Kill => self.kill_node().await?,
+            DemoStep::Move => self.move_module().await?,
+            DemoStep::Stop => self.stop_node().await?,
+            DemoStep::Kill => self.kill_node().await?,
         };
-        // The step's cost includes the calls that are still under way.
-        self.record.calls_under_way().await;
-        let cost = self.record.tally().counts().since(before);
-        let node = connect(self.nodes.all()[0].clients());
-        let (looked_up, gone) = if step == Step::Kill { self.record.look_up_orders(node).await } else { (0, 0) };
-        Ok(Report { step, text, cost, looked_up, gone })
+        // Calls that are still in flight may have been affected by the step, so wait for them before counting.
+        self.stats.wait_for_in_flight_calls().await;
+        let impact = self.stats.tally().counts().since(before);
+        let node = connect(self.nodes.all()[0].ingress_addr());
+        let (looked_up, missing) = if step == DemoStep::Kill { self.stats.look_up_orders(node).await } else { (0, 0) };
+        Ok(StepReport { step, text, impact, looked_up, missing })
     }
 
     async fn move_module(&mut self) -> Result<String, DemoError> {
-        let (module, from, to) = next_move(&self.view.borrow(), self.taken).ok_or(DemoError::NothingToMove)?;
-        let began = Instant::now();
+        let (module, from, to) = next_move(&self.view.borrow(), self.steps_run).ok_or(DemoError::NothingToMove)?;
+        let started = Instant::now();
         let request =
             MoveRequest { module: module.clone(), node: to.clone(), author: "demo".to_owned(), ..Default::default() };
-        let at = self.nodes.all()[0].operators();
+        let at = self.nodes.all()[0].admin_addr();
         AdminClient::new(connect(at))
             .r#move(request)
             .await
-            .map_err(|status| DemoError::Refused(status.message().to_owned()))?;
-        self.until("the move", |view| owner(view, &module) == Some(&to)).await?;
-        Ok(format!("{module} moved from {from} to {to} in {}", brief(began.elapsed())))
+            .map_err(|status| DemoError::MoveRejected(status.message().to_owned()))?;
+        self.wait_until("the move to complete", |view| owner(view, &module) == Some(&to)).await?;
+        Ok(format!("{module} moved from {from} to {to} in {}", format_duration(started.elapsed())))
     }
 
     async fn stop_node(&mut self) -> Result<String, DemoError> {
-        let index = self.taken % self.nodes.all().len();
+        let index = self.steps_run % self.nodes.all().len();
         let name = self.nodes.all()[index].name.clone();
-        let began = Instant::now();
+        let started = Instant::now();
         self.nodes.stop(index).await;
-        let took = brief(began.elapsed());
+        let took = format_duration(started.elapsed());
         self.down.send_replace(Some(name.clone()));
         self.nodes.start_one(index)?;
         self.all_ready().await?;
-        Ok(format!("{name} gave away its modules, stopped in {took}, and is back"))
+        Ok(format!("{name} drained and stopped in {took}, then rejoined"))
     }
 
-    /// Kills the node that has the orders, so that there is something to see.
+    /// Kills the node that hosts `orders`, so that the crash has a visible effect on the buyers.
     async fn kill_node(&mut self) -> Result<String, DemoError> {
         let name = owner(&self.view.borrow(), "orders").cloned().ok_or(DemoError::NothingToMove)?;
         let index = self.nodes.index(&name).ok_or(DemoError::NothingToMove)?;
-        let began = Instant::now();
+        let started = Instant::now();
         self.nodes.kill(index).await;
         self.down.send_replace(Some(name.clone()));
-        self.until("the modules to be back", |view| serves_without(view, &name)).await?;
-        let took = brief(began.elapsed());
+        self.wait_until("the modules to fail over", |view| serves_without(view, &name)).await?;
+        let took = format_duration(started.elapsed());
         self.nodes.start_one(index)?;
         self.all_ready().await?;
-        Ok(format!("{name} was killed, and every module was back after {took}"))
+        Ok(format!("{name} was killed; all modules recovered in {took}"))
     }
 
-    /// Waits until all nodes are there, and every module is served.
+    /// Waits until all nodes are ready and all modules are serving.
     pub(crate) async fn all_ready(&mut self) -> Result<(), DemoError> {
         let count = self.nodes.all().len();
-        self.until("three nodes that serve every module", |view| {
+        self.wait_until("all nodes and modules to become ready", |view| {
             let ready = view.nodes.iter().filter(|node| node.state == "ready").count();
             ready == count && !view.modules.is_empty() && view.modules.iter().all(|module| module.state == "serving")
         })
@@ -170,12 +176,13 @@ impl Operator {
         Ok(())
     }
 
-    async fn until(&mut self, what: &'static str, fact: impl Fn(&Cluster) -> bool) -> Result<(), DemoError> {
+    /// Waits until the cluster status satisfies a condition. Fails early if a node exits unexpectedly.
+    async fn wait_until(&mut self, what: &'static str, condition: impl Fn(&Cluster) -> bool) -> Result<(), DemoError> {
         let mut view = self.view.clone();
         let wait = async {
             loop {
                 tokio::select! {
-                    seen = view.wait_for(|view| fact(view)) => return seen.map(drop).map_err(|_| DemoError::Slow { what }),
+                    result = view.wait_for(|view| condition(view)) => return result.map(drop).map_err(|_| DemoError::Timeout { what }),
                     () = sleep(Duration::from_millis(200)) => {
                         if let Some(node) = self.nodes.crashed() {
                             return Err(DemoError::Crashed { node });
@@ -184,30 +191,30 @@ impl Operator {
                 }
             }
         };
-        timeout(LIMIT, wait).await.unwrap_or(Err(DemoError::Slow { what }))
+        timeout(STEP_TIMEOUT, wait).await.unwrap_or(Err(DemoError::Timeout { what }))
     }
 }
 
-/// Keeps the view up to date. Any node that answers can provide it.
-async fn follow(nodes: Vec<SocketAddr>, seen: watch::Sender<Cluster>) {
+/// Streams cluster status updates into the channel, switching to the next node whenever the stream fails.
+async fn watch_cluster(nodes: Vec<SocketAddr>, view_tx: watch::Sender<Cluster>) {
     for node in nodes.iter().cycle() {
         if let Ok(views) = AdminClient::new(connect(*node)).watch(WatchRequest {}).await {
             let mut views = views.into_inner();
             while let Ok(Some(view)) = views.message().await {
-                seen.send_replace(view);
+                view_tx.send_replace(view);
             }
         }
         sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Returns the node that serves an exclusive module.
+/// Returns the node that is serving an exclusive module, if any.
 pub(crate) fn owner<'a>(view: &'a Cluster, module: &str) -> Option<&'a String> {
     let module = view.modules.iter().find(|it| it.name == module && it.kind == "exclusive" && it.state == "serving")?;
     module.hosts.first().map(|host| &host.node)
 }
 
-/// Returns the next module in turn, its node, and the node after that one.
+/// Picks the next module to move in round-robin order, and returns `(module, source node, target node)`.
 fn next_move(view: &Cluster, turn: usize) -> Option<(String, String, String)> {
     let owned: Vec<_> = view.modules.iter().filter_map(|it| Some((&it.name, owner(view, &it.name)?))).collect();
     let (module, from) = owned.get(turn % owned.len().max(1))?;
@@ -216,7 +223,7 @@ fn next_move(view: &Cluster, turn: usize) -> Option<(String, String, String)> {
     Some(((*module).clone(), (*from).clone(), (*to).clone()))
 }
 
-/// Returns whether every module is served, and none by this node.
+/// Returns `true` if all modules are serving and none of them is hosted on `node`.
 fn serves_without(view: &Cluster, node: &str) -> bool {
     let elsewhere = |module: &outpost_proto::admin::v1::ClusterModule| {
         module.hosts.iter().any(|host| host.state == "serving") && module.hosts.iter().all(|host| host.node != node)
@@ -224,8 +231,8 @@ fn serves_without(view: &Cluster, node: &str) -> bool {
     !view.modules.is_empty() && view.modules.iter().all(elsewhere)
 }
 
-/// Formats a duration with about three digits.
-pub(crate) fn brief(duration: Duration) -> String {
+/// Formats a duration compactly, such as `850 ms` or `2.4 s`.
+pub(crate) fn format_duration(duration: Duration) -> String {
     match duration.as_secs_f64() {
         seconds if seconds >= 1.0 => format!("{seconds:.1} s"),
         seconds => format!("{:.0} ms", seconds * 1000.0),

@@ -1,12 +1,12 @@
-//! Three nodes of the shop on one screen: the first thing to run.
+//! An interactive demo that runs the shop on a three-node cluster and shows its status in the terminal.
 //!
 //! ```text
-//! keys, or a script ─▶ main ─ steps ─▶ cluster ─ starts, stops, kills ─▶ nodes: three processes of this program
+//! keys or arguments ─▶ main ─ steps ─▶ cluster ─ starts, stops, kills ─▶ nodes (three child processes)
 //!                       ▲                  └──── moves, watches ───────▶   ▲
 //!                       └── tally ◀── buyers ──────── orders ──────────────┘
 //! ```
 
-#![allow(clippy::print_stdout, reason = "what it prints is what it is for")]
+#![allow(clippy::print_stdout, reason = "the demo prints its results to stdout")]
 
 mod buyers;
 mod cluster;
@@ -16,12 +16,12 @@ mod tally;
 
 use std::{env, io, io::IsTerminal as _, process::ExitCode, sync::Arc, time::Duration};
 
-use buyers::{Buyers, Record};
+use buyers::{Buyers, LoadStats};
 use clap::Parser;
-use cluster::{Operator, Report, Step, brief};
+use cluster::{ClusterDriver, DemoStep, StepReport, format_duration};
 use crossterm::event::{Event, EventStream, KeyCode, KeyModifiers};
-use screen::{Picture, Screen};
-use tally::Counts;
+use screen::{Screen, ScreenContents};
+use tally::CallCounts;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::mpsc,
@@ -29,75 +29,78 @@ use tokio::{
 };
 use tokio_stream::StreamExt as _;
 
-/// Starts an online shop on three nodes, lets buyers order, and shows what becomes of their calls.
+/// Run an online shop on three nodes under load, and see how moves and crashes affect its calls.
 ///
-/// On a terminal, keys move modules, and stop and kill nodes. Elsewhere, or with steps, it takes the steps by itself, prints
-/// a summary, and ends.
+/// In a terminal, use the keyboard to move modules and to stop or kill nodes. If steps are given, or if there is no
+/// terminal, the demo runs the steps in order, prints a summary and exits.
 #[derive(Debug, Parser)]
 #[command(name = "cargo demo", after_help = EXAMPLES)]
-struct Args {
-    /// Steps to take by itself, in this order. Without a terminal: move move.
+struct DemoArgs {
+    /// Steps to run in order, instead of reading keys. Defaults to `move move` if there is no terminal.
     #[arg(value_name = "STEP")]
-    steps: Vec<Step>,
-    /// Orders a second. An order is two calls of a client, and about ten between modules.
+    steps: Vec<DemoStep>,
+    /// Orders per second. Each order makes two client calls and about ten calls between modules.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo demo                    one screen, and keys
-  cargo demo move stop kill     a script
+  cargo demo                    Run interactively
+  cargo demo move stop kill     Run three steps and exit
 
-Exit codes: 0 no call failed, but for those that a kill has cost; 1 a call failed, or the cluster did not do
-as it was told; 2 wrong arguments; 130 ended by Ctrl-C";
+Exit codes:
+  0    No calls failed, except as a result of a `kill` step
+  1    A call failed, or the cluster did not complete a step
+  2    Invalid arguments
+  130  Interrupted by Ctrl-C";
 
-/// The reason why the demo can't go on.
+/// An error that aborts the demo.
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
-    #[error("can't make a folder for the nodes' data: {0}")]
+    #[error("failed to create a temporary data directory: {0}")]
     TempDir(io::Error),
-    #[error("no free ports are left between 7000 and 30000")]
+    #[error("not enough free ports between 7000 and 30000")]
     NoPorts,
-    #[error("can't start {node}: {error}")]
+    #[error("failed to start `{node}`: {error}")]
     Start { node: String, error: io::Error },
-    #[error("{node} has ended by itself")]
+    #[error("`{node}` exited unexpectedly")]
     Crashed { node: String },
-    #[error("waited a minute for {what}")]
-    Slow { what: &'static str },
-    #[error("there is nothing to move: no module is on one node alone")]
+    #[error("timed out waiting for {what}")]
+    Timeout { what: &'static str },
+    #[error("found no exclusive module that can be moved")]
     NothingToMove,
-    #[error("the cluster refused to move a module: {0}")]
-    Refused(String),
-    #[error("can't use the terminal: {0}")]
+    #[error("failed to move a module: {0}")]
+    MoveRejected(String),
+    #[error("terminal I/O failed: {0}")]
     Terminal(#[from] io::Error),
 }
 
 fn main() -> ExitCode {
-    // The nodes are this program too, so that one build is enough.
-    if env::args_os().nth(1).is_some_and(|first| first == nodes::NODE) {
+    // The demo re-executes its own binary to run each node, so there is only one binary to build.
+    if env::args_os().nth(1).is_some_and(|first| first == nodes::NODE_ARG) {
         return shop::app().main();
     }
-    let args = Args::parse();
+    let args = DemoArgs::parse();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("error: can't start: {error}");
+            eprintln!("error: failed to start the tokio runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
     let code = runtime.block_on(run(args));
-    // A read of the terminal can't be cancelled, and must not keep the process alive.
+    // A blocking read from the terminal cannot be cancelled, so don't wait for it to finish.
     runtime.shutdown_background();
     code
 }
 
-async fn run(args: Args) -> ExitCode {
-    let began = Instant::now();
-    println!("starting three nodes of the shop");
-    let record = Arc::<Record>::default();
-    let mut operator = match Operator::new(Arc::clone(&record)) {
-        Ok(operator) => operator,
+async fn run(args: DemoArgs) -> ExitCode {
+    let started = Instant::now();
+    println!("starting the shop on three nodes");
+    let stats = Arc::<LoadStats>::default();
+    let mut driver = match ClusterDriver::new(Arc::clone(&stats)) {
+        Ok(driver) => driver,
         Err(error) => {
             eprintln!("error: {error}");
             return ExitCode::FAILURE;
@@ -105,29 +108,39 @@ async fn run(args: Args) -> ExitCode {
     };
     let mut reports = Vec::new();
     let ended = tokio::select! {
-        ended = play(&args, &mut operator, &record, &mut reports) => ended.map(|()| true),
-        () = told_to_stop() => Ok(false),
+        ended = run_steps(&args, &mut driver, &stats, &mut reports) => ended.map(|()| true),
+        () = shutdown_signal() => Ok(false),
     };
-    operator.nodes.end().await;
+    driver.nodes.kill_all().await;
 
-    let all = record.tally().counts();
-    let killed = reports.iter().filter(|report: &&Report| report.step == Step::Kill).map(|report| report.cost.harm());
-    let unexpected = all.harm() - killed.sum::<u64>().min(all.harm());
-    println!("{} calls in {}, {} failed; {} orders", all.calls(), brief(began.elapsed()), all.failed(), all.orders);
-    let gone: usize = reports.iter().map(|report| report.gone).sum();
+    let all = stats.tally().counts();
+    // Failed calls and lost carts are expected during a kill. At any other time they make the demo fail.
+    let killed = reports
+        .iter()
+        .filter(|report: &&StepReport| report.step == DemoStep::Kill)
+        .map(|report| report.impact.losses());
+    let unexpected = all.losses() - killed.sum::<u64>().min(all.losses());
+    println!(
+        "{} calls in {}, {} failed; {} orders",
+        all.calls(),
+        format_duration(started.elapsed()),
+        all.failed(),
+        all.orders
+    );
+    let missing: usize = reports.iter().map(|report| report.missing).sum();
     match ended {
-        Ok(true) if gone > 0 => eprintln!("error: {gone} acknowledged orders are gone"),
+        Ok(true) if missing > 0 => eprintln!("error: {missing} acknowledged orders were lost"),
         Ok(true) if unexpected == 0 && all.orders > 0 => return ExitCode::SUCCESS,
         Ok(false) => return ExitCode::from(130),
-        Ok(true) => eprintln!("error: {unexpected} calls failed or carts were lost, and no kill explains them"),
+        Ok(true) => eprintln!("error: {unexpected} failed calls or lost carts occurred outside of a `kill` step"),
         Err(error) => eprintln!("error: {error}"),
     }
-    eprintln!("the nodes' logs are in {}", operator.nodes.keep().display());
+    eprintln!("node logs were saved in {}", driver.nodes.keep().display());
     ExitCode::FAILURE
 }
 
-/// Waits for Ctrl-C, `kill`, or the end of the terminal.
-async fn told_to_stop() {
+/// Waits for SIGINT (Ctrl-C), SIGTERM or SIGHUP.
+async fn shutdown_signal() {
     let Ok([mut interrupt, mut terminate, mut hangup]) = (|| {
         io::Result::Ok([
             signal(SignalKind::interrupt())?,
@@ -144,66 +157,70 @@ async fn told_to_stop() {
     }
 }
 
-/// Lets buyers order while the demo takes steps: those of the command line, or those that keys select.
-async fn play(
-    args: &Args,
-    operator: &mut Operator,
-    record: &Arc<Record>,
-    reports: &mut Vec<Report>,
+/// Starts the load and runs the steps, which come from either the command line or the keyboard.
+async fn run_steps(
+    args: &DemoArgs,
+    driver: &mut ClusterDriver,
+    stats: &Arc<LoadStats>,
+    reports: &mut Vec<StepReport>,
 ) -> Result<(), DemoError> {
-    operator.all_ready().await?;
-    let _buyers = Buyers::start(&operator.nodes, args.rate, Arc::clone(record));
+    driver.all_ready().await?;
+    let _buyers = Buyers::start(&driver.nodes, args.rate, Arc::clone(stats));
     if args.steps.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal() {
-        return by_keys(operator, record, reports).await;
+        return run_interactive(driver, stats, reports).await;
     }
-    let steps = if args.steps.is_empty() { &[Step::Move, Step::Move][..] } else { &args.steps };
-    println!("{}", operator.nodes.hints().join("\n"));
+    let steps = if args.steps.is_empty() { &[DemoStep::Move, DemoStep::Move][..] } else { &args.steps };
+    println!("{}", driver.nodes.hints().join("\n"));
     for step in steps {
-        // The calls before the first step serve as a comparison.
-        lines(record, Duration::from_secs(2)).await;
-        let report = operator.take(*step).await?;
+        // Print a baseline to compare the step against.
+        print_stats(stats, Duration::from_secs(2)).await;
+        let report = driver.run_step(*step).await?;
         for line in report.lines().iter() {
             println!("{line}");
         }
         reports.push(report);
     }
-    lines(record, Duration::from_secs(2)).await;
+    print_stats(stats, Duration::from_secs(2)).await;
     Ok(())
 }
 
-/// Prints a line each second until `limit` has passed.
-async fn lines(record: &Record, limit: Duration) {
+/// Prints the call statistics once per second until `limit` has elapsed.
+async fn print_stats(stats: &LoadStats, limit: Duration) {
     let end = Instant::now() + limit;
     while Instant::now() < end {
         sleep(Duration::from_secs(1)).await;
-        let (pace, Counts { orders, .. }) = {
-            let mut tally = record.tally();
-            (tally.pace(Instant::now()), tally.counts())
+        let (recent_stats, CallCounts { orders, .. }) = {
+            let mut tally = stats.tally();
+            (tally.recent_stats(Instant::now()), tally.counts())
         };
-        let failed = record.tally().counts().failed();
+        let failed = stats.tally().counts().failed();
         println!(
-            "{} calls a second, p50 {}, p99 {}, {failed} failed, {orders} orders",
-            pace.rate,
-            brief(pace.p50),
-            brief(pace.p99)
+            "{} calls/s, p50 {}, p99 {}, {failed} failed, {orders} orders",
+            recent_stats.rate,
+            format_duration(recent_stats.p50),
+            format_duration(recent_stats.p99)
         );
     }
 }
 
-async fn by_keys(operator: &mut Operator, record: &Arc<Record>, reports: &mut Vec<Report>) -> Result<(), DemoError> {
+async fn run_interactive(
+    driver: &mut ClusterDriver,
+    stats: &Arc<LoadStats>,
+    reports: &mut Vec<StepReport>,
+) -> Result<(), DemoError> {
     let screen = Screen::open()?;
     let mut keys = EventStream::new();
     let mut frames = interval(Duration::from_millis(200));
-    let view = operator.view();
-    let down = operator.down();
-    let mut picture = Picture { hints: operator.nodes.hints(), ..Picture::default() };
-    // Only one step runs at a time: a second one would hide the cost of the first.
-    let (steps, mut asked) = mpsc::channel::<Step>(1);
-    let (told, mut news) = mpsc::channel(1);
+    let view = driver.view();
+    let down = driver.down();
+    let mut contents = ScreenContents { hints: driver.nodes.hints(), ..ScreenContents::default() };
+    // Run one step at a time, because overlapping steps would make it impossible to attribute failures to either.
+    let (steps, mut step_rx) = mpsc::channel::<DemoStep>(1);
+    let (report_tx, mut report_rx) = mpsc::channel(1);
     let work = async {
-        while let Some(step) = asked.recv().await {
-            let report = operator.take(step).await?;
-            let _ = told.send(report).await;
+        while let Some(step) = step_rx.recv().await {
+            let report = driver.run_step(step).await?;
+            let _ = report_tx.send(report).await;
         }
         Ok::<(), DemoError>(())
     };
@@ -212,19 +229,19 @@ async fn by_keys(operator: &mut Operator, record: &Arc<Record>, reports: &mut Ve
     loop {
         tokio::select! {
             ended = &mut work => return ended,
-            Some(report) = news.recv() => {
-                picture.news = report.lines();
+            Some(report) = report_rx.recv() => {
+                contents.messages = report.lines();
                 reports.push(report);
                 busy = false;
             }
             _ = frames.tick() => {
-                picture.cluster = view.borrow().clone();
-                picture.down = down.borrow().clone();
-                (picture.counts, picture.pace) = {
-                    let mut tally = record.tally();
-                    (tally.counts(), tally.pace(Instant::now()))
+                contents.cluster = view.borrow().clone();
+                contents.down = down.borrow().clone();
+                (contents.counts, contents.recent_stats) = {
+                    let mut tally = stats.tally();
+                    (tally.counts(), tally.recent_stats(Instant::now()))
                 };
-                screen.draw(&picture)?;
+                screen.draw(&contents)?;
             }
             event = keys.next() => {
                 let Some(event) = event else { return Ok(()) };
@@ -232,14 +249,14 @@ async fn by_keys(operator: &mut Operator, record: &Arc<Record>, reports: &mut Ve
                 let step = match key.code {
                     KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(()),
                     KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
-                    KeyCode::Char('m') => Step::Move,
-                    KeyCode::Char('s') => Step::Stop,
-                    KeyCode::Char('k') => Step::Kill,
+                    KeyCode::Char('m') => DemoStep::Move,
+                    KeyCode::Char('s') => DemoStep::Stop,
+                    KeyCode::Char('k') => DemoStep::Kill,
                     _ => continue,
                 };
                 if !busy && steps.try_send(step).is_ok() {
                     busy = true;
-                    picture.news = vec![step.begins().to_owned()];
+                    contents.messages = vec![step.progress_message().to_owned()];
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Draws the cluster on one screen of 24 lines.
+//! Renders the cluster status in the terminal.
 
 use std::io::{self, Write as _};
 
@@ -10,27 +10,27 @@ use crossterm::{
 use outpost_proto::admin::v1::{Cluster, ClusterModule, ClusterNode};
 
 use crate::{
-    cluster::brief,
-    tally::{Counts, Pace},
+    cluster::format_duration,
+    tally::{CallCounts, RecentStats},
 };
 
-/// The content of the screen.
+/// The data shown in one frame.
 #[derive(Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct ScreenContents {
     pub(crate) cluster: Cluster,
-    /// A node whose process has ended, which the cluster may not know yet.
+    /// A node whose process has exited, even if the cluster has not detected it yet.
     pub(crate) down: Option<String>,
-    pub(crate) counts: Counts,
-    pub(crate) pace: Pace,
-    /// The report of the last step, in lines.
-    pub(crate) news: Vec<String>,
-    /// Names of the logs and of a command that tells more.
+    pub(crate) counts: CallCounts,
+    pub(crate) recent_stats: RecentStats,
+    /// Lines that describe the current or most recent step.
+    pub(crate) messages: Vec<String>,
+    /// Hints shown at the bottom of the screen, such as the location of the logs.
     pub(crate) hints: Vec<String>,
 }
 
-const KEYS: &str = "m moves a module    s stops a node in order    k kills a node    q ends";
+const KEYS: &str = "[m] move a module    [s] stop a node gracefully    [k] kill a node    [q] quit";
 
-impl Picture {
+impl ScreenContents {
     pub(crate) fn lines(&self) -> Vec<String> {
         let nodes = &self.cluster.nodes;
         let row = |first: &str, cells: &mut dyn Iterator<Item = &str>| {
@@ -50,19 +50,22 @@ impl Picture {
             })
             .collect();
         let mut lines = vec![
-            "Outpost: one program of eleven modules, on three nodes".to_owned(),
+            "Outpost: one application, eleven modules, three nodes".to_owned(),
             KEYS.to_owned(),
             String::new(),
             row("", &mut nodes.iter().map(|node| node.name.as_str())),
             row("", &mut states.into_iter()),
         ];
         for module in &self.cluster.modules {
-            lines.push(row(&module.name, &mut nodes.iter().map(|node| mark(module, &node.name, is_down(node)))));
+            lines.push(row(
+                &module.name,
+                &mut nodes.iter().map(|node| status_symbol(module, &node.name, is_down(node))),
+            ));
         }
-        let Pace { rate, p50, p99 } = self.pace;
+        let RecentStats { rate, p50, p99 } = self.recent_stats;
         lines.extend([
             String::new(),
-            format!("{rate} calls a second    p50 {}    p99 {}", brief(p50), brief(p99)),
+            format!("{rate} calls/s    p50 {}    p99 {}", format_duration(p50), format_duration(p99)),
             format!(
                 "{} of {} calls failed    {} orders",
                 self.counts.failed(),
@@ -71,14 +74,17 @@ impl Picture {
             ),
             String::new(),
         ]);
-        lines.extend(self.news.iter().cloned());
+        lines.extend(self.messages.iter().cloned());
         lines.extend(self.hints.iter().cloned());
         lines
     }
 }
 
-/// Returns the mark for a module on a node: served there, about to be served, or served until the node went down.
-fn mark(module: &ClusterModule, node: &str, is_down: bool) -> &'static str {
+/// Returns the symbol for a module's status on a node.
+///
+/// The symbols are `●` for serving, `○` for about to serve, `×` for hosted on a node that is down, and `·` for not
+/// hosted.
+fn status_symbol(module: &ClusterModule, node: &str, is_down: bool) -> &'static str {
     match module.hosts.iter().find(|host| host.node == node).map(|host| host.state.as_str()) {
         Some(_) if is_down => "×",
         Some("serving") => "●",
@@ -88,24 +94,25 @@ fn mark(module: &ClusterModule, node: &str, is_down: bool) -> &'static str {
     }
 }
 
-/// The terminal while it shows the picture. Dropping this value restores the terminal.
+/// A guard that puts the terminal into raw mode on the alternate screen, and restores it when dropped.
 #[derive(Debug)]
 pub(crate) struct Screen(());
 
 impl Screen {
     pub(crate) fn open() -> io::Result<Self> {
         terminal::enable_raw_mode()?;
+        // Create the guard first, so that raw mode is disabled again if the next call fails.
         let screen = Self(());
         execute!(io::stdout(), terminal::EnterAlternateScreen, cursor::Hide)?;
         Ok(screen)
     }
 
-    /// Draws over the last picture, so that nothing flickers.
-    pub(crate) fn draw(&self, picture: &Picture) -> io::Result<()> {
+    /// Draws a frame. The previous frame is overwritten rather than cleared, to avoid flicker.
+    pub(crate) fn draw(&self, contents: &ScreenContents) -> io::Result<()> {
         let mut out = io::stdout().lock();
         let (width, height) = terminal::size()?;
         queue!(out, cursor::MoveTo(0, 0), SetAttribute(Attribute::Bold))?;
-        for (index, line) in picture.lines().iter().take(height.into()).enumerate() {
+        for (index, line) in contents.lines().iter().take(height.into()).enumerate() {
             let line: String = line.chars().take(width.into()).collect();
             let next = if index == 0 { "" } else { "\r\n" };
             queue!(out, Print(next), Print(line), SetAttribute(Attribute::Reset))?;
@@ -118,7 +125,7 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // A closed terminal needs no restoring.
+        // Errors are ignored because there is nothing to restore if the terminal has been closed.
         let _ = execute!(io::stdout(), cursor::Show, terminal::LeaveAlternateScreen);
         let _ = terminal::disable_raw_mode();
     }
@@ -133,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn screen_marks_each_module_under_its_node() {
+    fn shows_module_status_per_node() {
         let node =
             |name: &str, state: &str| ClusterNode { name: name.into(), state: state.into(), ..Default::default() };
         let host = |node: &str| ModuleHost { node: node.into(), state: "serving".into(), ..Default::default() };
@@ -149,9 +156,9 @@ mod tests {
             modules: vec![cart],
             ..Default::default()
         };
-        let pace = Pace { rate: 100, p50: Duration::from_millis(4), p99: Duration::from_millis(1234) };
-        let counts = Counts { orders: 5, responded: 10, ..Default::default() };
-        let lines = Picture { cluster, counts, pace, ..Default::default() }.lines();
+        let recent_stats = RecentStats { rate: 100, p50: Duration::from_millis(4), p99: Duration::from_millis(1234) };
+        let counts = CallCounts { orders: 5, responded: 10, ..Default::default() };
+        let lines = ScreenContents { cluster, counts, recent_stats, ..Default::default() }.lines();
         assert_eq!(
             lines[3..9],
             [
@@ -159,7 +166,7 @@ mod tests {
                 "                    ready       leader       down",
                 "cart                  ●           ○           ·",
                 "",
-                "100 calls a second    p50 4 ms    p99 1.2 s",
+                "100 calls/s    p50 4 ms    p99 1.2 s",
                 "0 of 10 calls failed    5 orders",
             ]
         );

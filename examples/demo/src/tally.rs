@@ -1,4 +1,6 @@
-//! Counts the buyers' calls by their outcome. Pure: the time is an argument.
+//! Call statistics for the load generator.
+//!
+//! The current time is always passed in as an argument, which keeps the tests deterministic.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -7,36 +9,36 @@ use std::{
 
 use tokio::time::Instant;
 
-/// The period that the rate and the percentiles cover.
+/// Length of the sliding window used for the call rate and latency percentiles.
 const WINDOW: Duration = Duration::from_secs(5);
-/// The duration from which a call counts as one that waited for its module.
-const WAITED: Duration = Duration::from_millis(500);
+/// Latency at which a call is counted as delayed.
+const DELAY_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// The outcome of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    /// The module answered.
+pub(crate) enum CallOutcome {
+    /// The module returned a response.
     Responded,
-    /// The call failed, and the module has not run.
+    /// The call failed before the module executed it.
     NotExecuted,
-    /// The call failed, and the module may have run.
+    /// The call failed, but the module may have executed it.
     Unknown,
 }
 
-/// Calls by their outcome, since the start.
+/// Cumulative counts of calls, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct CallCounts {
     pub(crate) orders: u64,
-    /// Orders that were refused because a crash had emptied the cart.
+    /// Number of orders that were rejected because the cart was lost in a crash.
     pub(crate) lost_carts: u64,
     pub(crate) responded: u64,
-    /// Answered calls that took half a second or longer.
-    pub(crate) waited: u64,
+    /// Number of calls that received a response, but took at least half a second.
+    pub(crate) delayed: u64,
     pub(crate) not_executed: u64,
     pub(crate) unknown: u64,
 }
 
-impl Counts {
+impl CallCounts {
     pub(crate) fn calls(self) -> u64 {
         self.responded + self.failed()
     }
@@ -45,62 +47,62 @@ impl Counts {
         self.not_executed + self.unknown
     }
 
-    /// Returns the number of failed calls and lost carts. Only a crash may cause any.
-    pub(crate) fn harm(self) -> u64 {
+    /// Returns the total number of failed calls and lost carts, which should be zero unless a node has crashed.
+    pub(crate) fn losses(self) -> u64 {
         self.failed() + self.lost_carts
     }
 
-    /// Returns the difference to an earlier count.
+    /// Returns the increase in each count since an earlier snapshot.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
             orders: self.orders - earlier.orders,
             lost_carts: self.lost_carts - earlier.lost_carts,
             responded: self.responded - earlier.responded,
-            waited: self.waited - earlier.waited,
+            delayed: self.delayed - earlier.delayed,
             not_executed: self.not_executed - earlier.not_executed,
             unknown: self.unknown - earlier.unknown,
         }
     }
 }
 
-/// The current rate and latency of answered calls.
+/// The recent rate and latency of calls that received a response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Pace {
-    /// Answered calls a second.
+pub(crate) struct RecentStats {
+    /// Responses per second.
     pub(crate) rate: u64,
     pub(crate) p50: Duration,
     pub(crate) p99: Duration,
 }
 
-/// Tracks every call from its begin to its end.
+/// Tracks in-flight calls and records their outcomes.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    counts: Counts,
+    counts: CallCounts,
     next: u64,
-    under_way: BTreeSet<u64>,
-    /// The time and the duration of the last answered calls.
+    in_flight: BTreeSet<u64>,
+    /// Completion time and latency of each response in the sliding window, oldest first.
     recent: VecDeque<(Instant, Duration)>,
 }
 
 impl Tally {
-    /// Records the begin of a call, and returns its number.
+    /// Records the start of a call and returns its sequence number.
     pub(crate) fn begin(&mut self) -> u64 {
         self.next += 1;
-        self.under_way.insert(self.next);
+        self.in_flight.insert(self.next);
         self.next
     }
 
-    pub(crate) fn end(&mut self, call: u64, now: Instant, took: Duration, outcome: Outcome) {
-        self.under_way.remove(&call);
+    pub(crate) fn end(&mut self, call: u64, now: Instant, took: Duration, outcome: CallOutcome) {
+        self.in_flight.remove(&call);
         match outcome {
-            Outcome::Responded => {
+            CallOutcome::Responded => {
                 self.counts.responded += 1;
-                self.counts.waited += u64::from(took >= WAITED);
+                self.counts.delayed += u64::from(took >= DELAY_THRESHOLD);
                 self.recent.push_back((now, took));
-                self.forget(now);
+                self.evict_old_samples(now);
             }
-            Outcome::NotExecuted => self.counts.not_executed += 1,
-            Outcome::Unknown => self.counts.unknown += 1,
+            CallOutcome::NotExecuted => self.counts.not_executed += 1,
+            CallOutcome::Unknown => self.counts.unknown += 1,
         }
     }
 
@@ -112,32 +114,32 @@ impl Tally {
         self.counts.lost_carts += 1;
     }
 
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> CallCounts {
         self.counts
     }
 
-    /// Returns the number of the newest call.
+    /// Returns the sequence number of the most recently started call.
     pub(crate) fn newest(&self) -> u64 {
         self.next
     }
 
-    /// Returns whether this call and all earlier ones have ended.
-    pub(crate) fn have_ended(&self, newest: u64) -> bool {
-        self.under_way.first().is_none_or(|oldest| *oldest > newest)
+    /// Returns `true` if all calls up to and including the given sequence number have completed.
+    pub(crate) fn completed_up_to(&self, newest: u64) -> bool {
+        self.in_flight.first().is_none_or(|oldest| *oldest > newest)
     }
 
-    pub(crate) fn pace(&mut self, now: Instant) -> Pace {
-        self.forget(now);
+    pub(crate) fn recent_stats(&mut self, now: Instant) -> RecentStats {
+        self.evict_old_samples(now);
         let mut took: Vec<Duration> = self.recent.iter().map(|(_, took)| *took).collect();
         took.sort_unstable();
         let percentile = |percent: usize| took.get(took.len() * percent / 100).copied().unwrap_or_default();
-        // Shortly after the start, the period is shorter than five seconds.
+        // The window is not full yet just after startup, so divide by the time that the samples actually span.
         let oldest = self.recent.front().map_or(now, |(at, _)| *at);
         let seconds = now.saturating_duration_since(oldest).as_secs_f64().max(1.0);
-        Pace { rate: (took.len() as f64 / seconds).round() as u64, p50: percentile(50), p99: percentile(99) }
+        RecentStats { rate: (took.len() as f64 / seconds).round() as u64, p50: percentile(50), p99: percentile(99) }
     }
 
-    fn forget(&mut self, now: Instant) {
+    fn evict_old_samples(&mut self, now: Instant) {
         while self.recent.front().is_some_and(|(at, _)| now.saturating_duration_since(*at) > WINDOW) {
             self.recent.pop_front();
         }
@@ -151,45 +153,46 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[tokio::test(start_paused = true)]
-    async fn calls_are_counted_by_their_outcome() {
+    async fn counts_calls_by_outcome() {
         let mut tally = Tally::default();
         let now = Instant::now();
-        let ends = [(MS, Outcome::Responded), (WAITED, Outcome::Responded), (MS, Outcome::NotExecuted)];
+        let ends =
+            [(MS, CallOutcome::Responded), (DELAY_THRESHOLD, CallOutcome::Responded), (MS, CallOutcome::NotExecuted)];
         for (took, outcome) in ends {
             let call = tally.begin();
             tally.end(call, now, took, outcome);
         }
         let before = tally.counts();
-        assert_eq!(before, Counts { responded: 2, waited: 1, not_executed: 1, ..Counts::default() });
+        assert_eq!(before, CallCounts { responded: 2, delayed: 1, not_executed: 1, ..CallCounts::default() });
         let call = tally.begin();
-        tally.end(call, now, MS, Outcome::Unknown);
-        assert_eq!(tally.counts().since(before), Counts { unknown: 1, ..Counts::default() });
+        tally.end(call, now, MS, CallOutcome::Unknown);
+        assert_eq!(tally.counts().since(before), CallCounts { unknown: 1, ..CallCounts::default() });
         assert_eq!((tally.counts().calls(), tally.counts().failed()), (4, 2));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rate_and_latency_cover_only_the_last_seconds() {
+    async fn rate_and_latency_use_a_sliding_window() {
         let mut tally = Tally::default();
         let start = Instant::now();
         for number in 1..=100 {
             let call = tally.begin();
-            tally.end(call, start, MS * number, Outcome::Responded);
+            tally.end(call, start, MS * number, CallOutcome::Responded);
         }
-        assert_eq!(tally.pace(start), Pace { rate: 100, p50: MS * 51, p99: MS * 100 });
-        assert_eq!(tally.pace(start + MS * 2000).rate, 50);
-        assert_eq!(tally.pace(start + WINDOW + MS), Pace::default());
+        assert_eq!(tally.recent_stats(start), RecentStats { rate: 100, p50: MS * 51, p99: MS * 100 });
+        assert_eq!(tally.recent_stats(start + MS * 2000).rate, 50);
+        assert_eq!(tally.recent_stats(start + WINDOW + MS), RecentStats::default());
     }
 
     #[test]
-    fn have_ended_waits_for_every_earlier_call() {
+    fn completion_requires_all_earlier_calls() {
         let mut tally = Tally::default();
         let first = tally.begin();
         let second = tally.begin();
         let newest = tally.newest();
         let later = tally.begin();
-        tally.under_way.remove(&second);
-        assert!(!tally.have_ended(newest));
-        tally.under_way.remove(&first);
-        assert!(tally.have_ended(newest) && !tally.have_ended(later));
+        tally.in_flight.remove(&second);
+        assert!(!tally.completed_up_to(newest));
+        tally.in_flight.remove(&first);
+        assert!(tally.completed_up_to(newest) && !tally.completed_up_to(later));
     }
 }

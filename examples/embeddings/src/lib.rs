@@ -1,8 +1,10 @@
-//! The shop, with a search by meaning. The neural network is an ordinary module, which `placement.toml` makes a pool.
+//! The shop example, extended with semantic search.
+//!
+//! The neural network is an ordinary module. `placement.toml` runs it as a pool, which scales with demand.
 //!
 //! ```text
 //! search ─┬▶ catalog
-//!         └▶ embeddings: on any free host with enough memory, and on no host while nobody searches
+//!         └▶ embeddings (on any free host with enough memory; scales to zero when idle)
 //! ```
 
 use outpost::{App, Budget, Module};
@@ -10,7 +12,7 @@ use outpost::{App, Budget, Module};
 mod model;
 mod search;
 
-/// The wire contract, generated from `proto/embeddings.proto`.
+/// Messages, servers, clients and handles generated from `proto/embeddings.proto`.
 #[allow(
     clippy::allow_attributes_without_reason,
     clippy::missing_errors_doc,
@@ -21,10 +23,11 @@ pub mod v1 {
     tonic::include_proto!("embeddings.v1");
 }
 
-/// Returns the program.
+/// Builds the shop application with the two search modules added.
 #[must_use]
 pub fn app() -> App {
     shop::app()
+        // Inference is CPU-bound, so give it a dedicated thread to keep it from stalling the other modules.
         .add(Module::new("embeddings", model::new).stateless().budget(Budget::new().threads(1)))
         .add(Module::new("search", search::new).stateless().public())
 }

@@ -1,4 +1,4 @@
-//! Runs the shop with a search by meaning.
+//! Entry point of the embeddings example.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,6 @@
-//! Embeds texts with a BERT model, as Sentence-BERT does (Reimers and Gurevych, 2019): the mean of the tokens' vectors.
+//! The `embeddings` module, which computes text embeddings with a BERT model.
+//!
+//! As in Sentence-BERT (Reimers and Gurevych, 2019), a text's embedding is the mean of its token vectors.
 
 use std::{fs, path::PathBuf};
 
@@ -17,15 +19,15 @@ use crate::v1::{
 
 const MAX_TEXTS: usize = 256;
 
-/// The settings under `[modules.embeddings]`.
+/// Settings from the `[modules.embeddings]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Settings {
-    /// The folder with `config.json`, `tokenizer.json` and `model.safetensors`.
+pub(crate) struct ModelSettings {
+    /// Directory that contains `config.json`, `tokenizer.json` and `model.safetensors`.
     model: PathBuf,
 }
 
-impl Default for Settings {
+impl Default for ModelSettings {
     fn default() -> Self {
         Self { model: "target/model".into() }
     }
@@ -36,14 +38,17 @@ pub(crate) struct Model {
     bert: BertModel,
 }
 
-/// Loads the model. Only a host of the pool runs this factory, so no other node needs the files or the memory.
-pub(crate) async fn new(settings: Config<Settings>) -> Result<EmbeddingsServer<Model>, BoxError> {
+/// Loads the model.
+///
+/// This factory only runs on the pool's hosts, so the other nodes need neither the model files nor the memory for them.
+pub(crate) async fn new(settings: Config<ModelSettings>) -> Result<EmbeddingsServer<Model>, BoxError> {
     let read = |name: &str| {
         let path = settings.model.join(name);
-        let remedy = "download the model, or set `modules.embeddings.model`";
-        fs::read(&path).map_err(|error| format!("can't read {}: {error}; {remedy}", path.display()))
+        let remedy = "download the model or set `modules.embeddings.model`";
+        fs::read(&path).map_err(|error| format!("failed to read `{}`: {error}; {remedy}", path.display()))
     };
     let mut tokenizer = Tokenizer::from_bytes(read("tokenizer.json")?)?;
+    // Padding is unnecessary because texts are embedded one at a time, and it would skew the mean.
     tokenizer.with_padding(None);
     let weights =
         VarBuilder::from_buffered_safetensors(read("model.safetensors")?, DType::F32, &Device::cuda_if_available(0)?)?;
@@ -57,14 +62,14 @@ impl Embeddings for Model {
         let texts = request.into_inner().texts;
         if texts.len() > MAX_TEXTS {
             return Err(Status::invalid_argument(format!(
-                "{} texts are too many; send {MAX_TEXTS} at most",
+                "request contains {} texts, which exceeds the limit of {MAX_TEXTS}",
                 texts.len()
             )));
         }
         let mut vectors = Vec::new();
         for text in &texts {
             vectors.push(self.vector(text).map_err(Status::from_error)?);
-            // The call ends here if its caller has gone.
+            // Yield between texts, so that the call can be cancelled if the caller has disconnected.
             tokio::task::yield_now().await;
         }
         Ok(Response::new(EmbedResponse { vectors }))

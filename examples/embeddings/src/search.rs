@@ -1,4 +1,6 @@
-//! Finds the products whose descriptions mean what a query means. This module does not know that it calls a pool.
+//! The `search` module, which ranks products by their similarity to a query.
+//!
+//! The `embeddings` module is called through an ordinary handle. Nothing here depends on it running as a pool.
 
 use outpost::BoxError;
 use shop::v1::{CatalogHandle, CatalogListRequest};
@@ -12,26 +14,30 @@ use crate::v1::{
 
 const MATCHES: usize = 3;
 
-pub(crate) struct Index {
+pub(crate) struct SearchIndex {
     catalog: CatalogHandle,
     embeddings: EmbeddingsHandle,
-    /// The id and the vector of each product. The first search computes them.
+    /// ID and embedding of each product, computed lazily by the first search.
     products: OnceCell<Vec<(String, Vector)>>,
 }
 
-pub(crate) async fn new(catalog: CatalogHandle, embeddings: EmbeddingsHandle) -> Result<SearchServer<Index>, BoxError> {
-    Ok(SearchServer::new(Index { catalog, embeddings, products: OnceCell::new() }))
+pub(crate) async fn new(
+    catalog: CatalogHandle,
+    embeddings: EmbeddingsHandle,
+) -> Result<SearchServer<SearchIndex>, BoxError> {
+    Ok(SearchServer::new(SearchIndex { catalog, embeddings, products: OnceCell::new() }))
 }
 
 #[tonic::async_trait]
-impl Search for Index {
+impl Search for SearchIndex {
     async fn find(&self, request: Request<FindRequest>) -> Result<Response<FindResponse>, Status> {
         let query = request.into_inner().query;
         if query.trim().is_empty() {
-            return Err(Status::invalid_argument("`query` is empty; say what you are looking for"));
+            return Err(Status::invalid_argument("`query` must not be empty"));
         }
         let products = self.products.get_or_try_init(|| self.index()).await?;
         let query = self.embed(vec![query]).await?.pop().unwrap_or_default();
+        // The embeddings are unit vectors, so their dot product is the cosine similarity.
         let compare = |(id, vector): &(String, Vector)| Match {
             product_id: id.clone(),
             similarity: vector.values.iter().zip(&query.values).map(|(a, b)| a * b).sum(),
@@ -43,7 +49,7 @@ impl Search for Index {
     }
 }
 
-impl Index {
+impl SearchIndex {
     async fn index(&self) -> Result<Vec<(String, Vector)>, Status> {
         let products = self.catalog.list(CatalogListRequest::default()).await?.into_inner().products;
         let texts = products.iter().map(|product| format!("{}. {}", product.name, product.description)).collect();

@@ -1,11 +1,11 @@
-//! Searches with the real model, which README.md tells how to download.
+//! Tests the search against the real model. See `README.md` for how to download it.
 
 use embeddings::v1::{FindRequest, SearchHandle};
 
 const MODEL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/model");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_pool_gets_a_host_for_a_search_and_gives_it_back() {
+async fn pool_scales_up_for_a_search_and_back_to_zero() {
     let setup = outpost_testkit::nodes(3).set("modules.embeddings.model", MODEL);
     let cluster = setup.start(embeddings::app).await;
     cluster.apply(&include_str!("../placement.toml").replace("10s", "1s")).await;

@@ -1,4 +1,4 @@
-//! An existing tonic service as a module.
+//! Runs an existing tonic service as an Outpost module.
 
 use hello::greeter_server::{Greeter, GreeterServer};
 use hello::{HelloReply, HelloRequest};
@@ -8,7 +8,7 @@ mod hello {
     tonic::include_proto!("hello");
 }
 
-struct MyGreeter; // your service, as it is: it knows nothing of Outpost
+struct MyGreeter; // Your existing service, unchanged.
 
 #[tonic::async_trait]
 impl Greeter for MyGreeter {
@@ -18,11 +18,11 @@ impl Greeter for MyGreeter {
 }
 
 async fn greeter() -> Result<GreeterServer<MyGreeter>, outpost::BoxError> {
-    Ok(GreeterServer::new(MyGreeter)) // what you gave to tonic's Server::builder().add_service(..)
+    Ok(GreeterServer::new(MyGreeter)) // The value you would pass to `Server::builder().add_service(..)`.
 }
 
 fn main() -> std::process::ExitCode {
-    // It keeps nothing in memory, so the cluster may move it at any time.
+    // The service has no in-memory state, so the cluster is free to move it at any time.
     let greeter = outpost::Module::new("greeter", greeter).stateless().public();
     outpost::App::new("hello", "1.0.0").add(greeter).main()
 }

@@ -1,7 +1,10 @@
-//! A ledger with its own table in PostgreSQL. The module's epoch fences the table, and each entry publishes an event.
+//! A ledger that manages its own PostgreSQL table instead of using entities.
+//!
+//! The module's epoch acts as a fencing token, so a node that has lost ownership can no longer write to the table. Each
+//! entry publishes an event through the transactional outbox.
 //!
 //! ```text
-//! node-1: ledger, epoch 4 ──┐  refused from the moment that epoch 5 was raised
+//! node-1: ledger, epoch 4 ──┐  rejected once the fence has been raised to epoch 5
 //!                           ├─▶ one transaction: check the fence, insert the entry and its event ─▶ turnover
 //! node-2: ledger, epoch 5 ──┘
 //! ```
@@ -13,9 +16,9 @@ use tonic::{Request, Response, Status};
 pub mod store;
 mod turnover;
 
-use store::{Store, StoreError};
+use store::{LedgerStore, StoreError};
 
-/// The wire contract: messages, servers, clients and handles.
+/// Generated messages, servers, clients and handles.
 #[allow(
     clippy::allow_attributes_without_reason,
     clippy::missing_errors_doc,
@@ -31,10 +34,10 @@ use v1::{
     ledger_server::{self, LedgerServer},
 };
 
-/// The longest id of an entry or an account, in bytes.
+/// Maximum length of an entry ID or account name, in bytes.
 const MAX_ID_BYTES: usize = 128;
 
-/// Returns the application.
+/// Builds the application from its modules.
 #[must_use]
 pub fn app() -> App {
     App::new("ledger", env!("CARGO_PKG_VERSION"))
@@ -42,11 +45,14 @@ pub fn app() -> App {
         .add(Module::new("turnover", turnover::new).durable().public_methods(["Get"]))
 }
 
-/// The configuration of the ledger, under `[modules.ledger]`.
+/// Settings from the `[modules.ledger]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LedgerConfig {
-    /// The URL of the database. It must be the one of `store.url`, which has the outbox.
+    /// URL of the PostgreSQL database.
+    ///
+    /// This must be the same database as `store.url`, because entries are written in the same transaction as the
+    /// outbox.
     pub database: String,
 }
 
@@ -56,16 +62,19 @@ impl Default for LedgerConfig {
     }
 }
 
-/// Builds the module. The factory may run while another node still serves, so it changes nothing before the activation.
+/// Creates the `ledger` service.
+///
+/// During a move, the factory runs while the previous owner is still serving. It therefore must not write to the
+/// database, and the fence is only raised once the module is activated.
 ///
 /// # Errors
-/// The URL of the database is not valid.
+/// Returns an error if the database URL is invalid.
 pub async fn new(
     ctx: Context,
     config: Config<LedgerConfig>,
     posted: Topic<Posted>,
 ) -> Result<LedgerServer<Ledger>, BoxError> {
-    let store = Store::new(&config.into_inner().database, posted)?;
+    let store = LedgerStore::new(&config.into_inner().database, posted)?;
     let ledger = Ledger { ctx: ctx.clone(), store: store.clone() };
     ledger.ctx.on_activate(move |_| {
         let store = store.clone();
@@ -75,19 +84,19 @@ pub async fn new(
     Ok(LedgerServer::new(ledger))
 }
 
-/// The module. It keeps nothing in memory but its connections.
+/// The `ledger` service. All of its state is in the database.
 #[derive(Debug)]
 pub struct Ledger {
     ctx: Context,
-    store: Store,
+    store: LedgerStore,
 }
 
 #[tonic::async_trait]
 impl ledger_server::Ledger for Ledger {
     async fn post(&self, request: Request<PostRequest>) -> Result<Response<PostResponse>, Status> {
         let entry = request.into_inner();
-        check("id", &entry.id)?;
-        check("account", &entry.account)?;
+        check_length("id", &entry.id)?;
+        check_length("account", &entry.account)?;
         let balance = self.store.post(&self.ctx.fence(), &entry).await?;
         Ok(Response::new(PostResponse { balance }))
     }
@@ -103,10 +112,10 @@ impl ledger_server::Ledger for Ledger {
     }
 }
 
-fn check(field: &str, value: &str) -> Result<(), Status> {
+fn check_length(field: &str, value: &str) -> Result<(), Status> {
     match value.len() {
         1..=MAX_ID_BYTES => Ok(()),
-        _ => Err(Status::invalid_argument(format!("{field} must be 1 to {MAX_ID_BYTES} bytes"))),
+        _ => Err(Status::invalid_argument(format!("`{field}` must be 1 to {MAX_ID_BYTES} bytes long"))),
     }
 }
 
@@ -114,7 +123,7 @@ impl From<StoreError> for Status {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Fenced(_) => Self::aborted(error.to_string()),
-            StoreError::Taken | StoreError::Overflow => Self::failed_precondition(error.to_string()),
+            StoreError::DuplicateId | StoreError::Overflow => Self::failed_precondition(error.to_string()),
             StoreError::Connect(_) | StoreError::Database(_) => Self::unavailable(error.to_string()),
             StoreError::Event(status) => status,
         }

@@ -1,4 +1,4 @@
-//! Runs the ledger.
+//! Entry point of the ledger example.
 
 use std::process::ExitCode;
 

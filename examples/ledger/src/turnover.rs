@@ -1,4 +1,4 @@
-//! Sums up the money that has come in and gone out of each account, from the ledger's events.
+//! The `turnover` module, which builds per-account credit and debit totals from the ledger's events.
 
 use outpost::{BoxError, Entities, Entity, KeyedService};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,9 @@ impl KeyedTurnover for Turnover {
         Ok(TurnoverResponse { credits: totals.credits, debits: totals.debits })
     }
 
-    /// An event changes a durable entity exactly once, so no entry is counted twice.
+    /// Adds an entry to the account's totals.
+    ///
+    /// There is no need to deduplicate, because an event is applied to a durable entity exactly once.
     async fn on_posted(&self, totals: &mut Entity<Totals>, posted: Posted) -> Result<(), Status> {
         let total = if posted.amount < 0 { &mut totals.debits } else { &mut totals.credits };
         *total = total.saturating_add(posted.amount.unsigned_abs());

@@ -1,4 +1,4 @@
-//! Lists the shop's products: a fixed table, parsed once at start.
+//! The `catalog` module, which serves a fixed product table that is parsed once at startup.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::v1::{
     catalog_server::{self, CatalogServer},
 };
 
-/// The products. Columns: `id | name | categories | US cents | grams | attributes | description`.
+/// The product table, with the columns `id | name | categories | US cents | grams | attributes | description`.
 const PRODUCTS: &str = "
     atlas       | World Atlas            | books            |  4500 | 2900 | pages=384, binding=hardcover    | Every country, river and reef on 210 maps.
     backpack    | Trail Backpack 45      | outdoor          | 12900 | 1450 | colour=moss, volume=45 l        | Carries a week of kit and hides the rain cover in its lid.
@@ -39,15 +39,15 @@ const PRODUCTS: &str = "
     vase        | Glass Vase             | home             |  2750 | 1250 | colour=clear, height=28 cm      | For tulips that lean.
 ";
 
-/// Builds the module. It calls no other module and has no configuration.
+/// Creates the `catalog` service, which has no dependencies or settings.
 ///
 /// # Errors
-/// When the table of products is malformed.
+/// Returns an error if the product table is malformed.
 pub async fn new() -> Result<CatalogServer<Catalog>, BoxError> {
-    Ok(CatalogServer::new(Catalog { products: read(PRODUCTS)? }))
+    Ok(CatalogServer::new(Catalog { products: parse_table(PRODUCTS)? }))
 }
 
-/// The module. Its table of products never changes.
+/// The `catalog` service. The product table is immutable, so a copy can run on every node.
 #[derive(Debug)]
 pub struct Catalog {
     products: BTreeMap<String, Product>,
@@ -64,7 +64,7 @@ impl catalog_server::Catalog for Catalog {
     async fn get(&self, request: Request<CatalogGetRequest>) -> Result<Response<CatalogGetResponse>, Status> {
         let product_id = request.into_inner().product_id;
         let Some(product) = self.products.get(&product_id) else {
-            return Err(Status::not_found(format!("the shop does not sell `{product_id}`")));
+            return Err(Status::not_found(format!("product `{product_id}` not found")));
         };
         Ok(Response::new(CatalogGetResponse { product: Some(product.clone()) }))
     }
@@ -74,7 +74,7 @@ impl catalog_server::Catalog for Catalog {
         let query = query.to_lowercase();
         let words: Vec<&str> = query.split_whitespace().collect();
         if words.is_empty() {
-            return Err(Status::invalid_argument("query has no words"));
+            return Err(Status::invalid_argument("`query` must contain at least one word"));
         }
         let affordable = |product: &Product| {
             let cents = product.price.as_ref().map_or(0, |price| price.minor_units);
@@ -86,12 +86,12 @@ impl catalog_server::Catalog for Catalog {
 }
 
 impl Catalog {
-    fn select(&self, wanted: impl Fn(&Product) -> bool) -> Vec<Product> {
-        self.products.values().filter(|product| wanted(product)).cloned().collect()
+    fn select(&self, predicate: impl Fn(&Product) -> bool) -> Vec<Product> {
+        self.products.values().filter(|product| predicate(product)).cloned().collect()
     }
 }
 
-/// Returns whether each of the lower-case words occurs in the product.
+/// Returns `true` if every word occurs in the product's name, description or attributes. The words must be lowercase.
 fn matches(product: &Product, words: &[&str]) -> bool {
     let mut text = format!("{} {}", product.name, product.description).to_lowercase();
     for (name, value) in &product.attributes {
@@ -100,12 +100,12 @@ fn matches(product: &Product, words: &[&str]) -> bool {
     words.iter().all(|word| text.contains(word))
 }
 
-fn read(table: &str) -> Result<BTreeMap<String, Product>, String> {
+fn parse_table(table: &str) -> Result<BTreeMap<String, Product>, String> {
     let lines = table.lines().map(str::trim).filter(|line| !line.is_empty());
     lines
         .map(|line| match product(line) {
             Some(product) => Ok((product.id.clone(), product)),
-            None => Err(format!("malformed product: {line}")),
+            None => Err(format!("malformed row in the product table: {line}")),
         })
         .collect()
 }
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn product_table_is_well_formed() {
-        let products = read(PRODUCTS).unwrap();
+        let products = parse_table(PRODUCTS).unwrap();
         assert_eq!(products.len(), 24);
         for product in products.values() {
             crate::check::id("product_id", &product.id).unwrap();
@@ -149,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn a_line_with_an_unknown_category_is_refused() {
-        assert!(read("a | A | submarines | 1 | 1 | x=y | Z").is_err());
+    fn unknown_category_is_rejected() {
+        assert!(parse_table("a | A | submarines | 1 | 1 | x=y | Z").is_err());
     }
 
     #[test]
     fn search_matches_products_with_all_words() {
-        let products = read(PRODUCTS).unwrap();
+        let products = parse_table(PRODUCTS).unwrap();
         assert!(matches(&products["mug"], &["red", "mug"]));
         assert!(!matches(&products["mug"], &["red", "kettle"]));
     }

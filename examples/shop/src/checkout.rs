@@ -1,14 +1,15 @@
-//! Turns a cart into an order.
+//! The `checkout` module, which turns a cart into an order by orchestrating six other modules.
 //!
-//! The module keeps nothing between calls. If a call breaks off, for example because the caller went away, the next
-//! call with the same idempotency key continues it: payment, shipping and orders each return their earlier result.
+//! The module is stateless. If a call is interrupted, for example because the client disconnected, a retry with the
+//! same idempotency key picks up where it left off, because `payment`, `shipping` and `orders` each return their
+//! earlier result.
 
 use outpost::{BoxError, Context};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
     check,
-    ids::Ids,
+    ids::IdGenerator,
     v1::{
         Address, CartEmptyRequest, CartGetRequest, CartHandle, CartLine, CatalogGetRequest, CatalogHandle, Charge,
         ChargeRequest, Order, OrdersCreateRequest, OrdersGetRequest, OrdersHandle, PaymentHandle, PlaceOrderRequest,
@@ -19,10 +20,10 @@ use crate::{
     },
 };
 
-/// Builds the module. The parameters name every module that an order needs.
+/// Creates the `checkout` service. The handle parameters declare which modules it depends on.
 ///
 /// # Errors
-/// Never.
+/// This factory never fails.
 pub async fn new(
     ctx: Context,
     cart: CartHandle,
@@ -32,11 +33,11 @@ pub async fn new(
     payment: PaymentHandle,
     orders: OrdersHandle,
 ) -> Result<CheckoutServer<Checkout>, BoxError> {
-    let keys = Ids::new("CHECKOUT", ctx);
+    let keys = IdGenerator::new("CHECKOUT", ctx);
     Ok(CheckoutServer::new(Checkout { cart, catalog, shipping, pricing, payment, orders, keys }))
 }
 
-/// The module. It keeps nothing.
+/// The `checkout` service.
 #[derive(Debug)]
 pub struct Checkout {
     cart: CartHandle,
@@ -45,7 +46,7 @@ pub struct Checkout {
     pricing: PricingHandle,
     payment: PaymentHandle,
     orders: OrdersHandle,
-    keys: Ids,
+    keys: IdGenerator,
 }
 
 #[tonic::async_trait]
@@ -53,15 +54,16 @@ impl checkout_server::Checkout for Checkout {
     async fn place_order(&self, request: Request<PlaceOrderRequest>) -> Result<Response<PlaceOrderResponse>, Status> {
         let request = request.into_inner();
         let user_id = request.user_id;
-        let address = check::present("address", request.address)?;
-        let card = check::present("card", request.card)?;
+        let address = check::required("address", request.address)?;
+        let card = check::required("card", request.card)?;
         let key = self.key(&user_id, request.idempotency_key)?;
 
         let cart = self.cart.get(CartGetRequest { user_id: user_id.clone() }).await?;
         let lines = cart.into_inner().lines;
         if lines.is_empty() {
-            // Either there is nothing to order, or the client repeats a call whose answer was lost.
-            let order = self.placed_before(&key).await?;
+            // Either there is nothing to order, or the order was already placed and the client is retrying because it
+            // missed the response.
+            let order = self.existing_order(&key).await?;
             return Ok(Response::new(PlaceOrderResponse { order: Some(order) }));
         }
         let parcel = self.pack(lines, address).await?;
@@ -72,13 +74,14 @@ impl checkout_server::Checkout for Checkout {
             amount: quote.total.clone(),
             card: Some(card),
         });
-        let charge = check::required("charge", charge.await?.into_inner().charge)?;
+        let charge = check::required_in_response("charge", charge.await?.into_inner().charge)?;
 
-        let order = match self.fulfil(key, &user_id, parcel, quote, &charge).await {
+        // The card has been charged, so any failure from here on has to be compensated with a refund.
+        let order = match self.fulfill(key, &user_id, parcel, quote, &charge).await {
             Ok(order) => order,
-            Err(error) => return Err(self.undo(&charge, error).await),
+            Err(error) => return Err(self.compensate(&charge, error).await),
         };
-        // The order is valid. A cart that could not be emptied does not change that.
+        // The order has been placed at this point, so failing to empty the cart should not fail the call.
         if let Err(error) = self.cart.empty(CartEmptyRequest { user_id }).await {
             tracing::warn!(order_id = order.id, %error, "failed to empty the cart");
         }
@@ -86,7 +89,7 @@ impl checkout_server::Checkout for Checkout {
     }
 }
 
-/// The content and the destination of a parcel.
+/// The contents and destination of a parcel.
 struct Parcel {
     items: Vec<QuoteItem>,
     weight_grams: u32,
@@ -94,25 +97,29 @@ struct Parcel {
 }
 
 impl Checkout {
-    /// Returns the caller's key, made unique among users, or a new key. Ids contain no `/`, so the two kinds never
-    /// collide.
+    /// Returns the idempotency key for an order.
+    ///
+    /// A key supplied by the caller is prefixed with the user ID, so that keys of different users cannot collide.
+    /// Otherwise, a new key is generated. Generated keys never contain `/`, so they cannot collide with supplied keys
+    /// either.
     fn key(&self, user_id: &str, from_caller: Option<String>) -> Result<String, Status> {
         check::id("user_id", user_id)?;
-        let Some(key) = from_caller else { return Ok(self.keys.fresh()) };
+        let Some(key) = from_caller else { return Ok(self.keys.next_id()) };
         check::id("idempotency_key", &key)?;
         Ok(format!("{user_id}/{key}"))
     }
 
-    async fn placed_before(&self, key: &str) -> Result<Order, Status> {
+    /// Returns the order that was already placed with this key, or a "cart is empty" error if there is none.
+    async fn existing_order(&self, key: &str) -> Result<Order, Status> {
         let selector = Some(Selector::IdempotencyKey(key.to_owned()));
         match self.orders.get(OrdersGetRequest { selector }).await {
-            Ok(found) => check::required("order", found.into_inner().order),
+            Ok(found) => check::required_in_response("order", found.into_inner().order),
             Err(error) if error.code() == Code::NotFound => Err(Status::failed_precondition("the cart is empty")),
             Err(error) => Err(error),
         }
     }
 
-    /// Looks up the current price and weight of each product.
+    /// Builds a parcel from the cart lines, looking up each product's current price and weight.
     async fn pack(&self, lines: Vec<CartLine>, address: Address) -> Result<Parcel, Status> {
         let mut parcel = Parcel { items: Vec::with_capacity(lines.len()), weight_grams: 0, address };
         for CartLine { product_id, quantity } in lines {
@@ -121,7 +128,7 @@ impl Checkout {
                 Code::NotFound => Status::failed_precondition(format!("`{product_id}` is no longer sold")),
                 _ => error,
             })?;
-            let product = check::required("product", found.into_inner().product)?;
+            let product = check::required_in_response("product", found.into_inner().product)?;
             let weight = product.weight_grams.saturating_mul(quantity);
             parcel.weight_grams = parcel.weight_grams.saturating_add(weight);
             parcel.items.push(QuoteItem { product_id, unit_price: product.price, quantity });
@@ -129,7 +136,7 @@ impl Checkout {
         Ok(parcel)
     }
 
-    /// Returns the price of the parcel and its shipping in the buyer's currency.
+    /// Calculates the price of the parcel, including shipping, in the buyer's currency.
     async fn quote(&self, parcel: &Parcel, currency_code: String) -> Result<QuoteResponse, Status> {
         let shipping = self
             .shipping
@@ -140,8 +147,8 @@ impl Checkout {
         Ok(quote.await?.into_inner())
     }
 
-    /// Sends the paid products, and records the order.
-    async fn fulfil(
+    /// Ships the parcel and records the order.
+    async fn fulfill(
         &self,
         key: String,
         user_id: &str,
@@ -163,25 +170,27 @@ impl Checkout {
             charge_id: charge.id.clone(),
             tracking_id,
         });
-        check::required("order", created.await?.into_inner().order)
+        check::required_in_response("order", created.await?.into_inner().order)
     }
 
-    /// Cancels the parcel, which may have been sent even if the answer was lost, and refunds the payment. Returns the
-    /// error for the buyer.
-    async fn undo(&self, charge: &Charge, cause: Status) -> Status {
+    /// Cancels the shipment, refunds the charge, and returns the error to report to the buyer.
+    ///
+    /// The shipment is always cancelled, because a failed `Ship` call may have taken effect even though its response
+    /// was lost.
+    async fn compensate(&self, charge: &Charge, cause: Status) -> Status {
         let charge_id = charge.id.as_str();
         let cancelled = self.shipping.cancel(ShippingCancelRequest { reference: charge_id.into() });
         if let Err(error) = cancelled.await {
-            tracing::error!(charge_id, %error, "failed to cancel the parcel of an order that failed");
+            tracing::error!(charge_id, %error, "failed to cancel shipment after checkout failed");
         }
         let refunded = self.payment.refund(RefundRequest { charge_id: charge_id.into() });
-        let money = match refunded.await {
+        let refund_status = match refunded.await {
             Ok(_) => "your payment was refunded",
             Err(error) => {
-                tracing::error!(charge_id, %error, "failed to refund an order that failed");
-                "your payment will be refunded by hand"
+                tracing::error!(charge_id, %error, "failed to refund charge after checkout failed");
+                "your payment will be refunded manually"
             }
         };
-        Status::new(cause.code(), format!("{}; {money}", cause.message()))
+        Status::new(cause.code(), format!("{}; {refund_status}", cause.message()))
     }
 }

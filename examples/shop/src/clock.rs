@@ -1,30 +1,32 @@
-//! Provides the wall clock, and the few calendar functions that a shop needs.
+//! Wall-clock time and calendar helpers.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const MS_PER_DAY: i64 = 24 * 60 * 60 * 1000;
 
-/// Returns milliseconds since 1970, for people and for expiry dates. Durations are not measured with this clock.
-#[expect(clippy::disallowed_methods, reason = "the one place where the shop reads the wall clock")]
+/// Returns the number of milliseconds since the Unix epoch.
+///
+/// The wall clock is not monotonic, so use this for timestamps and expiry dates rather than for timeouts.
+#[expect(clippy::disallowed_methods, reason = "this is the only place where the shop reads the wall clock")]
 pub(crate) fn unix_ms() -> i64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A month of the calendar, in UTC.
+/// A calendar month in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Month {
     pub(crate) year: i64,
-    /// The number of the month, from 1 to 12.
+    /// Month of the year, from 1 to 12.
     pub(crate) month: i64,
 }
 
 impl Month {
-    /// Returns the month that contains a moment.
+    /// Returns the month that contains a Unix timestamp in milliseconds.
     ///
-    /// This is Howard Hinnant's `civil_from_days`: years that begin in March have their leap day at the end, and an era
-    /// of 400 such years always has 146,097 days.
-    pub(crate) fn of(unix_ms: i64) -> Self {
+    /// This uses Howard Hinnant's `civil_from_days` algorithm. It treats March as the first month, which puts the leap
+    /// day at the end of the year, and relies on every 400-year era having exactly 146,097 days.
+    pub(crate) fn from_unix_ms(unix_ms: i64) -> Self {
         let days = unix_ms.div_euclid(MS_PER_DAY) + 719_468;
         let era = days.div_euclid(146_097);
         let day = days.rem_euclid(146_097);
@@ -46,13 +48,13 @@ mod tests {
         for (unix_s, year, month) in [
             (0, 1970, 1),
             (-1, 1969, 12),
-            (951_782_400, 2000, 2), // 29 February
-            (951_868_800, 2000, 3), // the day after
+            (951_782_400, 2000, 2), // February 29
+            (951_868_800, 2000, 3), // March 1
             (1_735_689_599, 2024, 12),
             (1_735_689_600, 2025, 1),
-            (4_107_542_400, 2100, 3), // 2100 has no leap day
+            (4_107_542_400, 2100, 3), // 2100 is not a leap year
         ] {
-            assert_eq!(Month::of(unix_s * 1000), Month { year, month }, "{unix_s}");
+            assert_eq!(Month::from_unix_ms(unix_s * 1000), Month { year, month }, "{unix_s}");
         }
     }
 }

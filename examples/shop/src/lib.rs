@@ -1,4 +1,4 @@
-//! A web shop in eleven modules: the example application of Outpost.
+//! An online shop made of eleven modules. This is Outpost's main example application.
 //!
 //! ```text
 //!  storefront ─▶ catalog, cart, checkout, orders
@@ -11,11 +11,12 @@
 //!            └▶ orders ◀─ support
 //! ```
 //!
-//! Each service is one file, and all files have the same order: configuration, factory, service, and then the logic as
-//! plain functions and plain state. The parameters of a module's factory name the modules that it calls.
+//! Each service lives in its own file, and the files all follow the same layout: settings, factory, service
+//! implementation, and finally the business logic as plain functions and structs. A factory's parameters declare which
+//! other modules it calls.
 //!
-//! Orders and charges are in the store. All other state is in memory, and moves with its module, whose documentation states
-//! its limit. [`app`] declares what each module loses in a crash.
+//! Orders and charges are persisted in the store. All other state is held in memory, has a documented size limit, and
+//! is transferred when its module moves. [`app`] declares how much each module can lose in a crash.
 
 use std::time::Duration;
 
@@ -40,17 +41,20 @@ pub mod storefront;
 pub mod support;
 pub mod v1;
 
-/// Returns the shop, ready to run. The modules' declarations here hold in a cluster unless the placement overrides
-/// them: modules without state may run on many nodes, and modules with state run on one node and move with it.
+/// Builds the shop application from its modules.
 ///
-/// A crash empties the carts of its shards, which buyers fill again. Parcels and reviews lose the updates since their last
-/// checkpoint. Orders and charges lose nothing.
+/// The placement options declared here are defaults, which an operator can override. Stateless modules can run on many
+/// nodes at once, while a stateful module runs on one node and takes its state along when it moves.
 ///
-/// Clients can browse, fill a cart, check out and follow their orders. Payment, shipping and `Orders/Create` are private, so
-/// the checkout is the only way to reach them.
+/// If a node crashes, the carts in its shards are lost and buyers have to refill them. Parcels and reviews lose any
+/// updates made since their last checkpoint. Orders and charges are never lost.
 ///
-/// This demo has no accounts, so its public methods trust the `user_id` of a request: any client can read any buyer's cart and
-/// orders. A real shop keeps `Cart` and `Orders` private, or requires a token and compares its subject with `user_id`.
+/// Clients can browse the catalog, fill a cart, check out and track their orders. `Payment`, `Shipping` and
+/// `Orders/Create` are private, so clients can only reach them through the checkout.
+///
+/// This example has no user accounts, so its public methods trust the `user_id` in the request, and any client can read
+/// any buyer's cart and orders. A real shop would either keep `Cart` and `Orders` private, or require a token and check
+/// that its subject matches `user_id`.
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
@@ -61,7 +65,7 @@ pub fn app() -> App {
         .add(Module::new("shipping", shipping::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
         .add(Module::new("orders", orders::new).durable().public_methods(["Get", "List", "Watch"]))
         .add(Module::new("checkout", checkout::new).stateless().public())
-        // Ranking computes, and no buyer should wait for it at the checkout.
+        // Ranking is CPU-bound. A dedicated thread and a concurrency limit keep it from slowing down the checkout.
         .add(
             Module::new("recommendations", recommendations::new)
                 .replicated(2)

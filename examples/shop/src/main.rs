@@ -1,4 +1,4 @@
-//! Runs the shop.
+//! Entry point of the shop example.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Adds a constructor for amounts, and names the shop's own currency.
+//! Constructors for [`Money`], and the shop's base currency.
 
 use crate::v1::Money;
 
@@ -6,7 +6,7 @@ use crate::v1::Money;
 pub(crate) const BASE_CURRENCY: &str = "USD";
 
 impl Money {
-    /// Returns an amount of `currency_code`, in its smallest unit.
+    /// Creates an amount from a currency code and a number of minor units, such as cents.
     pub fn new(currency_code: impl Into<String>, minor_units: i64) -> Self {
         Self { currency_code: currency_code.into(), minor_units }
     }

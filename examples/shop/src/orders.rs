@@ -1,7 +1,7 @@
-//! Keeps the orders in the store, and tells how far each has come.
+//! The `orders` module, which persists orders in a [`DurableMap`] and reports their status.
 //!
-//! Nothing real is packed or shipped. An order gets its next status after each step of time, so its status follows from its
-//! age, and is never written.
+//! Fulfillment is simulated. An order advances to its next status at a fixed interval, so the status is computed from
+//! the order's age instead of being updated in the store.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -26,22 +26,23 @@ use crate::{
     },
 };
 
-/// The largest order with its key, in bytes of its wire format.
+/// Maximum encoded size of a `Create` request, in bytes.
 const MAX_ORDER_BYTES: usize = 64 * 1024;
-/// The most orders of a user that can be listed.
+/// Maximum number of orders in a user's order list.
 const MAX_LISTED: usize = 100;
-/// The most notes of an order, and the most bytes of one.
+/// Maximum number of carrier notes per order.
 const MAX_NOTES: usize = 20;
+/// Maximum length of a carrier note, in bytes.
 const MAX_NOTE_BYTES: usize = 200;
-/// The statuses of an order, one after the other.
+/// The statuses that an order passes through, in sequence.
 pub(crate) const STATUSES: [OrderStatus; 5] =
     [OrderStatus::Placed, OrderStatus::Paid, OrderStatus::Packed, OrderStatus::Shipped, OrderStatus::Delivered];
 
-/// The configuration of orders, under `[modules.orders]`.
+/// Settings from the `[modules.orders]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OrdersConfig {
-    /// The time between two statuses of an order, in milliseconds; at least 1.
+    /// Time that an order spends in each status, in milliseconds. Must be at least 1.
     pub step_ms: u32,
 }
 
@@ -51,39 +52,41 @@ impl Default for OrdersConfig {
     }
 }
 
-/// Builds the module. It calls no other module.
+/// Creates the `orders` service.
 ///
 /// # Errors
-/// When `step_ms` is 0.
+/// Returns an error if `step_ms` is 0.
 pub async fn new(
     config: Config<OrdersConfig>,
-    book: DurableMap<Entry>,
+    records: DurableMap<Entry>,
     placed: Topic<OrderPlaced>,
     changes: Broadcast<Order>,
 ) -> Result<OrdersServer<Orders>, BoxError> {
     if config.step_ms == 0 {
-        return Err("step_ms must be at least 1".into());
+        return Err("`step_ms` must be at least 1".into());
     }
-    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), book, placed, changes }))
+    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), records, placed, changes }))
 }
 
-/// The module. The store has each order under its id, and the list of each user under `user/ID`.
+/// The `orders` service.
+///
+/// Each order is stored under its ID, and each user's order list is stored under `user/ID`.
 #[derive(Debug)]
 pub struct Orders {
     step_ms: i64,
-    book: DurableMap<Entry>,
+    records: DurableMap<Entry>,
     placed: Topic<OrderPlaced>,
     changes: Broadcast<Order>,
 }
 
-/// The value of one key in the store. Each key uses one of the two fields.
+/// A stored value, which holds either an order or a user's order list depending on its key.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
-    /// The order as it was placed, with its tracking id.
+    /// The order as it was originally placed, including its tracking ID and any carrier notes.
     #[serde(skip_serializing_if = "Option::is_none")]
     order: Option<Order>,
-    /// The ids of a user's last orders, the newest first.
+    /// IDs of a user's most recent orders, newest first.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     newest: VecDeque<String>,
 }
@@ -96,14 +99,15 @@ impl orders_server::Orders for Orders {
         let request = request.into_inner();
         check::id("user_id", &request.user_id)?;
         if request.idempotency_key.is_empty() {
-            return Err(Status::invalid_argument("idempotency_key is missing"));
+            return Err(Status::invalid_argument("`idempotency_key` is required"));
         }
         if request.encoded_len() > MAX_ORDER_BYTES {
-            return Err(Status::resource_exhausted(format!("an order holds {MAX_ORDER_BYTES} bytes")));
+            return Err(Status::resource_exhausted(format!("order exceeds the limit of {MAX_ORDER_BYTES} bytes")));
         }
-        let id = ids::of_key("ORDER", &request.idempotency_key);
-        // The list comes first, so each order is in its list. A crash may leave an id without an order, which is skipped.
-        self.book.update(&list_of(&request.user_id), |list| list.note(&id)).await?;
+        let id = ids::from_key("ORDER", &request.idempotency_key);
+        // The list and the order are separate commits. Updating the list first guarantees that every order is listed. A
+        // crash in between leaves an ID without an order, which `list` skips.
+        self.records.update(&user_list_key(&request.user_id), |list| list.add_order_id(&id)).await?;
         let new = Order {
             id: id.clone(),
             user_id: request.user_id,
@@ -117,19 +121,19 @@ impl orders_server::Orders for Orders {
         };
         let place = |entry: &mut Entity<Entry>| {
             if entry.order.is_none() {
-                // The event is saved with the order, or not at all.
+                // The event is committed atomically with the order.
                 self.placed.publish(entry, &OrderPlaced { order: Some(new.clone()) })?;
             }
             Ok(entry.order.get_or_insert(new).clone())
         };
-        let order = self.book.update_entity(&id, place).await?;
+        let order = self.records.update_entity(&id, place).await?;
         Ok(Response::new(OrdersCreateResponse { order: Some(as_of(order, clock::unix_ms(), self.step_ms)) }))
     }
 
     async fn get(&self, request: Request<OrdersGetRequest>) -> Result<Response<OrdersGetResponse>, Status> {
-        let order = match check::present("selector", request.into_inner().selector)? {
-            Selector::OrderId(id) => self.known(&id, &id).await?,
-            Selector::IdempotencyKey(key) => self.known(&ids::of_key("ORDER", &key), &key).await?,
+        let order = match check::required("selector", request.into_inner().selector)? {
+            Selector::OrderId(id) => self.find_or_error(&id, &id).await?,
+            Selector::IdempotencyKey(key) => self.find_or_error(&ids::from_key("ORDER", &key), &key).await?,
         };
         Ok(Response::new(OrdersGetResponse { order: Some(order) }))
     }
@@ -137,7 +141,7 @@ impl orders_server::Orders for Orders {
     async fn list(&self, request: Request<OrdersListRequest>) -> Result<Response<OrdersListResponse>, Status> {
         let OrdersListRequest { user_id, limit } = request.into_inner();
         check::id("user_id", &user_id)?;
-        let ids = self.book.read(&list_of(&user_id), |list| list.newest.clone()).await?;
+        let ids = self.records.read(&user_list_key(&user_id), |list| list.newest.clone()).await?;
         let found = try_join_all(ids.iter().take(check::limit(limit)).map(|id| self.find(id))).await?;
         let orders = found.into_iter().flatten().filter(|order| order.user_id == user_id).collect();
         Ok(Response::new(OrdersListResponse { orders }))
@@ -145,61 +149,65 @@ impl orders_server::Orders for Orders {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let order_id = request.into_inner().order_id;
-        Ok(Response::new(statuses(self.known(&order_id, &order_id).await?, self.step_ms)))
+        Ok(Response::new(statuses(self.find_or_error(&order_id, &order_id).await?, self.step_ms)))
     }
 
     async fn report(&self, request: Request<OrdersReportRequest>) -> Result<Response<()>, Status> {
         let OrdersReportRequest { order_id, note } = request.into_inner();
-        self.known(&order_id, &order_id).await?;
+        self.find_or_error(&order_id, &order_id).await?;
         let change = |entry: &mut Entry| {
-            let order = check::required("order", entry.order.as_mut())?;
+            let order = check::required_in_response("order", entry.order.as_mut())?;
             add_note(order, note)?;
-            // The message leaves after the commit.
+            // The broadcast is held back until the change has been committed.
             self.changes.send(&order_id, as_of(order.clone(), clock::unix_ms(), self.step_ms))
         };
-        self.book.try_update(&order_id, change).await.map(Response::new)
+        self.records.try_update(&order_id, change).await.map(Response::new)
     }
 }
 
 impl Orders {
-    /// Returns an order as it is now.
+    /// Loads an order and fills in its current status.
     async fn find(&self, id: &str) -> Result<Option<Order>, Status> {
-        let order = self.book.read(id, |entry| entry.order.clone()).await?;
+        let order = self.records.read(id, |entry| entry.order.clone()).await?;
         Ok(order.map(|order| as_of(order, clock::unix_ms(), self.step_ms)))
     }
 
-    async fn known(&self, id: &str, known_as: &str) -> Result<Order, Status> {
+    /// Loads an order, or returns a `NOT_FOUND` error that refers to it by the identifier that the caller used.
+    async fn find_or_error(&self, id: &str, requested_id: &str) -> Result<Order, Status> {
         let order = if check::id("order_id", id).is_ok() { self.find(id).await? } else { None };
-        order.ok_or_else(|| Status::not_found(format!("there is no order `{known_as}`")))
+        order.ok_or_else(|| Status::not_found(format!("order `{requested_id}` not found")))
     }
 }
 
 impl Entry {
-    fn note(&mut self, id: &str) {
-        if !self.newest.iter().any(|known| known == id) {
+    /// Adds an order ID to the front of the list, unless the list already contains it.
+    fn add_order_id(&mut self, id: &str) {
+        if !self.newest.iter().any(|listed| listed == id) {
             self.newest.push_front(id.to_owned());
             self.newest.truncate(MAX_LISTED);
         }
     }
 }
 
-/// Adds a note once, since a carrier repeats a webhook whose answer it has missed.
+/// Adds a note to an order. Duplicates are ignored, because the carrier retries a webhook if it misses the response.
 fn add_note(order: &mut Order, note: String) -> Result<(), Status> {
     if order.notes.contains(&note) {
         return Ok(());
     }
     if note.len() > MAX_NOTE_BYTES || order.notes.len() >= MAX_NOTES {
-        return Err(Status::out_of_range(format!("an order holds {MAX_NOTES} notes of {MAX_NOTE_BYTES} bytes")));
+        return Err(Status::out_of_range(format!(
+            "an order is limited to {MAX_NOTES} notes of up to {MAX_NOTE_BYTES} bytes each"
+        )));
     }
     order.notes.push(note);
     Ok(())
 }
 
-fn list_of(user_id: &str) -> String {
+fn user_list_key(user_id: &str) -> String {
     format!("user/{user_id}")
 }
 
-/// Gives an order the status that it has at a time. Buyers see the tracking id once it is shipped.
+/// Sets the status that an order has at the given time, and hides the tracking ID until the order has shipped.
 fn as_of(mut order: Order, now_ms: i64, step_ms: i64) -> Order {
     let steps = usize::try_from((now_ms - order.created_at_unix_ms) / step_ms).unwrap_or_default();
     order.set_status(STATUSES[steps.min(STATUSES.len() - 1)]);
@@ -209,15 +217,15 @@ fn as_of(mut order: Order, now_ms: i64, step_ms: i64) -> Order {
     order
 }
 
-/// Returns each status of an order, from the current one until its delivery, without gaps.
+/// Returns a stream that yields every status of an order, from the current one until it is delivered.
 fn statuses(order: Order, step_ms: i64) -> BoxStream<'static, Result<WatchResponse, Status>> {
     let current = order.status();
-    let coming = (0..).zip(STATUSES).filter(move |(_, status)| *status >= current);
-    let updates = stream::iter(coming).then(move |(steps, status)| {
-        let left_ms = order.created_at_unix_ms + steps * step_ms - clock::unix_ms();
+    let remaining = (0..).zip(STATUSES).filter(move |(_, status)| *status >= current);
+    let updates = stream::iter(remaining).then(move |(steps, status)| {
+        let delay_ms = order.created_at_unix_ms + steps * step_ms - clock::unix_ms();
         let update = WatchResponse { order_id: order.id.clone(), status: status.into() };
         async move {
-            sleep(Duration::from_millis(left_ms.try_into().unwrap_or_default())).await;
+            sleep(Duration::from_millis(delay_ms.try_into().unwrap_or_default())).await;
             Ok(update)
         }
     });
@@ -237,10 +245,10 @@ mod tests {
     }
 
     #[test]
-    fn list_has_each_of_the_newest_orders_once() {
+    fn order_list_is_bounded_and_deduplicated() {
         let mut list = Entry::default();
         for number in (0..=MAX_LISTED).chain([5]) {
-            list.note(&number.to_string());
+            list.add_order_id(&number.to_string());
         }
         assert_eq!(list.newest.len(), MAX_LISTED);
         assert_eq!([&list.newest[0], &list.newest[MAX_LISTED - 1]], ["100", "1"]);

@@ -1,6 +1,7 @@
-//! Charges cards, and refunds charges. Nothing real is charged.
+//! The `payment` module, a simulated payment processor that records charges and refunds.
 //!
-//! The number of a card is never stored and never logged. Only the fields of `CardFacts` are used further.
+//! Card numbers are never stored or logged. After validation, a card is reduced to a `ValidatedCard`, which only retains
+//! the last four digits of the number.
 
 use std::time::Duration;
 
@@ -18,39 +19,39 @@ use crate::{
     },
 };
 
-/// A valid number that the bank always declines.
+/// A well-formed card number that is always declined, for testing.
 const DECLINED_CARD: &str = "4000000000000002";
 
-/// The longest idempotency key, in bytes.
+/// Maximum length of an idempotency key, in bytes.
 const MAX_KEY_BYTES: usize = 300;
 
-/// The configuration of payments, under `[modules.payment]`.
+/// Settings from the `[modules.payment]` table of the configuration file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PaymentConfig {
-    /// The shop's key at the bank. Without one, charges are marked as made in test mode.
+    /// The shop's API key for the bank. If empty, charges are made in test mode.
     pub merchant_key: Secret,
-    /// The time that the bank takes for a charge. Set it to see a slow module in traces and in the dashboard.
+    /// Simulated bank latency per charge. Increase it to see what a slow module looks like in traces and the dashboard.
     pub bank_delay_ms: u64,
 }
 
-/// Builds the module. It calls no other.
+/// Creates the `payment` service.
 ///
 /// # Errors
-/// Never.
+/// This factory never fails.
 pub async fn new(
     config: Config<PaymentConfig>,
     charges: DurableMap<Option<Charge>>,
 ) -> Result<PaymentServer<Payment>, BoxError> {
     let test_mode = config.merchant_key.expose().is_empty();
     if test_mode {
-        tracing::info!("no merchant key: payments are in test mode");
+        tracing::info!("no merchant key configured; payments are in test mode");
     }
     let bank_delay = Duration::from_millis(config.bank_delay_ms);
     Ok(PaymentServer::new(Payment { test_mode, bank_delay, charges }))
 }
 
-/// The module. The store has each charge under its id.
+/// The `payment` service. Each charge is stored under its ID.
 #[derive(Debug)]
 pub struct Payment {
     test_mode: bool,
@@ -58,10 +59,10 @@ pub struct Payment {
     charges: DurableMap<Option<Charge>>,
 }
 
-/// Stands for the call to a bank. In a sampled trace, its span is inside the span of `Charge`.
+/// Simulates the request to the bank. In a sampled trace, this appears as a child span of the `Charge` call.
 #[tracing::instrument(skip_all)]
 async fn ask_bank(delay: Duration) {
-    tracing::debug!("asking the bank");
+    tracing::debug!("calling the bank");
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }
@@ -72,20 +73,20 @@ impl payment_server::Payment for Payment {
     async fn charge(&self, request: Request<ChargeRequest>) -> Result<Response<ChargeResponse>, Status> {
         let ChargeRequest { idempotency_key, amount, card } = request.into_inner();
         if idempotency_key.is_empty() || idempotency_key.len() > MAX_KEY_BYTES {
-            return Err(Status::invalid_argument(format!("idempotency_key must be 1 to {MAX_KEY_BYTES} bytes")));
+            return Err(Status::invalid_argument(format!("`idempotency_key` must be 1 to {MAX_KEY_BYTES} bytes long")));
         }
-        let amount = check::present("amount", amount)?;
+        let amount = check::required("amount", amount)?;
         if amount.currency_code.len() != 3 {
-            return Err(Status::invalid_argument("amount.currency_code must be three letters"));
+            return Err(Status::invalid_argument("`amount.currency_code` must be a three-letter code"));
         }
         if amount.minor_units <= 0 {
-            return Err(Status::invalid_argument("amount must be more than 0"));
+            return Err(Status::invalid_argument("`amount` must be positive"));
         }
-        let card = CardFacts::try_from(check::present("card", card)?)?;
-        let today = Month::of(clock::unix_ms());
+        let card = ValidatedCard::try_from(check::required("card", card)?)?;
+        let today = Month::from_unix_ms(clock::unix_ms());
         ask_bank(self.bank_delay).await;
 
-        let id = ids::of_key("CHARGE", &idempotency_key);
+        let id = ids::from_key("CHARGE", &idempotency_key);
         let new = Charge {
             id: id.clone(),
             amount: Some(amount),
@@ -93,9 +94,10 @@ impl payment_server::Payment for Payment {
             refunded: false,
             test_mode: self.test_mode,
         };
+        // The closure runs under the key's lock, so concurrent retries cannot record two charges.
         let record = |charge: &mut Option<Charge>| match charge {
-            Some(earlier) => repeated(earlier, &new),
-            None => card.is_accepted(today).map(|()| charge.insert(new).clone()),
+            Some(earlier) => replay_charge(earlier, &new),
+            None => card.authorize(today).map(|()| charge.insert(new).clone()),
         };
         Ok(Response::new(ChargeResponse { charge: Some(self.charges.try_update(&id, record).await?) }))
     }
@@ -104,8 +106,7 @@ impl payment_server::Payment for Payment {
         let charge_id = request.into_inner().charge_id;
         check::id("charge_id", &charge_id)?;
         let refund = |charge: &mut Option<Charge>| {
-            let charge =
-                charge.as_mut().ok_or_else(|| Status::not_found(format!("there is no charge `{charge_id}`")))?;
+            let charge = charge.as_mut().ok_or_else(|| Status::not_found(format!("charge `{charge_id}` not found")))?;
             charge.refunded = true;
             Ok(charge.clone())
         };
@@ -113,57 +114,59 @@ impl payment_server::Payment for Payment {
     }
 }
 
-/// Returns the earlier charge of an idempotency key. A key can't be used for another amount or card, nor again after a
-/// refund: the caller would believe in a payment that does not exist.
-fn repeated(earlier: &Charge, new: &Charge) -> Result<Charge, Status> {
+/// Returns the existing charge for a retried request.
+///
+/// Reusing a key with a different amount or card, or after a refund, is an error. Returning the existing charge in
+/// those cases would lead the caller to believe that a payment had been made.
+fn replay_charge(earlier: &Charge, new: &Charge) -> Result<Charge, Status> {
     if earlier.amount != new.amount || earlier.card_last_four != new.card_last_four {
-        return Err(Status::invalid_argument("idempotency_key was used for another amount or card"));
+        return Err(Status::invalid_argument("`idempotency_key` was already used with a different amount or card"));
     }
     if earlier.refunded {
-        return Err(Status::failed_precondition("the charge of this idempotency_key was refunded; use a new key"));
+        return Err(Status::failed_precondition("the charge for this `idempotency_key` was refunded; use a new key"));
     }
     Ok(earlier.clone())
 }
 
-/// The facts about a card whose number and date are well-formed. They are safe to log.
+/// A card whose number and expiry date have been validated. The full number is omitted, so this type is safe to log.
 #[derive(Debug)]
-struct CardFacts {
+struct ValidatedCard {
     last_four: String,
-    good_until: Month,
+    expiry: Month,
     declined: bool,
 }
 
-impl TryFrom<Card> for CardFacts {
+impl TryFrom<Card> for ValidatedCard {
     type Error = Status;
 
     fn try_from(card: Card) -> Result<Self, Status> {
         let number: String = card.number.chars().filter(|character| *character != ' ').collect();
         if !is_card_number(&number) {
-            return Err(Status::invalid_argument("the card number is not valid"));
+            return Err(Status::invalid_argument("invalid card number"));
         }
         if !(1..=12).contains(&card.expiry_month) || !(2000..=9999).contains(&card.expiry_year) {
-            return Err(Status::invalid_argument("the card's expiry date is not valid"));
+            return Err(Status::invalid_argument("invalid card expiry date"));
         }
         Ok(Self {
             last_four: number[number.len() - 4..].to_owned(),
-            good_until: Month { year: card.expiry_year.into(), month: card.expiry_month.into() },
+            expiry: Month { year: card.expiry_year.into(), month: card.expiry_month.into() },
             declined: number == DECLINED_CARD,
         })
     }
 }
 
-impl CardFacts {
-    fn is_accepted(&self, today: Month) -> Result<(), Status> {
-        let why = match (self.good_until < today, self.declined) {
+impl ValidatedCard {
+    fn authorize(&self, today: Month) -> Result<(), Status> {
+        let reason = match (self.expiry < today, self.declined) {
             (true, _) => "has expired",
             (false, true) => "was declined",
             (false, false) => return Ok(()),
         };
-        Err(Status::failed_precondition(format!("the card ending in {} {why}", self.last_four)))
+        Err(Status::failed_precondition(format!("the card ending in {} {reason}", self.last_four)))
     }
 }
 
-/// Returns whether a text has 12 to 19 digits, the last of which is the Luhn check digit of the others.
+/// Returns `true` if `number` consists of 12 to 19 digits and passes the Luhn check.
 fn is_card_number(number: &str) -> bool {
     if !(12..=19).contains(&number.len()) || !number.bytes().all(|byte| byte.is_ascii_digit()) {
         return false;
@@ -171,7 +174,7 @@ fn is_card_number(number: &str) -> bool {
     let digits = number.bytes().rev().map(|byte| u32::from(byte - b'0'));
     let sum: u32 = digits
         .enumerate()
-        .map(|(place, digit)| match (place % 2, digit * 2) {
+        .map(|(position, digit)| match (position % 2, digit * 2) {
             (0, _) => digit,
             (_, double @ 10..) => double - 9,
             (_, double) => double,
@@ -188,8 +191,8 @@ mod tests {
     const GOOD: &str = "4111 1111 1111 1111";
     const TODAY: Month = Month { year: 2025, month: 6 };
 
-    fn card(number: &str, expiry_year: u32, expiry_month: u32) -> Result<CardFacts, Status> {
-        CardFacts::try_from(Card { number: number.into(), expiry_month, expiry_year })
+    fn card(number: &str, expiry_year: u32, expiry_month: u32) -> Result<ValidatedCard, Status> {
+        ValidatedCard::try_from(Card { number: number.into(), expiry_month, expiry_year })
     }
 
     #[test]
@@ -204,9 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn a_card_is_good_until_its_month_ends() {
+    fn card_is_valid_through_its_expiry_month() {
         for (year, month, accepted) in [(2025, 6, true), (2026, 1, true), (2025, 5, false)] {
-            let response = card(GOOD, year, month).unwrap().is_accepted(TODAY);
+            let response = card(GOOD, year, month).unwrap().authorize(TODAY);
             assert_eq!(response.is_ok(), accepted, "{year}-{month}");
         }
         assert!(card(GOOD, 2030, 13).is_err());
@@ -215,16 +218,16 @@ mod tests {
     #[test]
     fn only_last_four_card_digits_are_shown() {
         let card = card(DECLINED_CARD, 2030, 1).unwrap();
-        let told = format!("{card:?} {}", card.is_accepted(TODAY).unwrap_err());
-        assert!(told.contains("0002") && !told.contains("00000002"), "{told}");
+        let output = format!("{card:?} {}", card.authorize(TODAY).unwrap_err());
+        assert!(output.contains("0002") && !output.contains("00000002"), "{output}");
     }
 
     #[test]
-    fn idempotency_key_stands_for_one_charge() {
+    fn idempotency_key_cannot_be_reused_for_another_charge() {
         let charge = |cents| Charge { amount: Some(Money::us_cents(cents)), ..Charge::default() };
-        assert_eq!(repeated(&charge(500), &charge(500)).unwrap(), charge(500));
-        assert_eq!(repeated(&charge(500), &charge(501)).unwrap_err().code(), tonic::Code::InvalidArgument);
+        assert_eq!(replay_charge(&charge(500), &charge(500)).unwrap(), charge(500));
+        assert_eq!(replay_charge(&charge(500), &charge(501)).unwrap_err().code(), tonic::Code::InvalidArgument);
         let refunded = Charge { refunded: true, ..charge(500) };
-        assert_eq!(repeated(&refunded, &charge(500)).unwrap_err().code(), tonic::Code::FailedPrecondition);
+        assert_eq!(replay_charge(&refunded, &charge(500)).unwrap_err().code(), tonic::Code::FailedPrecondition);
     }
 }

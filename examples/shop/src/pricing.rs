@@ -1,4 +1,6 @@
-//! Converts prices to the buyer's currency with integers only: rates are in millionths, amounts in minor units.
+//! The `pricing` module, which converts prices to the buyer's currency.
+//!
+//! All arithmetic uses integers. Exchange rates are expressed in millionths, and amounts in minor units.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -15,14 +17,14 @@ use crate::{
     },
 };
 
-/// The largest number of lines in one quote.
+/// Maximum number of items in a quote.
 const MAX_ITEMS: usize = 1_000;
 
-/// The supported currencies, under `[modules.pricing]`.
+/// Settings from the `[modules.pricing]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PricingConfig {
-    /// The currencies by ISO 4217 code. The table must contain USD, the currency of catalog prices.
+    /// Supported currencies, keyed by ISO 4217 code. Must include USD, because catalog prices are in US dollars.
     pub currencies: BTreeMap<String, Currency>,
 }
 
@@ -30,9 +32,9 @@ pub struct PricingConfig {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Currency {
-    /// The price of one US dollar, in millionths of this currency: 1 to 10^12.
+    /// Value of one US dollar in millionths of this currency. Must be between 1 and 10^12.
     pub per_usd_micros: u64,
-    /// The number of digits of the minor unit: 2 for cents, 0 for yen. At most 4.
+    /// Number of decimal places in the minor unit, such as 2 for EUR and 0 for JPY. Must be at most 4.
     pub decimals: u32,
 }
 
@@ -55,16 +57,16 @@ impl Default for PricingConfig {
     }
 }
 
-/// Builds the module. It calls no other.
+/// Creates the `pricing` service.
 ///
 /// # Errors
-/// When a rate is out of its range, or there is none for US dollars.
+/// Returns an error if a currency's settings are out of range, or if USD is missing.
 pub async fn new(config: Config<PricingConfig>) -> Result<PricingServer<Pricing>, BoxError> {
     let pricing = Pricing::new(config.into_inner())?;
     Ok(PricingServer::new(pricing))
 }
 
-/// The module. It keeps a table of rates. A quote may have 1,000 lines.
+/// The `pricing` service, which holds the configured exchange rates.
 #[derive(Debug)]
 pub struct Pricing {
     currencies: BTreeMap<String, Currency>,
@@ -81,13 +83,13 @@ impl Pricing {
     fn new(config: PricingConfig) -> Result<Self, String> {
         let currencies = config.currencies;
         for (code, currency) in &currencies {
-            // Within these bounds, a converted `i64` always fits into an `i128`.
+            // These limits ensure that converting any `i64` amount cannot overflow an `i128`.
             if !(1..=1_000_000_000_000).contains(&currency.per_usd_micros) || currency.decimals > 4 {
-                return Err(format!("currency {code} is out of range: {currency:?}"));
+                return Err(format!("rate or decimals out of range for currency `{code}`: {currency:?}"));
             }
         }
         if !currencies.contains_key(BASE_CURRENCY) {
-            return Err(format!("currencies lacks {BASE_CURRENCY}, which prices are in"));
+            return Err(format!("`currencies` must include the base currency `{BASE_CURRENCY}`"));
         }
         Ok(Self { currencies })
     }
@@ -95,20 +97,20 @@ impl Pricing {
     fn price(&self, request: QuoteRequest) -> Result<QuoteResponse, Status> {
         let code = request.currency_code.as_str();
         if request.items.len() > MAX_ITEMS {
-            return Err(Status::resource_exhausted(format!("more than {MAX_ITEMS} items")));
+            return Err(Status::resource_exhausted(format!("a quote is limited to {MAX_ITEMS} items")));
         }
         let mut total: i64 = 0;
         let mut items = Vec::with_capacity(request.items.len());
         for item in request.items {
             let item = self.price_item(item, code)?;
-            total = total.checked_add(item.1).ok_or_else(too_much)?;
+            total = total.checked_add(item.1).ok_or_else(overflow_error)?;
             items.push(item.0);
         }
         let shipping = request.shipping.map(|cost| self.convert(&cost, code)).transpose()?;
         if let Some(cost) = shipping {
-            total = total.checked_add(cost).ok_or_else(too_much)?;
+            total = total.checked_add(cost).ok_or_else(overflow_error)?;
         }
-        // This line also rejects an unknown currency if there is nothing to convert.
+        // Validate the currency even if the request had nothing to convert.
         self.currency(code)?;
         Ok(QuoteResponse {
             items,
@@ -117,14 +119,14 @@ impl Pricing {
         })
     }
 
-    /// Returns the priced line, and its total as a number.
+    /// Prices a single item, and returns the quoted line along with its total in minor units.
     fn price_item(&self, item: QuoteItem, code: &str) -> Result<(QuotedItem, i64), Status> {
         if item.quantity == 0 {
-            return Err(Status::invalid_argument("quantity must be at least 1"));
+            return Err(Status::invalid_argument("`quantity` must be at least 1"));
         }
-        let unit_price = check::present("unit_price", item.unit_price)?;
+        let unit_price = check::required("unit_price", item.unit_price)?;
         let unit_price = self.convert(&unit_price, code)?;
-        let total = unit_price.checked_mul(i64::from(item.quantity)).ok_or_else(too_much)?;
+        let total = unit_price.checked_mul(i64::from(item.quantity)).ok_or_else(overflow_error)?;
         let line = QuotedItem {
             product_id: item.product_id,
             quantity: item.quantity,
@@ -134,36 +136,39 @@ impl Pricing {
         Ok((line, total))
     }
 
-    /// Converts an amount in a single step, so that it is rounded only once, also between two foreign currencies.
+    /// Converts an amount to another currency.
+    ///
+    /// The conversion is done in one step rather than through USD, so that the result is only rounded once.
     fn convert(&self, amount: &Money, code: &str) -> Result<i64, Status> {
         if amount.minor_units < 0 {
-            return Err(Status::invalid_argument("an amount is negative"));
+            return Err(Status::invalid_argument("amounts must not be negative"));
         }
         let from = self.currency(&amount.currency_code)?;
         let to = self.currency(code)?;
         let scale = |currency: Currency| i128::from(currency.per_usd_micros) * 10_i128.pow(currency.decimals);
         let converted = divide_half_even(i128::from(amount.minor_units) * scale(to), scale(from));
-        i64::try_from(converted).map_err(|_| too_much())
+        i64::try_from(converted).map_err(|_| overflow_error())
     }
 
     fn currency(&self, code: &str) -> Result<Currency, Status> {
         self.currencies.get(code).copied().ok_or_else(|| {
             let known: Vec<&str> = self.currencies.keys().map(String::as_str).collect();
-            Status::invalid_argument(format!("the shop does not trade in `{code}`, but in {}", known.join(", ")))
+            Status::invalid_argument(format!("unsupported currency `{code}`: expected one of {}", known.join(", ")))
         })
     }
 }
 
-fn too_much() -> Status {
+fn overflow_error() -> Status {
     Status::out_of_range("the amount is too large")
 }
 
-/// Divides by a positive number, and rounds to the nearest integer. A half is rounded to the even neighbour, so that
-/// rounding errors do not add up.
+/// Divides by a positive number and rounds to the nearest integer.
+///
+/// Ties are rounded to the even neighbor (banker's rounding), so that rounding errors are not biased in one direction.
 fn divide_half_even(dividend: i128, divisor: i128) -> i128 {
     let quotient = dividend.div_euclid(divisor);
-    let rest = dividend.rem_euclid(divisor);
-    match rest.cmp(&(divisor - rest)) {
+    let remainder = dividend.rem_euclid(divisor);
+    match remainder.cmp(&(divisor - remainder)) {
         Ordering::Less => quotient,
         Ordering::Equal => quotient + (quotient & 1),
         Ordering::Greater => quotient + 1,
@@ -179,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_rounds_to_the_even_neighbour() {
+    fn ties_round_to_even() {
         for (dividend, expected) in [(1, 0), (2, 1), (3, 2), (5, 2), (7, 4), (-1, 0), (-3, -2)] {
             assert_eq!(divide_half_even(dividend, 2), expected, "{dividend}/2");
         }
@@ -187,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn currencies_with_other_minor_units_convert() {
+    fn converts_between_different_minor_units() {
         let convert = |from, amount, to| pricing().convert(&Money::new(from, amount), to).unwrap();
         assert_eq!(convert("USD", 10_000, "EUR"), 9_200);
         assert_eq!(convert("USD", 10_000, "JPY"), 15_125);
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_amount_too_large_is_an_error_and_no_overflow() {
+    fn overflow_returns_out_of_range() {
         let error = pricing().convert(&Money::us_cents(i64::MAX), "KWD").unwrap_err();
         assert_eq!(error.code(), tonic::Code::OutOfRange);
     }
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn currency_table_without_dollars_is_refused() {
+    fn currency_table_without_usd_is_rejected() {
         assert!(Pricing::new(PricingConfig { currencies: BTreeMap::new() }).is_err());
     }
 }

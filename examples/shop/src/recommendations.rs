@@ -1,4 +1,4 @@
-//! Recommends products that share a category with those that a buyer likes.
+//! The `recommendations` module, which suggests products from the same categories as those that a buyer likes.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -10,15 +10,15 @@ use crate::v1::{
     recommendations_server::{self, RecommendationsServer},
 };
 
-/// Builds the module. It reads the catalog.
+/// Creates the `recommendations` service, which reads the products from the catalog.
 ///
 /// # Errors
-/// Never.
+/// This factory never fails.
 pub async fn new(catalog: CatalogHandle) -> Result<RecommendationsServer<Recommendations>, BoxError> {
     Ok(RecommendationsServer::new(Recommendations { catalog }))
 }
 
-/// The module. It keeps nothing.
+/// The `recommendations` service. Because the service is stateless, any replica can handle any call.
 #[derive(Debug)]
 pub struct Recommendations {
     catalog: CatalogHandle,
@@ -39,17 +39,17 @@ impl recommendations_server::Recommendations for Recommendations {
     }
 }
 
-/// Returns the products that share a category with the liked ones: those with the most shared categories first, then by
-/// id.
+/// Returns the products that share a category with the liked products, ranked by the number of shared categories and
+/// then by ID.
 fn recommend(products: &[Product], liked: &BTreeSet<&str>) -> Vec<String> {
     let is_liked = |product: &&Product| liked.contains(product.id.as_str());
-    let shelves: BTreeSet<i32> =
+    let liked_categories: BTreeSet<i32> =
         products.iter().filter(is_liked).flat_map(|product| &product.categories).copied().collect();
     let mut ranked: Vec<(Reverse<usize>, &str)> = products
         .iter()
         .filter(|product| !is_liked(product))
         .map(|product| {
-            let shared = product.categories.iter().filter(|shelf| shelves.contains(*shelf)).count();
+            let shared = product.categories.iter().filter(|category| liked_categories.contains(*category)).count();
             (Reverse(shared), product.id.as_str())
         })
         .filter(|(Reverse(shared), _)| *shared > 0)

@@ -1,4 +1,4 @@
-//! Keeps the buyers' reviews.
+//! The `reviews` module, an example of large in-memory state with a custom [`Snapshot`] implementation.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     check,
-    state::{self, Lock, v1 as written},
+    state::{self, StateLock, v1 as snapshot_proto},
     v1::{
         CatalogGetRequest, CatalogHandle, Review, ReviewSummary, ReviewsListRequest, ReviewsListResponse,
         UploadRequest, UploadResponse,
@@ -16,16 +16,18 @@ use crate::{
     },
 };
 
-/// The longest text of a review, in bytes.
+/// Maximum length of a review's text, in bytes.
 const MAX_TEXT_BYTES: usize = 2_000;
 
-/// The limits of reviews, under `[modules.reviews]`. An upload beyond a limit fails with RESOURCE_EXHAUSTED.
+/// Settings from the `[modules.reviews]` table of the configuration file.
+///
+/// An upload that would exceed one of these limits fails with `RESOURCE_EXHAUSTED`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ReviewsConfig {
-    /// The largest number of reviews of one product.
+    /// Maximum number of reviews per product.
     pub max_per_product: usize,
-    /// The largest number of reviews in one upload.
+    /// Maximum number of reviews per upload.
     pub max_per_upload: usize,
 }
 
@@ -35,23 +37,23 @@ impl Default for ReviewsConfig {
     }
 }
 
-/// Builds the module. It asks the catalog whether a product exists.
+/// Creates the `reviews` service, which uses the catalog to check that products exist.
 ///
 /// # Errors
-/// Never.
+/// This factory never fails.
 pub async fn new(
     config: Config<ReviewsConfig>,
-    kept: State<Lock<ReviewLists>>,
+    lists: State<StateLock<ReviewLists>>,
     catalog: CatalogHandle,
 ) -> Result<ReviewsServer<Reviews>, BoxError> {
-    Ok(ReviewsServer::new(Reviews { config: config.into_inner(), kept, catalog }))
+    Ok(ReviewsServer::new(Reviews { config: config.into_inner(), lists, catalog }))
 }
 
-/// The module. It keeps at most `max_per_product` reviews of each product in the catalog, of about 2 kB each.
+/// The `reviews` service. Stores up to `max_per_product` reviews for each product, of at most about 2 kB each.
 #[derive(Debug)]
 pub struct Reviews {
     config: ReviewsConfig,
-    kept: State<Lock<ReviewLists>>,
+    lists: State<StateLock<ReviewLists>>,
     catalog: CatalogHandle,
 }
 
@@ -61,12 +63,13 @@ impl reviews_server::Reviews for Reviews {
         let mut incoming = request.into_inner();
         let mut uploaded = Vec::new();
         let mut known_products = HashSet::new();
+        // Buffer the whole upload before touching the state, so that a failed stream leaves nothing behind.
         while let Some(UploadRequest { review }) = incoming.message().await? {
-            let review = check::present("review", review)?;
-            is_publishable(&review)?;
+            let review = check::required("review", review)?;
+            validate_review(&review)?;
             if uploaded.len() >= self.config.max_per_upload {
                 let max = self.config.max_per_upload;
-                return Err(Status::resource_exhausted(format!("an upload holds {max} reviews")));
+                return Err(Status::resource_exhausted(format!("an upload is limited to {max} reviews")));
             }
             if !known_products.contains(&review.product_id) {
                 let product_id = review.product_id.clone();
@@ -76,14 +79,14 @@ impl reviews_server::Reviews for Reviews {
             uploaded.push(review);
         }
         let summary = summary(&uploaded);
-        self.kept.with(|kept| kept.add(uploaded, self.config.max_per_product))?;
+        self.lists.with(|lists| lists.add(uploaded, self.config.max_per_product))?;
         Ok(Response::new(UploadResponse { summary: Some(summary) }))
     }
 
     async fn list(&self, request: Request<ReviewsListRequest>) -> Result<Response<ReviewsListResponse>, Status> {
         let ReviewsListRequest { product_id, limit } = request.into_inner();
-        let (reviews, summary) = self.kept.with(|kept| {
-            let all = kept.by_product.get(&product_id).map_or(&[][..], Vec::as_slice);
+        let (reviews, summary) = self.lists.with(|lists| {
+            let all = lists.by_product.get(&product_id).map_or(&[][..], Vec::as_slice);
             let newest = all.iter().rev().take(check::limit(limit)).cloned().collect();
             (newest, summary(all))
         });
@@ -91,13 +94,13 @@ impl reviews_server::Reviews for Reviews {
     }
 }
 
-fn is_publishable(review: &Review) -> Result<(), Status> {
+fn validate_review(review: &Review) -> Result<(), Status> {
     check::id("review.user_id", &review.user_id)?;
     if !(1..=5).contains(&review.rating) {
-        return Err(Status::invalid_argument("review.rating must be 1 to 5"));
+        return Err(Status::invalid_argument("`review.rating` must be between 1 and 5"));
     }
     if review.text.as_ref().is_some_and(|text| text.len() > MAX_TEXT_BYTES) {
-        return Err(Status::invalid_argument(format!("review.text must be at most {MAX_TEXT_BYTES} bytes")));
+        return Err(Status::invalid_argument(format!("`review.text` must be at most {MAX_TEXT_BYTES} bytes long")));
     }
     Ok(())
 }
@@ -108,50 +111,54 @@ fn summary(reviews: &[Review]) -> ReviewSummary {
     ReviewSummary { count, average_rating: if count == 0 { 0.0 } else { sum / f64::from(count) } }
 }
 
-/// All reviews, by product, the oldest first. Reviews are only added, so the newest ones are at the end of each list.
+/// All reviews, grouped by product and ordered oldest first.
+///
+/// The lists are append-only, so their lengths are all that is needed to track changes.
 #[derive(Debug, Default)]
 pub struct ReviewLists {
     by_product: HashMap<String, Vec<Review>>,
-    /// The number of reviews of each product when tracking began.
+    /// Length of each product's list at the time change tracking started.
     tracked: HashMap<String, usize>,
 }
 
-/// The state may be large, so most of it is copied while the module serves.
-impl Snapshot for Lock<ReviewLists> {
+/// Supports incremental transfer, because the state can be large.
+///
+/// A move copies the full snapshot while the module is still serving, so callers only have to wait for the changes.
+impl Snapshot for StateLock<ReviewLists> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        state::write(out, self.with(|kept| kept.since(&HashMap::new()))).await
+        state::write(out, self.with(|lists| lists.since(&HashMap::new()))).await
     }
 
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let all = state::read(from).await?;
-        self.with(|kept| {
-            *kept = ReviewLists::default();
-            kept.take(all);
+        self.with(|lists| {
+            *lists = ReviewLists::default();
+            lists.merge(all);
         });
         Ok(())
     }
 
     fn track_changes(&self, track: bool) -> bool {
-        self.with(|kept| {
-            let counts = kept.by_product.iter().map(|(product_id, reviews)| (product_id.clone(), reviews.len()));
-            kept.tracked = if track { counts.collect() } else { HashMap::new() };
+        self.with(|lists| {
+            let counts = lists.by_product.iter().map(|(product_id, reviews)| (product_id.clone(), reviews.len()));
+            lists.tracked = if track { counts.collect() } else { HashMap::new() };
         });
         true
     }
 
     async fn changes(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
-        state::write(out, self.with(|kept| kept.since(&kept.tracked))).await
+        state::write(out, self.with(|lists| lists.since(&lists.tracked))).await
     }
 
     async fn apply(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let changes = state::read(from).await?;
-        self.with(|kept| kept.take(changes));
+        self.with(|lists| lists.merge(changes));
         Ok(())
     }
 }
 
 impl ReviewLists {
-    /// Adds all of the reviews, or none if a product would have too many.
+    /// Adds the reviews atomically. If any product would exceed its limit, none of them are added.
     fn add(&mut self, reviews: Vec<Review>, max_per_product: usize) -> Result<(), Status> {
         let mut counts: HashMap<&str, usize> = HashMap::new();
         for Review { product_id, .. } in &reviews {
@@ -159,7 +166,7 @@ impl ReviewLists {
             *count += 1;
             if *count > max_per_product {
                 return Err(Status::resource_exhausted(format!(
-                    "`{product_id}` has {max_per_product} reviews, which is enough"
+                    "product `{product_id}` is limited to {max_per_product} reviews"
                 )));
             }
         }
@@ -168,22 +175,26 @@ impl ReviewLists {
         }
         Ok(())
     }
-    /// Returns the reviews that were added after these counts.
-    fn since(&self, counts: &HashMap<String, usize>) -> written::Reviews {
+
+    /// Returns the reviews that were added since the lists had the given lengths.
+    fn since(&self, counts: &HashMap<String, usize>) -> snapshot_proto::Reviews {
         let added = |(product_id, reviews): (&String, &Vec<Review>)| {
             let after = counts.get(product_id).copied().unwrap_or_default();
             let reviews = reviews.get(after..).filter(|added| !added.is_empty())?.to_vec();
-            Some(written::ProductReviews { product_id: product_id.clone(), after: after as u64, reviews })
+            Some(snapshot_proto::ProductReviews { product_id: product_id.clone(), after: after as u64, reviews })
         };
-        written::Reviews { products: self.by_product.iter().filter_map(added).collect() }
+        snapshot_proto::Reviews { products: self.by_product.iter().filter_map(added).collect() }
     }
 
-    /// Adds reviews. Some may exist already, if the copy was made after they were added.
-    fn take(&mut self, added: written::Reviews) {
-        for written::ProductReviews { product_id, after, reviews } in added.products {
-            let of_product = self.by_product.entry(product_id).or_default();
-            of_product.truncate(usize::try_from(after).unwrap_or(usize::MAX));
-            of_product.extend(reviews);
+    /// Applies a snapshot or a set of changes.
+    ///
+    /// The changes can overlap with the snapshot, which is taken after tracking starts. Each list is therefore
+    /// truncated to the given offset first, to avoid duplicates.
+    fn merge(&mut self, added: snapshot_proto::Reviews) {
+        for snapshot_proto::ProductReviews { product_id, after, reviews } in added.products {
+            let list = self.by_product.entry(product_id).or_default();
+            list.truncate(usize::try_from(after).unwrap_or(usize::MAX));
+            list.extend(reviews);
         }
     }
 }
@@ -198,38 +209,38 @@ mod tests {
 
     #[test]
     fn review_summary_counts_and_averages_ratings() {
-        let of = |ratings: &[u32]| {
+        let summarize = |ratings: &[u32]| {
             let reviews: Vec<Review> = ratings.iter().map(|r| review("mug", *r)).collect();
             let ReviewSummary { count, average_rating } = summary(&reviews);
             (count, average_rating)
         };
-        assert_eq!(of(&[]), (0, 0.0));
-        assert_eq!(of(&[5, 4, 5, 4]), (4, 4.5));
+        assert_eq!(summarize(&[]), (0, 0.0));
+        assert_eq!(summarize(&[5, 4, 5, 4]), (4, 4.5));
     }
 
     #[test]
     fn upload_over_the_limit_stores_no_review() {
-        let mut kept = ReviewLists::default();
-        kept.add(vec![review("mug", 5)], 2).unwrap();
+        let mut lists = ReviewLists::default();
+        lists.add(vec![review("mug", 5)], 2).unwrap();
         let upload = vec![review("tent", 4), review("mug", 1), review("mug", 1)];
-        let error = kept.add(upload, 2).unwrap_err();
+        let error = lists.add(upload, 2).unwrap_err();
         assert_eq!(error.code(), tonic::Code::ResourceExhausted);
-        assert_eq!(kept.by_product.len(), 1);
-        assert_eq!(kept.by_product["mug"], [review("mug", 5)]);
+        assert_eq!(lists.by_product.len(), 1);
+        assert_eq!(lists.by_product["mug"], [review("mug", 5)]);
     }
 
     #[test]
-    fn ratings_outside_one_to_five_are_refused() {
+    fn ratings_outside_one_to_five_are_rejected() {
         assert_eq!(
-            [0, 1, 5, 6].map(|rating| is_publishable(&review("mug", rating)).is_ok()),
+            [0, 1, 5, 6].map(|rating| validate_review(&review("mug", rating)).is_ok()),
             [false, true, true, false]
         );
     }
     #[tokio::test]
-    async fn reviews_added_during_a_copy_arrive_once() {
-        let source = State::new(Lock::<ReviewLists>::default());
+    async fn reviews_added_during_a_snapshot_are_not_duplicated() {
+        let source = State::new(StateLock::<ReviewLists>::default());
         let add = |product_id: &str, rating: u32| {
-            source.with(|kept| kept.add(vec![review(product_id, rating)], 10)).unwrap();
+            source.with(|lists| lists.add(vec![review(product_id, rating)], 10)).unwrap();
         };
         add("mug", 1);
         assert!(source.track_changes(true));
@@ -238,11 +249,11 @@ mod tests {
         let copied = State::save(&source).await.unwrap();
         add("mug", 4);
         let changes = State::save_changes(&source).await.unwrap();
-        let target = State::new(Lock::<ReviewLists>::default());
+        let target = State::new(StateLock::<ReviewLists>::default());
         State::load(&target, copied).await.unwrap();
         State::load_changes(&target, changes).await.unwrap();
-        let all = source.with(|kept| kept.by_product.clone());
-        assert_eq!(target.with(|kept| kept.by_product.clone()), all);
+        let all = source.with(|lists| lists.by_product.clone());
+        assert_eq!(target.with(|lists| lists.by_product.clone()), all);
         assert_eq!((all["mug"].len(), all["tent"].len()), (3, 1));
     }
 }

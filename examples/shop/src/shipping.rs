@@ -1,4 +1,4 @@
-//! Sends parcels, and cancels them.
+//! The `shipping` module, an example of in-memory state that is checkpointed periodically.
 
 use std::collections::BTreeSet;
 
@@ -8,28 +8,28 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     check,
-    ids::Ids,
-    recent::Recent,
+    ids::IdGenerator,
+    recent::BoundedMap,
     v1::{
         Address, Money, ShipRequest, ShipResponse, ShippingCancelRequest, ShippingQuoteRequest, ShippingQuoteResponse,
         shipping_server::{self, ShippingServer},
     },
 };
 
-/// The destinations and prices of parcels, under `[modules.shipping]`.
+/// Settings from the `[modules.shipping]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ShippingConfig {
-    /// The base price of a parcel, in US cents.
+    /// Base price of a parcel, in US cents.
     pub base_cents: u32,
-    /// The price of each started kilogram, in US cents.
+    /// Additional price per kilogram, in US cents. The weight is rounded up to a whole kilogram.
     pub per_kilogram_cents: u32,
-    /// The supported countries, as ISO 3166 codes of two letters.
+    /// Countries that the shop ships to, as two-letter ISO 3166 codes.
     pub countries: BTreeSet<String>,
-    /// The postcodes that the carrier refuses. As in real life, the refusal comes only when the carrier gets the
-    /// parcel.
+    /// Postcodes that the carrier rejects. These are only rejected by `Ship` and not by `Quote`, so an order fails
+    /// after the payment has been taken.
     pub refused_postcodes: BTreeSet<String>,
-    /// The number of parcels that are kept for cancellations and repeated requests. The oldest are forgotten first.
+    /// Number of recent parcels to retain for cancellations and retries. The oldest are evicted first.
     pub max_parcels: usize,
 }
 
@@ -46,40 +46,40 @@ impl Default for ShippingConfig {
     }
 }
 
-/// Builds the module. It calls no other.
+/// Creates the `shipping` service.
 ///
 /// # Errors
-/// Never.
+/// This factory never fails.
 pub async fn new(
     ctx: Context,
     config: Config<ShippingConfig>,
     parcels: State<SerdeState<Parcels>>,
 ) -> Result<ShippingServer<Shipping>, BoxError> {
-    Ok(ShippingServer::new(Shipping { config: config.into_inner(), ids: Ids::new("PARCEL", ctx), parcels }))
+    Ok(ShippingServer::new(Shipping { config: config.into_inner(), ids: IdGenerator::new("PARCEL", ctx), parcels }))
 }
 
-/// The module. It keeps the reference and the tracking id of the last `max_parcels` parcels.
+/// The `shipping` service, which retains the tracking IDs of the most recent `max_parcels` parcels.
 #[derive(Debug)]
 pub struct Shipping {
     config: ShippingConfig,
-    ids: Ids,
+    ids: IdGenerator,
     parcels: State<SerdeState<Parcels>>,
 }
 
-/// The parcels that were sent.
+/// The recently shipped parcels.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Parcels {
-    /// The tracking ids, by reference.
-    sent: Recent<String>,
+    /// Tracking IDs, keyed by the caller's reference.
+    sent: BoundedMap<String>,
 }
 
 #[tonic::async_trait]
 impl shipping_server::Shipping for Shipping {
     async fn quote(&self, request: Request<ShippingQuoteRequest>) -> Result<Response<ShippingQuoteResponse>, Status> {
         let ShippingQuoteRequest { address, weight_grams } = request.into_inner();
-        let address = check::present("address", address)?;
-        self.config.serves(&address)?;
+        let address = check::required("address", address)?;
+        self.config.validate_address(&address)?;
         Ok(Response::new(ShippingQuoteResponse {
             cost: Some(Money::us_cents(self.config.cost_cents(weight_grams))),
             working_days: working_days(weight_grams),
@@ -89,16 +89,17 @@ impl shipping_server::Shipping for Shipping {
     async fn ship(&self, request: Request<ShipRequest>) -> Result<Response<ShipResponse>, Status> {
         let ShipRequest { reference, address, weight_grams: _ } = request.into_inner();
         check::id("reference", &reference)?;
-        let address = check::present("address", address)?;
-        self.config.serves(&address)?;
+        let address = check::required("address", address)?;
+        self.config.validate_address(&address)?;
         if self.config.refused_postcodes.contains(&address.postcode) {
             return Err(Status::failed_precondition(format!("the carrier does not deliver to {}", address.postcode)));
         }
+        // Hold the write lock across the lookup and the insert, so that concurrent retries cannot ship twice.
         let mut parcels = self.parcels.write();
         if let Some(sent_before) = parcels.sent.get(&reference) {
             return Ok(Response::new(ShipResponse { tracking_id: sent_before.clone() }));
         }
-        let tracking_id = self.ids.fresh();
+        let tracking_id = self.ids.next_id();
         parcels.sent.insert(reference, tracking_id.clone(), self.config.max_parcels);
         Ok(Response::new(ShipResponse { tracking_id }))
     }
@@ -111,7 +112,7 @@ impl shipping_server::Shipping for Shipping {
 }
 
 impl ShippingConfig {
-    fn serves(&self, address: &Address) -> Result<(), Status> {
+    fn validate_address(&self, address: &Address) -> Result<(), Status> {
         for (field, value) in [
             ("recipient", &address.recipient),
             ("street", &address.street),
@@ -120,7 +121,7 @@ impl ShippingConfig {
             ("country_code", &address.country_code),
         ] {
             if value.trim().is_empty() {
-                return Err(Status::invalid_argument(format!("address.{field} is missing")));
+                return Err(Status::invalid_argument(format!("`address.{field}` is required")));
             }
         }
         let country = &address.country_code;
@@ -136,7 +137,7 @@ impl ShippingConfig {
     }
 }
 
-/// Returns the delivery time. Heavy parcels take longer.
+/// Returns the delivery time in working days, which is longer for heavy parcels.
 fn working_days(weight_grams: u32) -> u32 {
     if weight_grams <= 5_000 { 2 } else { 4 }
 }
@@ -156,7 +157,7 @@ mod tests {
     #[test]
     fn incomplete_address_error_names_the_field() {
         let address = Address { recipient: "Ada".into(), street: " ".into(), ..Address::default() };
-        let error = ShippingConfig::default().serves(&address).unwrap_err();
-        assert_eq!(error.message(), "address.street is missing");
+        let error = ShippingConfig::default().validate_address(&address).unwrap_err();
+        assert_eq!(error.message(), "`address.street` is required");
     }
 }

@@ -1,14 +1,14 @@
-//! Shares state between the calls of a module: the one place where the shop locks, and where state is written and read.
+//! Helpers for modules that implement [`outpost::Snapshot`] by hand: a lock, and protobuf encoding of snapshots.
 //!
-//! The factory of a module gets the state as [`outpost::State`], and the state moves with the module. Limits are not
-//! part of it. They come from the configuration of the node where the module runs, and apply to later additions.
+//! A module's factory receives its state as an [`outpost::State`], which is transferred when the module moves. Limits
+//! are not part of the state. They come from the configuration of the current host, and only apply to later additions.
 
 use std::sync::{Mutex, PoisonError};
 
 use outpost::{BoxError, SnapshotReader, SnapshotWriter};
 use prost::Message;
 
-/// The messages of stored state, generated from `proto/shop/state/v1`.
+/// Snapshot messages generated from `proto/shop/state/v1`.
 #[allow(
     clippy::allow_attributes_without_reason,
     clippy::missing_errors_doc,
@@ -19,26 +19,28 @@ pub(crate) mod v1 {
     tonic::include_proto!("shop.state.v1");
 }
 
-/// State that the concurrent calls of a module share.
+/// A mutex that protects state shared between a module's concurrent calls.
 #[derive(Debug, Default)]
-pub struct Lock<T>(Mutex<T>);
+pub struct StateLock<T>(Mutex<T>);
 
-impl<T> Lock<T> {
-    /// Runs `work` with exclusive access to the state. `work` is not async, so the lock is never held over an await.
-    pub(crate) fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
-        // A panic in an earlier `work` fails only that call. The shop's functions check first and change last, so the
-        // state is still consistent.
+impl<T> StateLock<T> {
+    /// Runs a closure with exclusive access to the state.
+    ///
+    /// The closure is synchronous, which ensures that the lock is never held across an `.await`.
+    pub(crate) fn with<R>(&self, f: impl FnOnce(&mut T) -> R) -> R {
+        // It is safe to ignore poisoning. The shop validates its input before mutating anything, so a panic in an
+        // earlier call leaves the state consistent.
         let mut value = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        work(&mut value)
+        f(&mut value)
     }
 }
 
-/// Writes a snapshot that consists of one message.
-pub(crate) async fn write(out: &mut SnapshotWriter, written: impl Message) -> Result<(), BoxError> {
-    Ok(out.write(written.encode_to_vec()).await?)
+/// Writes a snapshot as a single protobuf message.
+pub(crate) async fn write(out: &mut SnapshotWriter, message: impl Message) -> Result<(), BoxError> {
+    Ok(out.write(message.encode_to_vec()).await?)
 }
 
-/// Reads a snapshot that consists of one message.
+/// Reads a snapshot that was written as a single protobuf message.
 pub(crate) async fn read<M: Message + Default>(from: &mut SnapshotReader) -> Result<M, BoxError> {
     Ok(M::decode(from.rest().await?.as_slice())?)
 }

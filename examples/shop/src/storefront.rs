@@ -1,13 +1,15 @@
-//! Shows the shop to people in a browser: an axum router, as a web module on every node.
+//! The `storefront` module, an axum router that serves the shop's web pages from every node.
 //!
 //! ```text
-//! GET  /                   the products and the cart          pages
-//! POST /cart, /orders      forms
-//! GET  /orders/ID          one order
-//! GET  /orders/ID/live     its progress, by a WebSocket       live
-//! POST /hooks/carrier      notes of the carrier, signed       webhook
+//! GET  /                   products and cart                  pages
+//! POST /cart, /orders      form submissions
+//! GET  /orders/ID          order details
+//! GET  /orders/ID/live     order progress over a WebSocket    live
+//! POST /hooks/carrier      signed notes from the carrier      webhook
 //! ```
-//! The module keeps nothing. A session is a cookie, and its cart and orders are in their modules. So any node can answer.
+//!
+//! The module is stateless. The session is stored in a cookie, and carts and orders live in their own modules, so
+//! any node can handle any request.
 
 mod live;
 mod pages;
@@ -35,18 +37,18 @@ use crate::{
     },
 };
 
-/// The configuration of the storefront, under `[modules.storefront]`.
+/// Settings from the `[modules.storefront]` table of the configuration file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StorefrontConfig {
-    /// The secret with which the carrier signs its webhooks. Without one, each webhook is refused.
+    /// Secret that the carrier uses to sign its webhooks. If empty, all webhooks are rejected.
     pub carrier_secret: Secret,
 }
 
-/// Builds the module. Its state holds the handles, as that of any router holds its clients.
+/// Creates the storefront's router. Module handles go in the router's state, just like any other client would.
 ///
 /// # Errors
-/// When `carrier_secret` is not Base64.
+/// Returns an error if `carrier_secret` is not valid Base64.
 pub async fn new(
     config: Config<StorefrontConfig>,
     catalog: CatalogHandle,
@@ -62,13 +64,14 @@ pub async fn new(
         .route("/orders", post(pages::buy))
         .route("/orders/{id}", get(pages::order))
         .route("/orders/{id}/live", any(live::open))
-        .route_layer(middleware::from_fn(session::keep))
+        // `route_layer` only applies to the routes above it, so the webhook is not given a session.
+        .route_layer(middleware::from_fn(session::attach))
         .route("/hooks/carrier", post(webhook::report))
         .layer(outpost::web::routes(MatchedPath::as_str));
-    Ok(router.with_state(Arc::new(Shop { catalog, cart, checkout, orders, changes, carrier })))
+    Ok(router.with_state(Arc::new(StorefrontState { catalog, cart, checkout, orders, changes, carrier })))
 }
 
-struct Shop {
+struct StorefrontState {
     catalog: CatalogHandle,
     cart: CartHandle,
     checkout: CheckoutHandle,
@@ -77,19 +80,20 @@ struct Shop {
     carrier: Option<Webhook>,
 }
 
-impl Shop {
-    /// Returns an order, if this session has placed it.
+impl StorefrontState {
+    /// Returns an order, provided that it belongs to the session's user.
     async fn order(&self, session: &session::Session, id: &str) -> Result<Order, Status> {
         let found = self.orders.get(OrdersGetRequest { selector: Some(Selector::OrderId(id.to_owned())) }).await?;
-        let order = check::required("order", found.into_inner().order)?;
+        let order = check::required_in_response("order", found.into_inner().order)?;
         if order.user_id != session.user_id {
-            return Err(Status::not_found(format!("there is no order `{id}`")));
+            // Return `NOT_FOUND` rather than `PERMISSION_DENIED`, to avoid revealing that the order exists.
+            return Err(Status::not_found(format!("order `{id}` not found")));
         }
         Ok(order)
     }
 }
 
-/// The error of a handler. With it, `?` works on the calls of modules.
+/// An error that converts a gRPC [`Status`] into an HTTP response, so that handlers can use `?` on module calls.
 struct PageError(Status);
 
 impl From<Status> for PageError {

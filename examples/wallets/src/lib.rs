@@ -1,9 +1,10 @@
-//! A wallet for each of millions of owners. `docs/entities.md` walks through this example.
+//! A wallet service that scales to millions of owners by making each wallet a durable entity. See `docs/entities.md`
+//! for a walkthrough.
 //!
 //! ```text
-//! any node ─ owner ─▶ its shard ─▶ its entity: one change at a time ─▶ the store, before the answer
-//!                                      ▲ └─ Hold sets a reminder
-//!                                      └─── the reminder calls Release
+//! any node ─ owner ─▶ shard ─▶ entity (one update at a time) ─▶ store (committed before responding)
+//!                              ▲ └─ Hold sets a reminder
+//!                              └─── the reminder calls Release
 //! ```
 
 use std::{collections::BTreeMap, time::Duration};
@@ -17,7 +18,7 @@ use v1::{
     wallet_server::{KeyedWallet, WalletCall, WalletServer},
 };
 
-/// The wire contract: messages, servers, clients and handles.
+/// Generated messages, servers, clients and handles.
 #[allow(
     clippy::allow_attributes_without_reason,
     clippy::missing_errors_doc,
@@ -28,10 +29,10 @@ pub mod v1 {
     tonic::include_proto!("wallets.v1");
 }
 
-/// The most open holds of a wallet.
+/// Maximum number of open holds per wallet.
 const MAX_HOLDS: usize = 100;
 
-/// Returns the application.
+/// Builds the application.
 #[must_use]
 pub fn app() -> App {
     let wallets = Module::new("wallets", new).sharded(Shards::default()).durable();
@@ -45,7 +46,7 @@ async fn new(wallets: Entities<Money>, outbox: Outbox, balances: Broadcast<Balan
     Ok(WalletServer::new(wallets.serve(Wallets { outbox, balances })))
 }
 
-/// The state of one wallet, in cents.
+/// The state of a single wallet. All amounts are in cents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Money {
@@ -60,22 +61,25 @@ impl Money {
 
     fn withdraw(&mut self, cents: u32) -> Result<(), Status> {
         if self.free < u64::from(cents) {
-            return Err(Status::failed_precondition(format!("only {} cents are free", self.free)));
+            return Err(Status::failed_precondition(format!(
+                "insufficient funds: only {} cents are available",
+                self.free
+            )));
         }
         self.free -= u64::from(cents);
         Ok(())
     }
 }
 
-/// The methods of all wallets of a shard. Handles of other modules would be its fields.
+/// The service that is shared by all wallets in a shard. Dependencies, such as handles to other modules, go here.
 struct Wallets {
     outbox: Outbox,
     balances: Broadcast<Balance>,
 }
 
 impl Wallets {
-    /// Returns the balance of a wallet that has changed. Its watchers get it too, after the commit.
-    fn changed(&self, wallet: &Entity<Money>) -> Result<Balance, Status> {
+    /// Broadcasts the updated balance to any watchers and returns it. The broadcast is sent after the commit.
+    fn broadcast_balance(&self, wallet: &Entity<Money>) -> Result<Balance, Status> {
         self.balances.send(wallet.key(), wallet.balance())?;
         Ok(wallet.balance())
     }
@@ -90,55 +94,57 @@ impl KeyedWallet for Wallets {
 
     async fn deposit(&self, wallet: &mut Entity<Money>, request: DepositRequest) -> Result<Balance, Status> {
         if wallet.free > u64::MAX / 2 {
-            return Err(Status::out_of_range("the wallet is full"));
+            return Err(Status::out_of_range("the wallet has reached its maximum balance"));
         }
         wallet.free += u64::from(request.cents);
-        self.changed(wallet)
+        self.broadcast_balance(wallet)
     }
 
     async fn transfer(&self, wallet: &mut Entity<Money>, request: TransferRequest) -> Result<Balance, Status> {
         let TransferRequest { to, cents, .. } = request;
         wallet.withdraw(cents)?;
+        // The deposit is committed to the outbox together with the withdrawal, so a crash cannot lose the money.
         self.outbox.send(wallet, WalletCall::deposit(&DepositRequest { owner: to, cents }))?;
-        self.changed(wallet)
+        self.broadcast_balance(wallet)
     }
 
     async fn hold(&self, wallet: &mut Entity<Money>, request: HoldRequest) -> Result<Balance, Status> {
         let HoldRequest { owner, hold, cents, seconds } = request;
-        may_hold(wallet, &hold)?;
+        check_hold(wallet, &hold)?;
         wallet.withdraw(cents)?;
         let release = WalletCall::release(&HoldId { owner, hold: hold.clone() });
+        // If this fails, the transaction is rolled back, including the withdrawal above.
         wallet.remind(&hold, release.after(Duration::from_secs(seconds.into())))?;
         wallet.holds.insert(hold, cents.into());
-        self.changed(wallet)
+        self.broadcast_balance(wallet)
     }
 
     async fn capture(&self, wallet: &mut Entity<Money>, request: HoldId) -> Result<Balance, Status> {
         end_hold(wallet, &request.hold)?;
-        self.changed(wallet)
+        self.broadcast_balance(wallet)
     }
 
     async fn release(&self, wallet: &mut Entity<Money>, request: HoldId) -> Result<Balance, Status> {
         wallet.free += end_hold(wallet, &request.hold)?;
-        self.changed(wallet)
+        self.broadcast_balance(wallet)
     }
 }
 
-fn may_hold(wallet: &Money, hold: &str) -> Result<(), Status> {
+fn check_hold(wallet: &Money, hold: &str) -> Result<(), Status> {
     if !(1..=64).contains(&hold.len()) {
-        Err(Status::invalid_argument("`hold` must have 1 to 64 bytes"))
+        Err(Status::invalid_argument("`hold` must be 1 to 64 bytes long"))
     } else if wallet.holds.contains_key(hold) {
-        Err(Status::already_exists(format!("there is a hold `{hold}` already")))
+        Err(Status::already_exists(format!("hold `{hold}` already exists")))
     } else if wallet.holds.len() >= MAX_HOLDS {
-        Err(Status::resource_exhausted(format!("a wallet has {MAX_HOLDS} holds at most")))
+        Err(Status::resource_exhausted(format!("a wallet is limited to {MAX_HOLDS} open holds")))
     } else {
         Ok(())
     }
 }
 
-/// Ends a hold and its reminder, and returns its cents.
+/// Removes a hold, cancels its reminder, and returns the amount that was held.
 fn end_hold(wallet: &mut Entity<Money>, hold: &str) -> Result<u64, Status> {
-    let cents = wallet.holds.remove(hold).ok_or_else(|| Status::not_found("there is no such hold"))?;
+    let cents = wallet.holds.remove(hold).ok_or_else(|| Status::not_found("hold not found"))?;
     wallet.cancel_reminder(hold);
     Ok(cents)
 }

@@ -1,4 +1,4 @@
-//! Runs the wallets.
+//! Entry point of the wallets example.
 
 use std::process::ExitCode;
 

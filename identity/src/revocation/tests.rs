@@ -8,9 +8,9 @@ use rustls::{
 };
 
 use super::*;
-use crate::mutual::{BadCredentials, Clients, Credentials, Part};
+use crate::mutual::{ClientVerifier, Credentials, CredentialsError, CredentialsPart};
 
-/// A moment in 2026.
+/// An arbitrary fixed time in 2026.
 const NOW: Duration = Duration::from_secs(1_780_000_000);
 
 struct Authority {
@@ -31,7 +31,7 @@ impl Authority {
         Self::new(name, &[KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign])
     }
 
-    /// Issues a certificate with this serial number. Returns it with its key.
+    /// Issues a certificate with the given serial number and returns it along with its private key.
     fn issue(&self, number: u64) -> [String; 2] {
         let mut params = params("a");
         let uri = format!("spiffe://example.org/outpost/shop/node/n{number}");
@@ -42,8 +42,8 @@ impl Authority {
         [params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem()]
     }
 
-    /// Creates an authority that this one has signed, with this serial number.
-    fn below(&self, number: u64) -> Self {
+    /// Creates an intermediate CA with the given serial number, signed by this CA.
+    fn intermediate(&self, number: u64) -> Self {
         let mut params = params("below");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.serial_number = Some(SerialNumber::from(number));
@@ -87,89 +87,89 @@ fn der(pem: &str) -> Vec<CertificateDer<'static>> {
 fn credentials(
     pair: &[String; 2],
     authorities: &str,
-    lists: impl Into<Option<String>>,
-) -> Result<Credentials, BadCredentials> {
-    let lists = lists.into();
+    crls: impl Into<Option<String>>,
+) -> Result<Credentials, CredentialsError> {
+    let crls = crls.into();
     let texts = [pair[0].as_bytes(), pair[1].as_bytes(), authorities.as_bytes()];
     let [certificate, key, authorities] = texts;
-    Credentials::with_revocations(certificate, key, authorities, lists.as_ref().map(String::as_bytes), NOW)
+    Credentials::with_revocations(certificate, key, authorities, crls.as_ref().map(String::as_bytes), NOW)
 }
 
-/// Returns whether a chain of certificates is accepted. Both ends of a connection have to agree.
-fn is_believed(by: &Credentials, authorities: &str, lists: &str, shown: &str) -> bool {
-    let shown = der(shown);
+/// Returns `true` if the chain is accepted, asserting that the client-side and server-side verifiers agree.
+fn is_accepted(by: &Credentials, authorities: &str, crls: &str, presented: &str) -> bool {
+    let presented = der(presented);
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let clients = Clients::from_pem(authorities.as_bytes(), Some(lists.as_bytes()), provider, true).unwrap();
-    let accepts = clients.believes(&shown, NOW);
-    assert_eq!(by.believes(&shown, NOW), accepts);
+    let clients = ClientVerifier::from_pem(authorities.as_bytes(), Some(crls.as_bytes()), provider, true).unwrap();
+    let accepts = clients.accepts_chain(&presented, NOW);
+    assert_eq!(by.accepts_chain(&presented, NOW), accepts);
     let at = UnixTime::since_unix_epoch(NOW);
     let name = ServerName::try_from("any.example").unwrap();
-    assert_eq!(by.verifier().verify_server_cert(&shown[0], &shown[1..], &name, &[], at).is_ok(), accepts);
+    assert_eq!(by.verifier().verify_server_cert(&presented[0], &presented[1..], &name, &[], at).is_ok(), accepts);
     accepts
 }
 
 #[test]
-fn only_revoked_certificates_are_refused_on_both_ends() {
+fn only_revoked_certificates_are_rejected_by_both_verifiers() {
     let authority = Authority::named("one");
     let [first, second, third] = [1, 2, 300].map(|number| authority.issue(number));
-    for (revoked, believed) in [(&[][..], [true, true]), (&[2][..], [false, true]), (&[300, 2][..], [false, false])] {
-        let lists = authority.list(revoked);
-        let own = credentials(&first, &authority.pem, lists.clone()).unwrap();
-        let found = [&second, &third].map(|shown| is_believed(&own, &authority.pem, &lists, &shown[0]));
-        assert_eq!(found, believed, "{revoked:?}");
+    for (revoked, expected) in [(&[][..], [true, true]), (&[2][..], [false, true]), (&[300, 2][..], [false, false])] {
+        let crls = authority.list(revoked);
+        let own = credentials(&first, &authority.pem, crls.clone()).unwrap();
+        let found = [&second, &third].map(|presented| is_accepted(&own, &authority.pem, &crls, &presented[0]));
+        assert_eq!(found, expected, "{revoked:?}");
     }
     let own = credentials(&second, &authority.pem, authority.list(&[2])).unwrap_err();
-    assert_eq!((own.part, own.problem.as_str()), (Part::Certificate, "it has been revoked"));
+    assert_eq!((own.part, own.problem.as_str()), (CredentialsPart::Certificate, "certificate has been revoked"));
 }
 
 #[test]
-fn an_authority_without_a_list_has_revoked_nothing() {
+fn ca_without_crl_revokes_nothing() {
     let one = Authority::named("one");
     let two = Authority::named("two");
     let both = format!("{}{}", one.pem, two.pem);
-    let lists = one.list(&[7]);
-    let own = credentials(&one.issue(1), &both, lists.clone()).unwrap();
-    assert!(is_believed(&own, &both, &lists, &two.issue(7)[0]), "the number is that of another authority");
-    let lists = lists + &two.list(&[7]);
-    let own = credentials(&one.issue(1), &both, lists.clone()).unwrap();
-    assert!(!is_believed(&own, &both, &lists, &two.issue(7)[0]));
-    assert!(!is_believed(&own, &both, &lists, &one.issue(7)[0]));
+    let crls = one.list(&[7]);
+    let own = credentials(&one.issue(1), &both, crls.clone()).unwrap();
+    assert!(is_accepted(&own, &both, &crls, &two.issue(7)[0]), "serial number was revoked by a different CA");
+    let crls = crls + &two.list(&[7]);
+    let own = credentials(&one.issue(1), &both, crls.clone()).unwrap();
+    assert!(!is_accepted(&own, &both, &crls, &two.issue(7)[0]));
+    assert!(!is_accepted(&own, &both, &crls, &one.issue(7)[0]));
 }
 
-/// Every certificate of a chain is looked up, not only the last.
+/// Revocation is checked for the whole chain, not just the leaf certificate.
 #[test]
-fn revoking_intermediate_authority_revokes_its_chain() {
+fn revoking_intermediate_ca_revokes_its_chain() {
     let root = Authority::named("one");
-    let below = root.below(8);
-    let other = root.below(9);
+    let intermediate = root.intermediate(8);
+    let other = root.intermediate(9);
     let chain = |of: &Authority| of.issue(1)[0].clone() + &of.pem;
-    let lists = root.list(&[8]);
-    let own = credentials(&root.issue(1), &root.pem, lists.clone()).unwrap();
-    assert!(!is_believed(&own, &root.pem, &lists, &chain(&below)));
-    assert!(is_believed(&own, &root.pem, &lists, &chain(&other)));
+    let crls = root.list(&[8]);
+    let own = credentials(&root.issue(1), &root.pem, crls.clone()).unwrap();
+    assert!(!is_accepted(&own, &root.pem, &crls, &chain(&intermediate)));
+    assert!(is_accepted(&own, &root.pem, &crls, &chain(&other)));
 }
 
 #[test]
-fn outdated_revocation_list_stays_in_force() {
+fn stale_crl_is_still_enforced() {
     let authority = Authority::named("one");
-    let lists = authority.list_until(&[2], 2026);
-    let own = credentials(&authority.issue(1), &authority.pem, lists.clone()).unwrap();
-    assert!(own.lists_due().unwrap() < NOW);
-    assert!(!is_believed(&own, &authority.pem, &lists, &authority.issue(2)[0]));
-    assert!(is_believed(&own, &authority.pem, &lists, &authority.issue(3)[0]));
+    let crls = authority.list_until(&[2], 2026);
+    let own = credentials(&authority.issue(1), &authority.pem, crls.clone()).unwrap();
+    assert!(own.crl_next_update().unwrap() < NOW);
+    assert!(!is_accepted(&own, &authority.pem, &crls, &authority.issue(2)[0]));
+    assert!(is_accepted(&own, &authority.pem, &crls, &authority.issue(3)[0]));
     let none = credentials(&authority.issue(1), &authority.pem, None::<String>).unwrap();
-    assert_eq!(none.lists_due(), None);
+    assert_eq!(none.crl_next_update(), None);
 }
 
-/// An unusable list in force would make rustls refuse every certificate of its authority.
+/// Loading an invalid CRL would cause rustls to reject every certificate issued by its CA.
 #[test]
-fn unusable_revocation_lists_are_rejected_with_reason() {
+fn invalid_crls_are_rejected_with_reason() {
     let authority = Authority::named("one");
     let own = authority.issue(1);
-    let stranger = Authority::named("two");
+    let untrusted = Authority::named("two");
     let twin = Authority::named("one");
     let weak = Authority::new("weak", &[KeyUsagePurpose::KeyCertSign]);
-    // The list has a valid signature, but the authority's certificate does not allow it to sign lists.
+    // This CRL has a valid signature, but the CA certificate lacks the cRLSign key usage.
     let of_weak = Authority { pem: String::new(), issuer: unrestricted(&weak) }.list(&[1]);
     let list = authority.list(&[2]);
     let changed = {
@@ -178,28 +178,28 @@ fn unusable_revocation_lists_are_rejected_with_reason() {
         der[last] ^= 1;
         armored(&der)
     };
-    let cut = list[..list.len() / 2].to_owned();
+    let truncated = list[..list.len() / 2].to_owned();
     let both = |other: &str| format!("{}{other}", authority.pem);
-    for (authorities, lists, part) in [
-        (authority.pem.clone(), String::new(), "there is no list"),
-        (authority.pem.clone(), "garbage".to_owned(), "there is no list"),
-        (authority.pem.clone(), authority.pem.clone(), "there is no list"),
-        (authority.pem.clone(), cut, "lists of revoked certificates in PEM are needed"),
-        (authority.pem.clone(), armored(b"garbage"), "can't be used"),
-        (authority.pem.clone(), armored(&[]), "can't be used"),
-        (authority.pem.clone(), changed, "CN=one: its signature is not"),
-        (authority.pem.clone(), stranger.list(&[2]), "CN=two: it is of none of the authorities"),
-        (authority.pem.clone(), format!("{list}{}", stranger.list(&[])), "CN=two: it is of none of the authorities"),
-        (authority.pem.clone(), twin.list(&[2]), "CN=one: its signature is not"),
-        (authority.pem.clone(), list.clone() + &list, "two lists of CN=one"),
-        (both(&twin.pem), list.clone(), "two authorities have this name"),
+    for (authorities, crls, part) in [
+        (authority.pem.clone(), String::new(), "no CRL found"),
+        (authority.pem.clone(), "garbage".to_owned(), "no CRL found"),
+        (authority.pem.clone(), authority.pem.clone(), "no CRL found"),
+        (authority.pem.clone(), truncated, "expected PEM-encoded CRLs"),
+        (authority.pem.clone(), armored(b"garbage"), "invalid CRL:"),
+        (authority.pem.clone(), armored(&[]), "invalid CRL:"),
+        (authority.pem.clone(), changed, "CN=one: signature does not match"),
+        (authority.pem.clone(), untrusted.list(&[2]), "CN=two: issuer is not a trusted CA"),
+        (authority.pem.clone(), format!("{list}{}", untrusted.list(&[])), "CN=two: issuer is not a trusted CA"),
+        (authority.pem.clone(), twin.list(&[2]), "CN=one: signature does not match"),
+        (authority.pem.clone(), list.clone() + &list, "two CRLs issued by CN=one"),
+        (both(&twin.pem), list.clone(), "two CAs have the same name"),
         (both(&weak.pem), of_weak, "cRLSign"),
     ] {
-        let bad = credentials(&own, &authorities, lists).unwrap_err();
-        assert_eq!(bad.part, Part::Revocations, "{bad}");
-        assert!(bad.problem.contains(part), "{part} in {bad}");
+        let bad = credentials(&own, &authorities, crls).unwrap_err();
+        assert_eq!(bad.part, CredentialsPart::Revocations, "{bad}");
+        assert!(bad.problem.contains(part), "expected `{part}` in `{bad}`");
     }
-    // An authority that is given twice counts once.
+    // Listing the same CA twice does not make the issuer ambiguous.
     credentials(&own, &both(&authority.pem), list).unwrap();
 }
 

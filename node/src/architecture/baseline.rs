@@ -1,35 +1,39 @@
-//! Excuses known violations, each for a reason and until a day. The list of exceptions may only shrink.
+//! Exceptions for known violations.
+//!
+//! Every exception needs a reason and an expiry date. The baseline works as a ratchet: exceptions can be removed or
+//! narrowed, but not added or extended.
 
 use std::{fmt, str::FromStr};
 
 use serde::Deserialize;
 use toml::value::{Date, Datetime};
 
-use super::{Finding, Rules};
+use super::{ArchitectureRules, CheckFinding};
 
-/// A day in UTC.
+/// A calendar date in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "toml::Value")]
-pub(crate) struct Day(Date);
+pub(crate) struct UtcDate(Date);
 
-impl FromStr for Day {
+impl FromStr for UtcDate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let date = text.parse::<Datetime>().ok().and_then(|time| time.date);
-        date.map(Self).ok_or_else(|| format!("`{text}` is no day; write it like 2030-12-31"))
+        date.map(Self).ok_or_else(|| format!("invalid date `{text}`: expected YYYY-MM-DD, such as 2030-12-31"))
     }
 }
 
-impl TryFrom<toml::Value> for Day {
+impl TryFrom<toml::Value> for UtcDate {
     type Error = String;
 
     fn try_from(value: toml::Value) -> Result<Self, String> {
+        // Accept both a native TOML date and a quoted string.
         value.as_datetime().map_or_else(|| value.to_string(), Datetime::to_string).trim_matches('"').parse()
     }
 }
 
-impl fmt::Display for Day {
+impl fmt::Display for UtcDate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -42,61 +46,75 @@ pub(super) struct Exception {
     at: String,
     count: Option<usize>,
     reason: String,
-    /// The last day on which the exception holds.
-    until: Day,
+    /// Last day on which the exception applies.
+    until: UtcDate,
 }
 
 impl Exception {
     fn covers(&self, rule: &str, at: &str, count: Option<usize>) -> bool {
+        // Rules without a numeric limit have no count on either side, and `None >= None` holds.
         self.rule == rule && self.at == at && self.count >= count
     }
 
-    fn fault(&self, violations: &[Finding], today: Day, earlier: Option<&Rules>) -> Option<Finding> {
+    /// Returns a finding if this exception is stale, has expired, lacks a reason, or has grown since `earlier`.
+    fn validate(
+        &self,
+        violations: &[CheckFinding],
+        today: UtcDate,
+        earlier: Option<&ArchitectureRules>,
+    ) -> Option<CheckFinding> {
         let Self { rule, at, count, reason, until } = self;
-        let fault = |kind, problem: &str, remedy: &str| {
-            Some(Finding::new(kind, at, format!("the exception from `{rule}` {problem}"), remedy))
+        let finding = |kind, problem: &str, remedy: &str| {
+            Some(CheckFinding::new(kind, at, format!("exception to rule `{rule}` {problem}"), remedy))
         };
-        let was_there = |old: &Self| old.covers(rule, at, *count) && old.until >= *until;
+        let existed_before = |old: &Self| old.covers(rule, at, *count) && old.until >= *until;
         match violations.iter().find(|it| it.rule == rule && it.at == *at) {
-            None => fault("stale", "excuses nothing", "remove the [[exception]]"),
-            Some(Finding { count: Some(now), .. }) if Some(*now) < *count => {
-                fault("stale", "excuses more than there is", &format!("set its `count` to {now}"))
+            None => finding("stale", "does not match any violation", "remove the `[[exception]]`"),
+            Some(CheckFinding { count: Some(now), .. }) if Some(*now) < *count => {
+                finding("stale", "allows a higher count than needed", &format!("set its `count` to {now}"))
             }
             Some(violation) if *until < today => {
-                fault("expired", &format!("ended on {until} ({reason})"), &violation.remedy)
+                finding("expired", &format!("expired on {until} ({reason})"), &violation.remedy)
             }
             Some(_) if reason.trim().is_empty() => {
-                fault("reason", "has no reason", "say in `reason` why the violation stays")
+                finding("reason", "has an empty `reason`", "set `reason` to explain why the violation is allowed")
             }
-            Some(violation) if earlier.is_some_and(|earlier| !earlier.exception.iter().any(was_there)) => {
-                fault("grown", "is new, wider or longer than before", &violation.remedy)
+            Some(violation) if earlier.is_some_and(|earlier| !earlier.exception.iter().any(existed_before)) => {
+                finding("grown", "was added or extended since the earlier rules file", &violation.remedy)
             }
             Some(_) => None,
         }
     }
 }
 
-impl Rules {
-    pub(crate) fn exceptions(&self) -> usize {
+impl ArchitectureRules {
+    pub(crate) fn exception_count(&self) -> usize {
         self.exception.len()
     }
 
-    /// Returns the violations that no exception covers, and the faults of exceptions. An exception must be in the `earlier`
-    /// rules too.
-    pub(crate) fn findings(&self, violations: &[Finding], today: Day, earlier: Option<&Self>) -> Vec<Finding> {
-        let is_new = |it: &&Finding| !self.exception.iter().any(|known| known.covers(it.rule, &it.at, it.count));
-        let faults = self.exception.iter().filter_map(|exception| exception.fault(violations, today, earlier));
+    /// Returns the violations that are not covered by an exception, followed by any invalid exceptions.
+    ///
+    /// If `earlier` is given, every exception must also be covered by an exception in those rules.
+    pub(crate) fn findings(
+        &self,
+        violations: &[CheckFinding],
+        today: UtcDate,
+        earlier: Option<&Self>,
+    ) -> Vec<CheckFinding> {
+        let is_new = |it: &&CheckFinding| !self.exception.iter().any(|known| known.covers(it.rule, &it.at, it.count));
+        let faults = self.exception.iter().filter_map(|exception| exception.validate(violations, today, earlier));
         violations.iter().filter(is_new).cloned().chain(faults).collect()
     }
 }
 
-/// Returns an exception for each violation, as TOML.
-pub(crate) fn excuses(violations: &[Finding], until: Day) -> String {
-    let excuse = |Finding { rule, at, count, .. }: &Finding| {
+/// Renders an `[[exception]]` table for each violation.
+pub(crate) fn render_exceptions(violations: &[CheckFinding], until: UtcDate) -> String {
+    let render = |CheckFinding { rule, at, count, .. }: &CheckFinding| {
         let count = count.map(|count| format!("count = {count}\n")).unwrap_or_default();
         format!(
-            "\n[[exception]]\nrule = \"{rule}\"\nat = \"{at}\"\n{count}reason = \"older than the rule\"\nuntil = {until}\n"
+            "\n[[exception]]\nrule = \"{rule}\"\nat = \"{at}\"\n{count}reason = \"predates the rule\"\nuntil = \
+             {until}\n"
         )
     };
-    violations.iter().map(excuse).collect()
+    violations.iter().map(render).collect()
 }

@@ -7,29 +7,32 @@ fn name(letter: &str) -> ModuleName {
     ModuleName::parse(letter).unwrap()
 }
 
-/// Returns the modules `a` to `d`. `ab` stands for a dependency of `a` on `b`.
-fn program(edges: &str) -> Structure {
+/// Builds a program with modules `a` to `d`. In `edges`, `ab` means that `a` depends on `b`.
+fn program(edges: &str) -> ProgramStructure {
     let mut calls = BTreeMap::from(["a", "b", "c", "d"].map(|it| (name(it), BTreeSet::new())));
     for (from, to) in edges.split_whitespace().map(|edge| edge.split_at(1)) {
         calls.entry(name(from)).or_default().insert(name(to));
     }
-    Structure { calls, ..Structure::default() }
+    ProgramStructure { calls, ..ProgramStructure::default() }
 }
 
-fn check(rules: &str, program: &Structure, today: &str, earlier: Option<&str>) -> String {
-    let rules = Rules::parse(rules).unwrap();
-    let earlier = earlier.map(|it| Rules::parse(it).unwrap());
+fn check(rules: &str, program: &ProgramStructure, today: &str, earlier: Option<&str>) -> String {
+    let rules = ArchitectureRules::parse(rules).unwrap();
+    let earlier = earlier.map(|it| ArchitectureRules::parse(it).unwrap());
     let found = rules.findings(&rules.violations(program).unwrap(), today.parse().unwrap(), earlier.as_ref());
     found.iter().map(|it| format!("{} {}", it.rule, it.at)).collect::<Vec<_>>().join("; ")
 }
 
 fn with_baseline(edges: &str, until: &str) -> String {
     RULES.to_owned()
-        + &excuses(&Rules::parse(RULES).unwrap().violations(&program(edges)).unwrap(), until.parse().unwrap())
+        + &render_exceptions(
+            &ArchitectureRules::parse(RULES).unwrap().violations(&program(edges)).unwrap(),
+            until.parse().unwrap(),
+        )
 }
 
 #[test]
-fn each_rule_finds_its_violation() {
+fn each_rule_reports_its_violation() {
     for (program, expected) in [
         (program("ab bc"), ""),
         (program("ba"), "layer b -> a"),
@@ -37,10 +40,10 @@ fn each_rule_finds_its_violation() {
         (program("ab bc cb"), "cycle b -> c; cycle c -> b"),
         (program("ab ac"), "max_fan_out a"),
         (program("ad bd cd"), "max_fan_in d"),
-        (Structure { open: [name("b"), name("c")].into(), ..program("") }, "internal c"),
-        (Structure { refused: [(name("a"), name("b"))].into(), ..program("ab") }, "policy a -> b"),
+        (ProgramStructure { open: [name("b"), name("c")].into(), ..program("") }, "internal c"),
+        (ProgramStructure { denied_calls: [(name("a"), name("b"))].into(), ..program("ab") }, "policy a -> b"),
         (
-            Structure { refused_events: vec![(name("b"), name("a"), "/a.A/On".into())], ..program("ab") },
+            ProgramStructure { denied_events: vec![(name("b"), name("a"), "/a.A/On".into())], ..program("ab") },
             "policy b -> a",
         ),
     ] {
@@ -50,7 +53,7 @@ fn each_rule_finds_its_violation() {
 }
 
 #[test]
-fn baseline_excuses_exactly_its_violations_until_its_day() {
+fn baseline_covers_only_listed_violations_until_expiry() {
     for (then, now, today, expected) in [
         ("ba", "ba", "2030-01-31", ""),
         ("ba", "ba", "2030-02-01", "expired b -> a"),
@@ -61,12 +64,12 @@ fn baseline_excuses_exactly_its_violations_until_its_day() {
     ] {
         assert_eq!(check(&with_baseline(then, "2030-01-31"), &program(now), today, None), expected);
     }
-    let silent = with_baseline("ba", "2030-01-31").replace("older than the rule", " ");
+    let silent = with_baseline("ba", "2030-01-31").replace("predates the rule", " ");
     assert_eq!(check(&silent, &program("ba"), "2030-01-01", None), "reason b -> a");
 }
 
 #[test]
-fn baseline_may_only_shrink() {
+fn baseline_cannot_grow() {
     for (then, now, until, expected) in [
         ("ab ac ad", "ab ac", "2030-01-30", ""),
         ("ab ac", "ab ac ad", "2030-01-31", "grown a"),
@@ -79,15 +82,15 @@ fn baseline_may_only_shrink() {
 }
 
 #[test]
-fn wrong_rules_are_refused_with_the_reason() {
+fn invalid_rules_are_rejected() {
     for (rules, expected) in [
-        ("internal = ['x']", "there is no module `x`; the modules are: a, b, c, d"),
-        (&RULES.replace("['a']", "['b']"), "module `b` is in the layers `top` and `base`"),
+        ("internal = ['x']", "module `x` not found (available modules: a, b, c, d)"),
+        (&RULES.replace("['a']", "['b']"), "module `b` is listed in both layer `top` and layer `base`"),
         ("layers = []", "unknown field `layers`"),
         ("[[exception]]\nrule = 'layer'\nat = 'a'\nreason = 'r'", "missing field `until`"),
-        ("[[exception]]\nrule = 'layer'\nat = 'a'\nreason = 'r'\nuntil = 'soon'", "`soon` is no day"),
+        ("[[exception]]\nrule = 'layer'\nat = 'a'\nreason = 'r'\nuntil = 'soon'", "invalid date `soon`"),
     ] {
-        let error = Rules::parse(rules).and_then(|rules| rules.violations(&program(""))).unwrap_err();
+        let error = ArchitectureRules::parse(rules).and_then(|rules| rules.violations(&program(""))).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }

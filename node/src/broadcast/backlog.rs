@@ -1,4 +1,4 @@
-//! Holds what has yet to go to another node, within a bound of bytes.
+//! A size-bounded queue of items waiting to be sent to a peer.
 
 use std::collections::VecDeque;
 
@@ -7,21 +7,24 @@ use prost::Message;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// The most bytes that may wait. A million short keys fit.
+/// Maximum total size of queued items in bytes. This is large enough to hold a million short keys.
 const MAX_BYTES: usize = 128 << 20;
-/// The size at which a batch takes no further item.
+/// Size in bytes at which a batch is considered full.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// A queue with one reader. An item too many closes it, and so ends its stream: that is a gap like any other break.
+/// A single-consumer queue that closes on overflow.
+///
+/// Closing the queue terminates the stream that it feeds, so subscribers see a gap just as they would after a
+/// disconnect.
 #[derive(Debug, Default)]
-pub(super) struct Backlog<T> {
-    waiting: Mutex<Waiting<T>>,
+pub(super) struct OutboundQueue<T> {
+    waiting: Mutex<OutboundQueueState<T>>,
     added: Notify,
     pub(super) closed: CancellationToken,
 }
 
 #[derive(Debug, Default)]
-struct Waiting<T> {
+struct OutboundQueueState<T> {
     items: VecDeque<T>,
     bytes: usize,
 }
@@ -30,14 +33,18 @@ fn size<T: Message>(item: &T) -> usize {
     size_of::<T>() + item.encoded_len()
 }
 
-impl<T: Message> Backlog<T> {
+impl<T: Message> OutboundQueue<T> {
     pub(super) fn new(closed: CancellationToken) -> Self {
-        Self { waiting: Mutex::new(Waiting { items: VecDeque::new(), bytes: 0 }), added: Notify::new(), closed }
+        Self {
+            waiting: Mutex::new(OutboundQueueState { items: VecDeque::new(), bytes: 0 }),
+            added: Notify::new(),
+            closed,
+        }
     }
 
     pub(super) fn push(&self, item: T) {
         let mut waiting = self.waiting.lock();
-        // A queue that is over its bound stays so, since nothing is read from it any more.
+        // The byte count is not reset on overflow, so all later pushes are discarded as well.
         waiting.bytes = waiting.bytes.saturating_add(size(&item));
         if waiting.bytes > MAX_BYTES {
             waiting.items = VecDeque::new();
@@ -47,10 +54,13 @@ impl<T: Message> Backlog<T> {
         self.added.notify_one();
     }
 
-    /// Waits for the next items. Returns `None` once the queue is closed. Cancel safe.
+    /// Waits for the next batch of items, or returns `None` if the queue is closed.
+    ///
+    /// This method is cancel safe.
     pub(super) async fn next(&self) -> Option<Vec<T>> {
         loop {
             let batch = self.take();
+            // Check after taking the batch, so that nothing is sent once the queue has been closed.
             if self.closed.is_cancelled() {
                 return None;
             }
@@ -83,8 +93,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn queue_that_overflows_gives_nothing_more() {
-        let backlog = Backlog::new(CancellationToken::new());
+    async fn overflow_closes_queue() {
+        let backlog = OutboundQueue::new(CancellationToken::new());
         let large = Bytes::from(vec![0; 1 << 20]);
         backlog.push(large.clone());
         assert_eq!(backlog.next().await.unwrap().len(), 1);

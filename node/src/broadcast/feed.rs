@@ -1,4 +1,4 @@
-//! Sends another node the messages of the keys that it follows.
+//! The publishing side of a broadcast stream, which forwards messages to a peer based on its subscriptions.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,23 +15,23 @@ use outpost_proto::{
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{backlog::Backlog, hub::Hub, topic::Feed};
+use super::{backlog::OutboundQueue, hub::BroadcastHub, topic::Feed};
 
-pub(crate) fn server(hub: Arc<Hub>) -> TopicsServer<impl Topics> {
-    TopicsServer::new(Feeds(hub))
+pub(crate) fn server(hub: Arc<BroadcastHub>) -> TopicsServer<impl Topics> {
+    TopicsServer::new(FeedService(hub))
 }
 
-struct Feeds(Arc<Hub>);
+struct FeedService(Arc<BroadcastHub>);
 
 #[tonic::async_trait]
-impl Topics for Feeds {
+impl Topics for FeedService {
     type FollowStream = BoxStream<'static, Result<FollowResponse, Status>>;
 
     async fn follow(&self, request: Request<Streaming<FollowRequest>>) -> Result<Response<Self::FollowStream>, Status> {
         if self.0.closed.is_cancelled() {
-            return Err(Status::unavailable("the node stops"));
+            return Err(Status::unavailable("node is shutting down"));
         }
-        let feed = Arc::new(Backlog::new(self.0.closed.child_token()));
+        let feed = Arc::new(OutboundQueue::new(self.0.closed.child_token()));
         let open = OpenFeed {
             hub: Arc::clone(&self.0),
             requests: request.into_inner(),
@@ -44,9 +44,9 @@ impl Topics for Feeds {
     }
 }
 
-/// The stream to one node. Dropping it ends that node's interests.
+/// An open stream to a peer. Dropping it removes all of the peer's subscriptions.
 struct OpenFeed {
-    hub: Arc<Hub>,
+    hub: Arc<BroadcastHub>,
     requests: Streaming<FollowRequest>,
     invalidations: watch::Receiver<()>,
     feed: Feed,
@@ -60,6 +60,7 @@ impl OpenFeed {
                 items = self.feed.next() => return Some(FollowResponse { items: items? }),
                 Ok(()) = self.invalidations.changed() => self.feed.push(FeedItem { item: Some(Item::GapInAllKeys(true)) }),
                 request = self.requests.message() => {
+                    // If the peer disconnects or sends a step that we don't recognize, end the stream.
                     for interest in request.ok()??.interests {
                         self.apply(interest.step?);
                     }
@@ -81,6 +82,7 @@ impl OpenFeed {
                     self.hub.topic(&topic).remove_feed(&key, &self.feed);
                 }
             }
+            // The acknowledgement goes through the same queue as messages, so it arrives after all earlier ones.
             Step::Sync(number) => self.feed.push(FeedItem { item: Some(Item::Synced(number)) }),
         }
     }

@@ -1,4 +1,4 @@
-//! Gets the messages of another node for the subscribers of this one.
+//! The subscribing side of a broadcast stream, which receives messages from a peer for local subscribers.
 
 use std::sync::Arc;
 
@@ -10,32 +10,37 @@ use outpost_proto::{
 };
 use tonic::Status;
 
-use super::{hub::Hub, source::Source};
+use super::{hub::BroadcastHub, source::FollowedPeer};
 use crate::{
-    context::{arrival::Arrival, message::prepared},
+    context::{arrival::ForwardedContext, message::prepared},
     link::Link,
 };
 
-/// Follows a node until the stream ends. Subscribers get a gap when it begins to work, and when it ends.
+/// Receives broadcasts from a peer until the stream closes.
+///
+/// Local subscribers are notified of a gap once the stream is established, and again when it closes.
 ///
 /// # Cancel safety
-/// Dropping the future ends the stream, with its gap.
-pub(crate) async fn follow(hub: &Hub, link: Arc<Link>) -> Result<(), Status> {
-    let source = Arc::new(Source::default());
+/// Dropping the future closes the stream and notifies subscribers of the gap.
+pub(crate) async fn follow(hub: &BroadcastHub, link: Arc<Link>) -> Result<(), Status> {
+    let source = Arc::new(FollowedPeer::default());
     let requests = stream::unfold(Arc::clone(&source), |source| async move {
         Some((FollowRequest { interests: source.interests.next().await? }, source))
     });
     let transport = tower::service_fn(move |request| {
         let link = Arc::clone(&link);
         async move {
-            link.send(&ModuleName::node(), prepared(request), Arrival::default(), false).await.map_err(Status::from)
+            link.send(&ModuleName::node(), prepared(request), ForwardedContext::default(), false)
+                .await
+                .map_err(Status::from)
         }
         .boxed()
     });
     let mut responses = TopicsClient::new(transport).follow(requests).await?.into_inner();
     hub.add_source(&source);
-    let _following = Following { hub, source: &source };
-    let mut first = Some(source.ask());
+    let _following = FollowGuard { hub, source: &source };
+    // This sync is queued behind the keys that `add_source` just sent, so its acknowledgement covers all of them.
+    let mut first = Some(source.request_sync());
     while let Some(response) = source.interests.closed.run_until_cancelled(responses.message()).await {
         let Some(response) = response? else { break };
         for item in response.items.into_iter().filter_map(|item| item.item) {
@@ -46,29 +51,30 @@ pub(crate) async fn follow(hub: &Hub, link: Arc<Link>) -> Result<(), Status> {
                     hub.enforce_limit();
                 }
                 Item::Gap(TopicKey { topic, key }) => hub.topic(&topic).receive(&Key::new(&key), None, None),
-                Item::GapInAllKeys(_) => hub.tell_gap(),
+                Item::GapInAllKeys(_) => hub.notify_gap(),
                 Item::Synced(number) => {
-                    // Only now does that node know all keys. What it has sent before is lost.
+                    // The peer has only now registered all of our keys, so we may have missed anything it published
+                    // earlier.
                     if first.is_some_and(|first| number >= first) {
                         first = None;
-                        hub.tell_gap();
+                        hub.notify_gap();
                     }
                     source.confirm(number);
                 }
             }
         }
-        // The subscribers must get their turn, or a fast sender would fill each inbox.
+        // Let subscribers run between batches. Otherwise, a fast publisher could overflow every inbox.
         tokio::task::yield_now().await;
     }
     Ok(())
 }
 
-struct Following<'a> {
-    hub: &'a Hub,
-    source: &'a Arc<Source>,
+struct FollowGuard<'a> {
+    hub: &'a BroadcastHub,
+    source: &'a Arc<FollowedPeer>,
 }
 
-impl Drop for Following<'_> {
+impl Drop for FollowGuard<'_> {
     fn drop(&mut self) {
         self.hub.remove_source(self.source);
     }

@@ -1,4 +1,4 @@
-//! Holds the topics of a node, and the nodes that it follows.
+//! The per-node registry of broadcast topics and publishing peers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,126 +11,143 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    inbox::{Inbox, Keep},
+    inbox::{Retention, SubscriberInbox},
     shared_read::{ReadPacer, ReadRole},
-    source::Source,
-    topic::Topic,
-    unread::{AnyMessage, MAX_UNREAD_BYTES, Unread},
+    source::FollowedPeer,
+    topic::BroadcastTopic,
+    unread::{ErasedMessage, MAX_UNREAD_BYTES, UnreadTracker},
 };
 
-/// The longest wait for another node's `synced`. Then its stream is given up.
-const SYNC_LIMIT: Duration = Duration::from_secs(2);
-/// The least time between two announcements of changes without a message. An import makes many such changes in a row.
+/// How long to wait for a peer to acknowledge a sync before closing its stream.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum interval between invalidation announcements. This coalesces the bursts of changes caused by an import.
 const INVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The live topics of a node. A topic's lock comes before that of `sources`.
+/// The broadcast topics on this node.
+///
+/// Lock order: a topic's lock must be acquired before `sources`.
 #[derive(Debug, Default)]
-pub(crate) struct Hub {
-    topics: Mutex<BTreeMap<String, Arc<Topic>>>,
-    sources: Mutex<Vec<Arc<Source>>>,
-    pub(crate) unread: Arc<Unread>,
-    /// Held while slow subscribers are evicted.
+pub(crate) struct BroadcastHub {
+    topics: Mutex<BTreeMap<String, Arc<BroadcastTopic>>>,
+    sources: Mutex<Vec<Arc<FollowedPeer>>>,
+    pub(crate) unread: Arc<UnreadTracker>,
+    /// Held while evicting slow subscribers, so that only one eviction pass runs at a time.
     evicting: Mutex<()>,
     read_pacer: ReadPacer,
     invalidated: Notify,
-    /// Changes whenever each node that follows this one must get a gap for all keys.
+    /// Signals every outgoing feed to notify its peer that messages may have been missed for all keys.
     pub(super) invalidations: watch::Sender<()>,
-    /// Cancelled once a module here takes a topic. Until then, the node follows nobody.
+    /// Cancelled when a local module first opens a topic. The node does not subscribe to any peers before then.
     pub(crate) used: CancellationToken,
-    /// Cancelled when the node stops. That ends its feeds.
+    /// Cancelled on shutdown, which closes all outgoing feeds.
     pub(crate) closed: CancellationToken,
 }
 
-/// A subscription. Dropping it ends it.
+/// A subscription to one key of a topic. Dropping it unsubscribes.
 #[derive(Debug)]
-pub(crate) struct Subscriber {
-    hub: Arc<Hub>,
-    topic: Arc<Topic>,
+pub(crate) struct TopicSubscriber {
+    hub: Arc<BroadcastHub>,
+    topic: Arc<BroadcastTopic>,
     key: Key,
     number: usize,
-    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) inbox: Arc<SubscriberInbox>,
 }
 
-impl Hub {
-    /// Returns a topic for a module of this node.
-    pub(crate) fn open<M: prost::Name + Default + 'static>(&self) -> Arc<Topic> {
+impl BroadcastHub {
+    /// Opens the topic for message type `M` on behalf of a local module.
+    pub(crate) fn open<M: prost::Name + Default + 'static>(&self) -> Arc<BroadcastTopic> {
         let topic = self.topic(&M::full_name());
-        topic.decode.get_or_init(|| |encoded| Some(Arc::new(M::decode(encoded).ok()?) as AnyMessage));
+        topic.decode.get_or_init(|| |encoded| Some(Arc::new(M::decode(encoded).ok()?) as ErasedMessage));
         self.used.cancel();
         topic
     }
 
-    pub(super) fn topic(&self, name: &str) -> Arc<Topic> {
+    pub(super) fn topic(&self, name: &str) -> Arc<BroadcastTopic> {
         let mut topics = self.topics.lock();
         match topics.get(name) {
             Some(topic) => Arc::clone(topic),
-            None => {
-                Arc::clone(topics.entry(name.to_owned()).or_insert_with(|| Arc::new(Topic::new(name, &self.unread))))
-            }
+            None => Arc::clone(
+                topics.entry(name.to_owned()).or_insert_with(|| Arc::new(BroadcastTopic::new(name, &self.unread))),
+            ),
         }
     }
 
-    pub(crate) fn topics(&self) -> Vec<Arc<Topic>> {
+    pub(crate) fn topics(&self) -> Vec<Arc<BroadcastTopic>> {
         self.topics.lock().values().cloned().collect()
     }
 
-    /// Adds a subscriber. Other nodes know of it after the next [`Hub::sync`].
-    pub(crate) fn subscribe(self: &Arc<Self>, topic: &Arc<Topic>, key: Key, keep: Keep) -> Subscriber {
-        let inbox = Arc::new(Inbox::new(keep));
-        let number = topic.add_inbox(&key, Arc::clone(&inbox), |key| self.tell(&Step::Add(key)));
-        Subscriber { hub: Arc::clone(self), topic: Arc::clone(topic), key, number, inbox }
+    /// Subscribes to a key. Call [`BroadcastHub::sync`] to wait until peers have registered the subscription.
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        topic: &Arc<BroadcastTopic>,
+        key: Key,
+        retention: Retention,
+    ) -> TopicSubscriber {
+        let inbox = Arc::new(SubscriberInbox::new(retention));
+        let number = topic.add_inbox(&key, Arc::clone(&inbox), |key| self.send_interest(&Step::Add(key)));
+        TopicSubscriber { hub: Arc::clone(self), topic: Arc::clone(topic), key, number, inbox }
     }
 
-    fn tell(&self, step: &Step) {
+    fn send_interest(&self, step: &Step) {
         for source in self.sources.lock().iter() {
-            source.tell(step.clone());
+            source.send_interest(step.clone());
         }
     }
 
-    /// Waits until each node knows all subscribers of this one, and its earlier messages have come. A node that is not
-    /// followed now, or that takes too long, causes a gap instead. Cancel safe.
+    /// Waits until every peer has registered this node's subscriptions and all messages that the peer sent before then
+    /// have arrived.
+    ///
+    /// If a peer is disconnected or too slow to respond, subscribers are notified of a gap instead. This method is
+    /// cancel safe.
     pub(crate) async fn sync(&self) {
-        let asked: Vec<_> = self.sources.lock().iter().map(|source| (Arc::clone(source), source.ask())).collect();
-        let deadline = Instant::now() + SYNC_LIMIT;
-        for (source, number) in asked {
+        // Request all syncs before waiting for any, so that the round trips overlap and share one deadline.
+        let pending: Vec<_> =
+            self.sources.lock().iter().map(|source| (Arc::clone(source), source.request_sync())).collect();
+        let deadline = Instant::now() + SYNC_TIMEOUT;
+        for (source, number) in pending {
             let mut synced = source.synced.subscribe();
             if timeout_at(deadline, synced.wait_for(|synced| *synced >= number)).await.is_err() {
+                // Closing the stream notifies subscribers of a gap, which covers anything that they missed.
                 source.interests.closed.cancel();
             }
         }
     }
 
-    /// Tells each subscriber on this node of a gap.
-    pub(crate) fn tell_gap(&self) {
+    /// Notifies all local subscribers of a gap.
+    pub(crate) fn notify_gap(&self) {
         for topic in self.topics() {
-            topic.tell_gap();
+            topic.notify_gap();
         }
     }
 
-    /// Reports that state on this node has changed without a message. Soon every subscriber in the cluster gets a gap, since
-    /// only the application knows which keys of which topics show that state.
+    /// Signals that state on this node changed without a corresponding broadcast.
+    ///
+    /// Only the application knows which topics and keys depend on that state, so every subscriber in the cluster will
+    /// be notified of a gap.
     pub(crate) fn invalidate(&self) {
         self.invalidated.notify_one();
     }
 
-    /// Sends the gaps of [`Hub::invalidate`]. Never returns.
+    /// Runs the task that sends the gap notifications requested by [`BroadcastHub::invalidate`]. Never returns.
     pub(crate) async fn announce_invalidations(&self) {
         loop {
             self.invalidated.notified().await;
             self.invalidations.send_replace(());
-            self.tell_gap();
+            self.notify_gap();
             sleep(INVALIDATION_INTERVAL).await;
         }
     }
 
-    /// Keeps the unread messages within their limit: the subscribers that are furthest behind get a gap instead. The caller
-    /// must hold no topic's lock.
+    /// Enforces the memory limit for unread messages by discarding the backlogs of the slowest subscribers and
+    /// notifying them of a gap.
+    ///
+    /// The caller must not hold any topic lock.
     pub(crate) fn enforce_limit(&self) {
         if self.unread.bytes() <= MAX_UNREAD_BYTES {
             return;
         }
         let _evicting = self.evicting.lock();
-        // Another sender may have made room meanwhile.
+        // Another sender may have freed memory while we were waiting for the lock.
         if self.unread.bytes() <= MAX_UNREAD_BYTES {
             return;
         }
@@ -143,9 +160,10 @@ impl Hub {
                 }
             }
         }
+        // The subscribers with the oldest unread messages are the furthest behind, so evict them first.
         behind.sort_by_key(|(position, ..)| *position);
         for (_, topic, inbox) in behind {
-            // Freeing a quarter keeps this scan rare.
+            // Evict down to 75% of the limit, so that this scan doesn't have to run often.
             if self.unread.bytes() <= MAX_UNREAD_BYTES / 4 * 3 {
                 return;
             }
@@ -153,35 +171,37 @@ impl Hub {
         }
     }
 
-    /// Tells a node all keys that have subscribers here, and each change from now on.
-    pub(super) fn add_source(&self, source: &Arc<Source>) {
+    /// Registers a peer and sends it all current subscriptions. Later changes are sent as they happen.
+    pub(super) fn add_source(&self, source: &Arc<FollowedPeer>) {
+        // Register first so that no concurrent subscription is missed. The peer ignores duplicates.
         self.sources.lock().push(Arc::clone(source));
         for topic in self.topics() {
-            topic.each_subscribed(|key| source.tell(Step::Add(key)));
+            topic.for_each_subscribed_key(|key| source.send_interest(Step::Add(key)));
         }
     }
 
-    pub(super) fn remove_source(&self, source: &Arc<Source>) {
+    pub(super) fn remove_source(&self, source: &Arc<FollowedPeer>) {
         self.sources.lock().retain(|other| !Arc::ptr_eq(other, source));
         source.interests.closed.cancel();
-        self.tell_gap();
+        self.notify_gap();
+        // Release any tasks waiting in `sync`. This comes last so that they find the gap in their inbox.
         source.synced.send_replace(u64::MAX);
     }
 }
 
-impl Subscriber {
-    pub(super) fn hub(&self) -> &Hub {
+impl TopicSubscriber {
+    pub(super) fn hub(&self) -> &BroadcastHub {
         &self.hub
     }
 
-    /// Joins the shared read of this subscriber's key.
+    /// Joins the in-progress state read for this subscriber's key, or starts a new one.
     pub(super) fn join_read(&self) -> ReadRole {
         self.topic.join_read(&self.key, &self.hub.read_pacer)
     }
 }
 
-impl Drop for Subscriber {
+impl Drop for TopicSubscriber {
     fn drop(&mut self) {
-        self.topic.remove_inbox(&self.key, self.number, |key| self.hub.tell(&Step::Remove(key)));
+        self.topic.remove_inbox(&self.key, self.number, |key| self.hub.send_interest(&Step::Remove(key)));
     }
 }

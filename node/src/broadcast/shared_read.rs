@@ -1,4 +1,4 @@
-//! Lets the watchers of a key share one read of its state, and paces these reads for the whole node.
+//! Coalesces state reads from watchers of the same key, and applies a node-wide rate limit to those reads.
 
 use std::{
     sync::{Arc, Weak},
@@ -8,63 +8,68 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
-use super::unread::AnyMessage;
+use super::unread::ErasedMessage;
 
-/// The delay between a gap and its read. Gaps come in bursts, and one read covers all that come before it.
-const SETTLE: Duration = Duration::from_millis(50);
-/// The least time between the reads of two keys, so a node starts at most 2,000 per second.
+/// How long to wait after a gap before rereading the state. Gaps tend to arrive in bursts, so waiting lets one read
+/// cover several of them.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
+/// Minimum interval between reads, which limits a node to 2,000 reads per second.
 const READ_INTERVAL: Duration = Duration::from_micros(500);
-/// The time that watchers wait for a read before one of them starts another. A watcher runs only while its consumer polls it,
-/// so a reader with a slow client may never finish.
+/// How long watchers wait for a shared read before starting a new one.
+///
+/// A watcher only makes progress while it is being polled, so a read on behalf of a slow client might never complete.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The state of a key. It includes every change whose message was delivered at or before `position`.
+/// The state of a key, including every change that was broadcast at or before `position`.
 #[derive(Debug, Clone)]
-pub(super) struct Snapshot {
-    pub(super) state: AnyMessage,
+pub(super) struct KeySnapshot {
+    pub(super) state: ErasedMessage,
     pub(super) position: u64,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Outcome {
+pub(super) enum ReadOutcome {
     Pending,
-    Read(Snapshot),
+    Read(KeySnapshot),
     Failed,
 }
 
-/// A watcher's part in a shared read.
+/// The role of a watcher in a shared read.
 #[derive(Debug)]
 pub(super) enum ReadRole {
-    /// It reads at `start`, and reports the outcome.
-    Reader { start: Instant, outcome: Arc<watch::Sender<Outcome>> },
-    /// It waits for the outcome until `deadline`.
-    Follower { deadline: Instant, outcome: watch::Receiver<Outcome> },
+    /// The watcher performs the read at `start` and publishes the result.
+    Reader { start: Instant, outcome: Arc<watch::Sender<ReadOutcome>> },
+    /// The watcher waits until `deadline` for another watcher's result.
+    Follower { deadline: Instant, outcome: watch::Receiver<ReadOutcome> },
 }
 
-/// The latest shared read of one key. It holds no state once the reader and its followers are done.
+/// The most recent shared read for a key.
+///
+/// This only holds a weak reference, so the result is freed once all participants are done with it.
 #[derive(Debug, Default)]
-pub(super) struct SharedRead(Option<(Weak<watch::Sender<Outcome>>, Instant)>);
+pub(super) struct SharedRead(Option<(Weak<watch::Sender<ReadOutcome>>, Instant)>);
 
 impl SharedRead {
-    /// Follows the read that is in progress, or starts one.
+    /// Joins the read in progress, or starts a new one if there is none.
     pub(super) fn join(&mut self, pacer: &ReadPacer) -> ReadRole {
         if let Some((reader, deadline)) = &self.0
             && Instant::now() < *deadline
             && let Some(reader) = reader.upgrade()
         {
             let outcome = reader.subscribe();
-            if matches!(*outcome.borrow(), Outcome::Pending) {
+            // Only join a read that is still pending. A finished one may predate this watcher's gap.
+            if matches!(*outcome.borrow(), ReadOutcome::Pending) {
                 return ReadRole::Follower { deadline: *deadline, outcome };
             }
         }
         let start = pacer.next_start();
-        let outcome = Arc::new(watch::Sender::new(Outcome::Pending));
+        let outcome = Arc::new(watch::Sender::new(ReadOutcome::Pending));
         self.0 = Some((Arc::downgrade(&outcome), start + READ_TIMEOUT));
         ReadRole::Reader { start, outcome }
     }
 }
 
-/// The schedule of a node's shared reads.
+/// Assigns start times to shared reads so that they are spread out over time.
 #[derive(Debug, Default)]
 pub(super) struct ReadPacer {
     last_start: Mutex<Option<Instant>>,
@@ -73,7 +78,7 @@ pub(super) struct ReadPacer {
 impl ReadPacer {
     fn next_start(&self) -> Instant {
         let mut last_start = self.last_start.lock();
-        let earliest = Instant::now() + SETTLE;
+        let earliest = Instant::now() + DEBOUNCE_DELAY;
         let start = last_start.map_or(earliest, |last| earliest.max(last + READ_INTERVAL));
         *last_start = Some(start);
         start
@@ -87,10 +92,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_of_different_keys_are_spread_out() {
         let pacer = ReadPacer::default();
-        let first = Instant::now() + SETTLE;
+        let first = Instant::now() + DEBOUNCE_DELAY;
         for key in 0..1000 {
             let ReadRole::Reader { start, .. } = SharedRead::default().join(&pacer) else {
-                panic!("nobody else reads")
+                panic!("the first watcher should be the reader")
             };
             assert_eq!(start, first + READ_INTERVAL * key);
         }

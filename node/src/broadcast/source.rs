@@ -1,51 +1,53 @@
-//! Tracks another node while this one follows it: the interests to send it, and the syncs that it has confirmed.
+//! Per-peer state for an incoming broadcast stream: pending subscription changes and sync progress.
 
 use outpost_proto::cluster::v1::{Interest, interest::Step};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::backlog::Backlog;
+use super::backlog::OutboundQueue;
 
 #[derive(Debug, Default)]
-pub(super) struct Source {
-    pub(super) interests: Backlog<Interest>,
-    syncs: Mutex<Syncs>,
-    /// The number of the last sync that the node has confirmed.
+pub(super) struct FollowedPeer {
+    pub(super) interests: OutboundQueue<Interest>,
+    syncs: Mutex<SyncCounters>,
+    /// Sequence number of the last sync that the peer acknowledged.
     pub(super) synced: watch::Sender<u64>,
 }
 
-/// The numbers of a source's syncs. At most one is in flight, and all who ask meanwhile share the next.
+/// Sequence numbers that track the sync requests sent to a peer.
+///
+/// At most one sync is in flight at a time. All requests made in the meantime share the next one.
 #[derive(Debug, Default)]
-struct Syncs {
+struct SyncCounters {
     sent: u64,
-    wanted: u64,
+    requested: u64,
 }
 
-impl Source {
-    pub(super) fn tell(&self, step: Step) {
+impl FollowedPeer {
+    pub(super) fn send_interest(&self, step: Step) {
         self.interests.push(Interest { step: Some(step) });
     }
 
-    /// Asks for a sync that is sent after all interests so far, and returns its number.
-    pub(super) fn ask(&self) -> u64 {
+    /// Requests a sync that is ordered after all subscription changes so far, and returns its sequence number.
+    pub(super) fn request_sync(&self) -> u64 {
         let mut syncs = self.syncs.lock();
-        syncs.wanted = syncs.sent + 1;
-        self.send_wanted(&mut syncs);
-        syncs.wanted
+        syncs.requested = syncs.sent + 1;
+        self.send_pending_sync(&mut syncs);
+        syncs.requested
     }
 
-    /// Records the node's confirmation of a sync.
+    /// Records a sync acknowledgement from the peer and sends the next sync if one is pending.
     pub(super) fn confirm(&self, number: u64) {
         let mut syncs = self.syncs.lock();
         self.synced.send_replace(number);
-        self.send_wanted(&mut syncs);
+        self.send_pending_sync(&mut syncs);
     }
 
-    fn send_wanted(&self, syncs: &mut Syncs) {
+    fn send_pending_sync(&self, syncs: &mut SyncCounters) {
         let is_in_flight = *self.synced.borrow() < syncs.sent;
-        if syncs.wanted > syncs.sent && !is_in_flight {
-            syncs.sent = syncs.wanted;
-            self.tell(Step::Sync(syncs.sent));
+        if syncs.requested > syncs.sent && !is_in_flight {
+            syncs.sent = syncs.requested;
+            self.send_interest(Step::Sync(syncs.sent));
         }
     }
 }
@@ -54,17 +56,17 @@ impl Source {
 mod tests {
     use super::*;
 
-    async fn sent(source: &Source) -> Vec<Step> {
+    async fn sent(source: &FollowedPeer) -> Vec<Step> {
         source.interests.next().await.unwrap().into_iter().filter_map(|interest| interest.step).collect()
     }
 
     #[tokio::test]
-    async fn concurrent_syncs_are_merged_and_never_share_one_that_was_already_sent() {
-        let source = Source::default();
-        assert_eq!([source.ask(), source.ask(), source.ask()], [1, 2, 2]);
+    async fn concurrent_syncs_coalesce_into_next_request() {
+        let source = FollowedPeer::default();
+        assert_eq!([source.request_sync(), source.request_sync(), source.request_sync()], [1, 2, 2]);
         assert_eq!(sent(&source).await, [Step::Sync(1)]);
         source.confirm(1);
-        assert_eq!(source.ask(), 3);
+        assert_eq!(source.request_sync(), 3);
         assert_eq!(sent(&source).await, [Step::Sync(2)]);
     }
 }

@@ -1,4 +1,4 @@
-//! Knows who listens to each key of one topic, and hands messages to them.
+//! Tracks the subscribers for each key of a topic and fans messages out to them.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -17,51 +17,53 @@ use parking_lot::Mutex;
 use slab::Slab;
 
 use super::{
-    backlog::Backlog,
-    inbox::{Delivery, Gap, Inbox},
+    backlog::OutboundQueue,
+    inbox::{Gap, InboxEntry, SubscriberInbox},
     shared_read::{ReadPacer, ReadRole, SharedRead},
-    unread::{AnyMessage, Unread},
+    unread::{ErasedMessage, UnreadTracker},
 };
 
-/// The way to another node that follows this one.
-pub(super) type Feed = Arc<Backlog<FeedItem>>;
+/// The outgoing queue for a peer that subscribes to this node's broadcasts.
+pub(super) type Feed = Arc<OutboundQueue<FeedItem>>;
 
 #[derive(Debug)]
-pub(crate) struct Topic {
+pub(crate) struct BroadcastTopic {
     pub(crate) name: String,
-    /// Reads a message from another node. Set once a module here takes the topic.
-    pub(super) decode: OnceLock<fn(Bytes) -> Option<AnyMessage>>,
-    keys: Mutex<HashMap<Key, Listeners>>,
-    unread: Arc<Unread>,
+    /// Decoder for messages received from peers. Set when a local module first opens the topic.
+    pub(super) decode: OnceLock<fn(Bytes) -> Option<ErasedMessage>>,
+    keys: Mutex<HashMap<Key, KeyListeners>>,
+    unread: Arc<UnreadTracker>,
     pub(crate) stats: TopicStats,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct TopicStats {
     pub(crate) sent: AtomicU64,
-    /// The copies that have gone to other nodes.
+    /// Number of message copies forwarded to peers.
     pub(crate) forwarded: AtomicU64,
     pub(crate) gaps: AtomicU64,
     pub(crate) subscribers: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Listeners {
-    inboxes: Slab<Arc<Inbox>>,
+struct KeyListeners {
+    inboxes: Slab<Arc<SubscriberInbox>>,
     feeds: Vec<Feed>,
-    /// The sender of the last message that the inboxes have got.
+    /// Sender of the most recently delivered message.
     last: Option<TopicSender>,
     read: SharedRead,
 }
 
-/// Returns whether `sender` is a former owner of what `last` has now. Their messages come by different streams.
+/// Returns `true` if `sender` is a previous owner of keys that now belong to `last`.
+///
+/// The two owners publish over different streams, so their messages can arrive out of order.
 fn is_replaced(sender: &TopicSender, last: &TopicSender) -> bool {
     let overlaps = sender.first <= last.last && last.first <= sender.last;
     sender.module == last.module && overlaps && sender.epoch < last.epoch
 }
 
-impl Topic {
-    pub(super) fn new(name: &str, unread: &Arc<Unread>) -> Self {
+impl BroadcastTopic {
+    pub(super) fn new(name: &str, unread: &Arc<UnreadTracker>) -> Self {
         Self {
             name: name.to_owned(),
             decode: OnceLock::new(),
@@ -75,7 +77,7 @@ impl Topic {
         TopicKey { topic: self.name.clone(), key: key.as_bytes().to_vec() }
     }
 
-    /// Sends a message of this node. It is encoded once, and only if another node listens.
+    /// Publishes a message from this node. The message is encoded at most once, and only if a peer is subscribed.
     pub(crate) fn send<M: prost::Message + 'static>(&self, key: &Key, message: M, sender: Option<TopicSender>) {
         self.stats.sent.fetch_add(1, Relaxed);
         let mut keys = self.keys.lock();
@@ -89,7 +91,7 @@ impl Topic {
         self.deliver(listeners, Ok(Arc::new(message)), bytes, sender);
     }
 
-    /// Tells the subscribers of a key, on all nodes, that they miss a message of this node.
+    /// Notifies the key's subscribers on all nodes that they missed a message from this node.
     pub(crate) fn send_gap(&self, key: &Key) {
         if let Some(listeners) = self.keys.lock().get_mut(key) {
             listeners.forward(&Item::Gap(self.address(key)));
@@ -97,17 +99,18 @@ impl Topic {
         }
     }
 
-    /// Hands on what another node has sent. A message that does not decode is a gap too.
+    /// Delivers a message or gap received from a peer. Messages that fail to decode are delivered as gaps.
     pub(super) fn receive(&self, key: &Key, encoded: Option<Bytes>, sender: Option<TopicSender>) {
         let bytes = encoded.as_ref().map_or(0, Bytes::len);
+        // Decode before taking the lock, which is shared by all keys of the topic.
         let message = encoded.zip(self.decode.get()).and_then(|(encoded, decode)| decode(encoded));
         if let Some(listeners) = self.keys.lock().get_mut(key) {
             self.deliver(listeners, message.ok_or(Gap), bytes, sender);
         }
     }
 
-    /// Tells each subscriber on this node of a gap.
-    pub(super) fn tell_gap(&self) {
+    /// Notifies all local subscribers of a gap.
+    pub(super) fn notify_gap(&self) {
         for listeners in self.keys.lock().values_mut() {
             self.deliver(listeners, Err(Gap), 0, None);
         }
@@ -115,11 +118,12 @@ impl Topic {
 
     fn deliver(
         &self,
-        listeners: &mut Listeners,
-        item: Result<AnyMessage, Gap>,
+        listeners: &mut KeyListeners,
+        item: Result<ErasedMessage, Gap>,
         bytes: usize,
         sender: Option<TopicSender>,
     ) {
+        // A late message from a previous owner could be stale, so report a gap instead of delivering it (INV-19).
         let is_late = sender.zip(listeners.last).is_some_and(|(sender, last)| is_replaced(&sender, &last));
         let item = if is_late { Err(Gap) } else { item };
         if item.is_ok() {
@@ -129,7 +133,7 @@ impl Topic {
             return;
         }
         let item = item.map(|message| self.unread.track(message, bytes));
-        let delivery = Delivery { position: self.unread.advance(), item };
+        let delivery = InboxEntry { position: self.unread.advance(), item };
         let mut gaps = 0;
         for (_, inbox) in &listeners.inboxes {
             let is_new_gap = inbox.push(delivery.clone());
@@ -142,8 +146,11 @@ impl Topic {
         }
     }
 
-    /// Adds a subscriber, and returns its number. `first` runs if the key has had none, in order with other such changes.
-    pub(super) fn add_inbox(&self, key: &Key, inbox: Arc<Inbox>, first: impl FnOnce(TopicKey)) -> usize {
+    /// Adds a subscriber and returns its slab index.
+    ///
+    /// If this is the key's first subscriber, `first` is called while holding the lock, so that subscription changes
+    /// are observed in order.
+    pub(super) fn add_inbox(&self, key: &Key, inbox: Arc<SubscriberInbox>, first: impl FnOnce(TopicKey)) -> usize {
         self.stats.subscribers.fetch_add(1, Relaxed);
         let mut keys = self.keys.lock();
         let listeners = keys.entry(key.clone()).or_default();
@@ -153,7 +160,7 @@ impl Topic {
         listeners.inboxes.insert(inbox)
     }
 
-    /// Removes a subscriber. `last` runs if the key has no other.
+    /// Removes a subscriber. Calls `last` if the key has no subscribers left.
     pub(super) fn remove_inbox(&self, key: &Key, number: usize, last: impl FnOnce(TopicKey)) {
         self.stats.subscribers.fetch_sub(1, Relaxed);
         self.edit(key, |listeners| {
@@ -164,8 +171,8 @@ impl Topic {
         });
     }
 
-    /// Returns the inboxes of all keys.
-    pub(super) fn inboxes(&self) -> Vec<Arc<Inbox>> {
+    /// Returns the inboxes of all local subscribers to this topic.
+    pub(super) fn inboxes(&self) -> Vec<Arc<SubscriberInbox>> {
         let mut inboxes = Vec::new();
         for listeners in self.keys.lock().values() {
             inboxes.extend(listeners.inboxes.iter().map(|(_, inbox)| Arc::clone(inbox)));
@@ -173,21 +180,21 @@ impl Topic {
         inboxes
     }
 
-    /// Replaces the unread messages of one of this topic's inboxes with a gap.
-    pub(super) fn evict(&self, inbox: &Inbox) {
+    /// Replaces the unread messages in `inbox` with a gap.
+    pub(super) fn evict(&self, inbox: &SubscriberInbox) {
         inbox.evict();
         self.stats.gaps.fetch_add(1, Relaxed);
     }
 
-    /// Joins the shared read of a key that has a subscriber.
+    /// Joins the in-progress state read for `key`, or starts a new one. The key must have at least one subscriber.
     pub(super) fn join_read(&self, key: &Key, pacer: &ReadPacer) -> ReadRole {
         self.keys.lock().entry(key.clone()).or_default().read.join(pacer)
     }
 
-    /// Names each key that has a subscriber here, in order with the changes of those.
-    pub(super) fn each_subscribed(&self, mut name: impl FnMut(TopicKey)) {
+    /// Visits each key that has a local subscriber. The lock is held throughout to block concurrent changes.
+    pub(super) fn for_each_subscribed_key(&self, mut visit: impl FnMut(TopicKey)) {
         for (key, _) in self.keys.lock().iter().filter(|(_, listeners)| !listeners.inboxes.is_empty()) {
-            name(self.address(key));
+            visit(self.address(key));
         }
     }
 
@@ -199,8 +206,8 @@ impl Topic {
         self.edit(key, |listeners| listeners.feeds.retain(|other| !Arc::ptr_eq(other, feed)));
     }
 
-    /// Changes the listeners of a key, and forgets a key that has none left.
-    fn edit(&self, key: &Key, change: impl FnOnce(&mut Listeners)) {
+    /// Updates the listeners for `key`, removing the entry if none remain.
+    fn edit(&self, key: &Key, change: impl FnOnce(&mut KeyListeners)) {
         let mut keys = self.keys.lock();
         let Entry::Occupied(mut entry) = keys.entry(key.clone()) else { return };
         change(entry.get_mut());
@@ -210,7 +217,7 @@ impl Topic {
     }
 }
 
-impl Listeners {
+impl KeyListeners {
     fn forward(&self, item: &Item) {
         for feed in &self.feeds {
             feed.push(FeedItem { item: Some(item.clone()) });
@@ -222,23 +229,23 @@ impl Listeners {
 mod tests {
     use std::task::{Context, Poll, Waker};
 
-    use super::{super::inbox::Keep, *};
+    use super::{super::inbox::Retention, *};
 
-    /// INV-19.
+    /// Verifies that a stale message is replaced by a gap (INV-19).
     #[test]
-    fn message_of_a_former_owner_that_comes_late_is_a_gap() {
-        let topic = Topic::new("t", &Arc::default());
+    fn late_message_from_previous_owner_becomes_gap() {
+        let topic = BroadcastTopic::new("t", &Arc::default());
         let key = Key::new("ada");
-        let inbox = Arc::new(Inbox::new(Keep::All));
+        let inbox = Arc::new(SubscriberInbox::new(Retention::All));
         topic.add_inbox(&key, Arc::clone(&inbox), drop);
         let passes = |module, first, last, epoch| {
             topic.send(&key, (), Some(TopicSender { module, first, last, epoch }));
             matches!(inbox.poll(&Context::from_waker(Waker::noop())), Poll::Ready(Ok(_)))
         };
         assert!(passes(1, 0, 99, 5));
-        assert!(!passes(1, 0, 99, 4), "the same shard");
-        assert!(!passes(1, 0, 199, 3), "the shard that it was split from");
-        assert!(passes(1, 100, 199, 2), "another shard");
-        assert!(passes(2, 100, 199, 1), "another module");
+        assert!(!passes(1, 0, 99, 4), "an older epoch of the same shard should cause a gap");
+        assert!(!passes(1, 0, 199, 3), "the parent of a split shard should cause a gap");
+        assert!(passes(1, 100, 199, 2), "messages from another shard should be delivered");
+        assert!(passes(2, 100, 199, 1), "messages from another module should be delivered");
     }
 }

@@ -1,4 +1,4 @@
-//! Accounts for the memory of the messages that subscribers on this node have not read yet.
+//! Memory accounting for messages that local subscribers have not read yet.
 
 use std::{
     any::Any,
@@ -8,32 +8,32 @@ use std::{
     },
 };
 
-/// The limit for all unread messages of a node, in encoded bytes. A message counts once, however many inboxes hold it.
+/// Maximum total encoded size of unread messages on a node. A message shared by several inboxes is counted once.
 pub(super) const MAX_UNREAD_BYTES: usize = 64 << 20;
-/// The approximate cost of a message beyond its encoded size. Without it, empty messages would be free.
+/// Estimated per-message overhead in bytes, which ensures that empty messages also count toward the limit.
 const OVERHEAD: usize = 128;
 
-/// A message without its type.
-pub(crate) type AnyMessage = Arc<dyn Any + Send + Sync>;
+/// A type-erased message.
+pub(crate) type ErasedMessage = Arc<dyn Any + Send + Sync>;
 
-/// The unread messages of a node.
+/// Tracks the total size and ordering of unread messages on a node.
 #[derive(Debug, Default)]
-pub(crate) struct Unread {
+pub(crate) struct UnreadTracker {
     bytes: AtomicUsize,
-    /// The position of the last message or gap. Positions order all deliveries on this node.
+    /// Position of the most recent message or gap. Positions define a total order over all inbox entries on the node.
     position: AtomicU64,
 }
 
-/// A message that is in at least one inbox. It counts towards the limit until it is dropped.
+/// A message held by one or more inboxes. Its size counts toward the limit until it is dropped.
 #[derive(Debug)]
 pub(super) struct UnreadMessage {
-    pub(super) message: AnyMessage,
+    pub(super) message: ErasedMessage,
     bytes: usize,
-    unread: Arc<Unread>,
+    unread: Arc<UnreadTracker>,
 }
 
-impl Unread {
-    pub(super) fn track(self: &Arc<Self>, message: AnyMessage, encoded_len: usize) -> Arc<UnreadMessage> {
+impl UnreadTracker {
+    pub(super) fn track(self: &Arc<Self>, message: ErasedMessage, encoded_len: usize) -> Arc<UnreadMessage> {
         let bytes = encoded_len + OVERHEAD;
         self.bytes.fetch_add(bytes, Relaxed);
         Arc::new(UnreadMessage { message, bytes, unread: Arc::clone(self) })
@@ -43,12 +43,12 @@ impl Unread {
         self.bytes.load(Relaxed)
     }
 
-    /// Returns the position for a new delivery.
+    /// Allocates the position for a new inbox entry.
     pub(super) fn advance(&self) -> u64 {
         self.position.fetch_add(1, Relaxed) + 1
     }
 
-    /// Returns a position that no delivery so far exceeds, and that each later one does.
+    /// Returns the most recently allocated position. All future entries will have a greater one.
     pub(super) fn position(&self) -> u64 {
         self.position.load(Relaxed)
     }

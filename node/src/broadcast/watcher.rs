@@ -1,7 +1,7 @@
-//! Turns the messages of a key into a stream of states that never goes back, by reading the state after each gap.
+//! Turns the broadcasts for a key into a monotonic stream of states by rereading the state after each gap.
 //!
-//! One event, such as a node's restart, gives every watcher a gap at the same moment. So the watchers of a key share the read
-//! that follows, and the reads of different keys are spread out.
+//! A single event, such as a node restart, causes a gap for all watchers at the same time. To avoid a thundering herd,
+//! watchers of the same key share one read, and reads for different keys are staggered.
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
@@ -12,85 +12,96 @@ use tokio::{
 use tonic::{Response, Status};
 
 use super::{
-    hub::Subscriber,
+    hub::TopicSubscriber,
     inbox::Gap,
-    shared_read::{Outcome, ReadRole, Snapshot},
-    unread::AnyMessage,
+    shared_read::{KeySnapshot, ReadOutcome, ReadRole},
+    unread::ErasedMessage,
 };
-use crate::{context::error::may_pass, util::Backoff};
+use crate::{context::error::is_transient, util::Backoff};
 
-/// The backoff after a failed read.
+/// Backoff between retries of a failed read.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
-/// A subscriber with a function that reads the state of its key.
-pub(crate) struct Watcher<R> {
-    subscriber: Subscriber,
+/// A subscriber paired with a function that reads the current state of its key.
+pub(crate) struct StateWatcher<R> {
+    subscriber: TopicSubscriber,
     read: R,
     has_read: bool,
 }
 
-impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Response<M>, Status>>> Watcher<R> {
-    pub(crate) fn new(subscriber: Subscriber, read: R) -> Self {
+impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Response<M>, Status>>> StateWatcher<R> {
+    pub(crate) fn new(subscriber: TopicSubscriber, read: R) -> Self {
         Self { subscriber, read, has_read: false }
     }
 
-    /// Returns the next state.
+    /// Waits for the next state.
     pub(crate) async fn next(&mut self) -> Result<Arc<M>, Status> {
         loop {
-            // The reads are boxed, so that an idle watcher does not carry their size.
+            // Box the read futures so that they don't increase the size of an idle watcher.
             let snapshot = if self.has_read {
                 match poll_fn(|cx| self.subscriber.inbox.poll(cx)).await.and_then(typed) {
                     Ok(state) => return Ok(state),
                     Err(Gap) => Box::pin(self.read_after_gap()).await?,
                 }
             } else {
-                // The first read is never shared, since it may check that this watcher is allowed to see the key.
-                Box::pin(self.read_alone()).await?
+                // The first read is never shared, because the application may use it to authorize this watcher.
+                Box::pin(self.read_unshared()).await?
             };
             self.has_read = true;
             // A message that arrived during the read is at least as new as the snapshot.
             let is_superseded = self.subscriber.inbox.skip_to(snapshot.position);
             if !is_superseded {
-                return typed(snapshot.state).map_err(|Gap| Status::internal("two message types have the same name"));
+                return typed(snapshot.state).map_err(|Gap| {
+                    Status::internal(
+                        "broadcast message has an unexpected type; two message types share the same protobuf name",
+                    )
+                });
             }
         }
     }
 
-    /// Reads the state, or takes the result of another watcher's read.
-    async fn read_after_gap(&mut self) -> Result<Snapshot, Status> {
+    /// Recovers from a gap by reading the state, sharing the read with other watchers where possible.
+    async fn read_after_gap(&mut self) -> Result<KeySnapshot, Status> {
         let gap = self.subscriber.inbox.read_up_to();
         loop {
             match self.subscriber.join_read() {
                 ReadRole::Reader { start, outcome } => {
                     sleep_until(start).await;
-                    let read = self.read_alone().await;
-                    outcome.send_replace(read.clone().map_or(Outcome::Failed, Outcome::Read));
+                    let read = self.read_unshared().await;
+                    outcome.send_replace(read.clone().map_or(ReadOutcome::Failed, ReadOutcome::Read));
                     return read;
                 }
-                ReadRole::Follower { deadline, outcome } => match outcome_by(deadline, outcome).await {
-                    Outcome::Read(snapshot) if snapshot.position >= gap => return Ok(snapshot),
-                    // The error may be about the reader's own session, so it must not end other streams.
-                    Outcome::Failed => return self.read_alone().await,
-                    // The read began before the gap, or its watcher was dropped or is not being polled.
-                    Outcome::Read(_) | Outcome::Pending => {}
+                ReadRole::Follower { deadline, outcome } => match wait_for_outcome(deadline, outcome).await {
+                    ReadOutcome::Read(snapshot) if snapshot.position >= gap => return Ok(snapshot),
+                    // The error may be specific to the other watcher's session, so don't let it terminate this stream.
+                    ReadOutcome::Failed => return self.read_unshared().await,
+                    // The read started before our gap, or its watcher was dropped or has stalled. Try again.
+                    ReadOutcome::Read(_) | ReadOutcome::Pending => {}
                 },
             }
         }
     }
 
-    /// Reads the state. Afterwards, the inbox has the message of each change that the read has overtaken.
-    async fn read_alone(&mut self) -> Result<Snapshot, Status> {
+    /// Reads the state without sharing the read, retrying transient errors.
+    ///
+    /// When this returns, the inbox has received a message for every change that is reflected in the returned state.
+    async fn read_unshared(&mut self) -> Result<KeySnapshot, Status> {
         let hub = self.subscriber.hub();
         let mut failures = 0;
         loop {
+            // Make sure that peers know about our subscription, so that no change after the read is missed.
             hub.sync().await;
+            // Record the position before reading, since only messages up to this point are known to be reflected in the
+            // result.
             let position = hub.unread.position();
             match (self.read)().await {
-                Err(status) if may_pass(&status) => {}
+                Err(status) if is_transient(&status) => {}
                 read => {
                     let state = Arc::new(read?.into_inner());
+                    // Wait for in-flight messages that the read has overtaken. If they arrived later, the stream would
+                    // go back in time.
                     hub.sync().await;
-                    return Ok(Snapshot { state, position });
+                    return Ok(KeySnapshot { state, position });
                 }
             }
             failures += 1;
@@ -99,13 +110,13 @@ impl<M: Send + Sync + 'static, R: FnMut() -> F, F: Future<Output = Result<Respon
     }
 }
 
-/// Waits for another watcher's read. The outcome is still pending if that watcher was dropped, or took too long.
-async fn outcome_by(deadline: Instant, mut outcome: watch::Receiver<Outcome>) -> Outcome {
+/// Waits for another watcher's read. Returns `ReadOutcome::Pending` if that watcher is dropped or the deadline passes.
+async fn wait_for_outcome(deadline: Instant, mut outcome: watch::Receiver<ReadOutcome>) -> ReadOutcome {
     let _ = timeout_at(deadline, outcome.changed()).await;
     outcome.borrow().clone()
 }
 
-/// Restores the type of a message. That fails only if the program has two types with the same name.
-pub(crate) fn typed<M: Send + Sync + 'static>(message: AnyMessage) -> Result<Arc<M>, Gap> {
+/// Downcasts a message to its concrete type. This only fails if two message types share the same protobuf name.
+pub(crate) fn typed<M: Send + Sync + 'static>(message: ErasedMessage) -> Result<Arc<M>, Gap> {
     message.downcast().map_err(|_| Gap)
 }

@@ -1,4 +1,4 @@
-//! Follows the use that a client makes of its connection, so that its listener knows which connections it can do without.
+//! Tracks activity on client connections, so that a listener under pressure can choose which connections to close.
 
 use std::sync::{
     Arc,
@@ -11,32 +11,32 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::memory::{MemoryLimit, Reservation, SLOW_CLIENT_TIMEOUT};
 
-/// The calls and the unread answers of one connection.
+/// Tracks the running calls and unread response data of a single connection.
 #[derive(Debug)]
-pub(crate) struct Activity {
-    /// The calls of modules whose requests have come.
+pub(crate) struct ConnectionActivity {
+    /// Number of running module calls. A call is counted only once its request has been received.
     running: AtomicUsize,
     last_call: Mutex<Instant>,
-    /// The memory for unread answers, which all connections of the listener share.
+    /// Memory limit for unread response data, shared by all connections on the listener.
     responses: Arc<MemoryLimit>,
-    /// The streams of responses that pass through the listener.
-    pub(super) passing: TaskTracker,
-    /// Cancelled to close the connection, since others need its place or its memory.
+    /// Tracks the response streams that the listener is proxying from other processes.
+    pub(super) proxied: TaskTracker,
+    /// Cancelled when the connection should be closed to free up capacity or memory for other clients.
     pub(crate) displaced: CancellationToken,
 }
 
-/// A call that keeps its connection busy, until this value is dropped.
+/// A guard that marks a connection as busy until it is dropped.
 #[derive(Debug)]
-pub(crate) struct RunningCall(Arc<Activity>);
+pub(crate) struct RunningCall(Arc<ConnectionActivity>);
 
-impl Activity {
-    pub(crate) fn new(responses: Arc<MemoryLimit>, passing: TaskTracker) -> Arc<Self> {
+impl ConnectionActivity {
+    pub(crate) fn new(responses: Arc<MemoryLimit>, proxied: TaskTracker) -> Arc<Self> {
         let last_call = Mutex::new(Instant::now());
         Arc::new(Self {
             running: AtomicUsize::new(0),
             last_call,
             responses,
-            passing,
+            proxied,
             displaced: CancellationToken::new(),
         })
     }
@@ -46,22 +46,25 @@ impl Activity {
         RunningCall(Arc::clone(self))
     }
 
-    /// Returns the time since which no call runs, if none does.
+    /// Returns the time at which the connection became idle, or `None` if a call is running.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         (self.running.load(Ordering::Relaxed) == 0).then(|| *self.last_call.lock())
     }
 
-    /// Reserves bytes that wait for the client. Their eviction closes the connection.
+    /// Reserves memory for response data that the client has not read yet.
+    ///
+    /// If the reservation is evicted, the connection is closed.
     pub(crate) fn unread(&self, bytes: usize) -> Reservation {
-        let mut reservation = self.responses.insist(bytes);
+        let mut reservation = self.responses.force_reserve(bytes);
         self.renew(&mut reservation);
         reservation
     }
 
-    /// Notes that the client has read a part of these bytes.
+    /// Postpones the eviction of `reservation` because the client has read more of the response.
     pub(crate) fn renew(&self, reservation: &mut Reservation) {
-        if reservation.catch_up().is_ok() {
-            reservation.lag(Instant::now() + SLOW_CLIENT_TIMEOUT, self.displaced.clone());
+        // If the reservation has already been evicted, the connection is closing and there is nothing to renew.
+        if reservation.clear_stalled().is_ok() {
+            reservation.mark_stalled(Instant::now() + SLOW_CLIENT_TIMEOUT, self.displaced.clone());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The result of one attempt to have a call served, on any path and at any kind of place.
+//! The outcome of a single call attempt, shared by all call paths and target kinds.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -9,7 +9,7 @@ use outpost_proto::id::Epoch;
 use parking_lot::Mutex;
 use tonic::{Code, body::Body};
 
-use super::{module::ModuleFacts, outliers::Host, slot::Slot};
+use super::{module::ModuleInfo, outliers::HostId, slot::Slot};
 use crate::{
     context::{
         error::CallError,
@@ -17,43 +17,51 @@ use crate::{
         message::{Response, code_in},
         requester::Requester,
     },
-    host::gate::Pass,
+    host::gate::GateGuard,
     link::{Link, frame},
     util::LogThrottle,
 };
 
-static BROKEN_CALLS: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());
+static CONNECTION_LOST_LOG: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());
 
-/// The result of an attempt that has not failed.
+/// The result of a call attempt: either a response or an indication that the call can be retried.
 pub(crate) enum Attempt {
-    /// The answer is one message with code OK, and these header fields. Only the fast path reads that far.
+    /// A successful unary response, consisting of headers and a single message. Only the fast path returns this
+    /// variant.
     Message(HeaderMap, Bytes),
-    /// The answer is any other response.
+    /// A response whose body has yet to be interpreted.
     Response(AttemptResponse),
-    /// The module did not run.
-    NotRun(Retry),
+    /// The call did not reach the module, so it is safe to retry.
+    NotRun(RetryWhen),
 }
 
-/// The time for the next attempt, after one in which the module did not run.
+/// Specifies when to retry a call that did not reach its module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Retry {
-    AtOnce,
-    /// A host could not be reached. It may come back, and the slot would not tell.
-    AfterPause,
-    /// The slot must lead elsewhere first, or a gate must open.
+pub(crate) enum RetryWhen {
+    /// Retry immediately.
+    Immediately,
+    /// Retry after a short delay. Used when a host is unreachable, because there is no notification when the host
+    /// recovers.
+    AfterDelay,
+    /// Retry when the slot's routing target changes or an admission gate opens.
     AfterChange,
-    /// The module starts on this node. The wait has no limit, since the start has one.
+    /// Retry once the module has started on this node. No timeout applies, because module startup has its own timeout.
     AfterStart,
 }
 
 impl Attempt {
-    /// Has a response [judged](AttemptResponse::judged).
-    pub(crate) fn judged(self, slot: &Slot, among: usize, requester: Requester) -> Self {
-        if let Self::Response(response) = self { Self::Response(response.judged(slot, among, requester)) } else { self }
+    /// Applies [`AttemptResponse::with_outlier_detection`] if the attempt produced a response.
+    pub(crate) fn with_outlier_detection(self, slot: &Slot, host_count: usize, requester: Requester) -> Self {
+        if let Self::Response(response) = self {
+            Self::Response(response.with_outlier_detection(slot, host_count, requester))
+        } else {
+            self
+        }
     }
 
-    /// Returns the answer as a response, or the time for the next attempt.
-    pub(crate) fn into_attempt_response(self) -> Result<AttemptResponse, Retry> {
+    /// Converts the attempt into a response. If the call did not reach the module, returns an error that says when to
+    /// retry.
+    pub(crate) fn into_attempt_response(self) -> Result<AttemptResponse, RetryWhen> {
         match self {
             Self::Message(fields, message) => Ok(AttemptResponse::of(frame::message(fields, message, ()))),
             Self::Response(response) => Ok(response),
@@ -62,43 +70,46 @@ impl Attempt {
     }
 }
 
-/// A response, and who gave it.
+/// A response together with information about where it came from.
 pub(crate) struct AttemptResponse {
     pub(crate) response: Response,
-    /// The call's place at the gate, if the module is here. Held until the body of the response ends.
-    pub(crate) pass: Option<Pass>,
-    /// The process that answered, if that is another one.
+    /// Admission permit for the call, if the module is local. It is held until the response body ends.
+    pub(crate) pass: Option<GateGuard>,
+    /// Remote process that sent the response, or `None` if the module is local.
     pub(crate) from: Option<Responder>,
-    /// The slot that answered, if the call's own slot was split meanwhile.
+    /// Slot that served the call, if the original slot was split while the call was in flight.
     pub(crate) shard: Option<Arc<Slot>>,
 }
 
 impl AttemptResponse {
-    /// Returns an answer that no gate and no fence applies to.
+    /// Wraps a response that does not need admission or fencing checks.
     pub(crate) fn of(response: Response) -> Self {
         Self { response, pass: None, from: None, shard: None }
     }
 
-    /// Tells the module's outliers how the call ends. `among` is the number of hosts that the call could go to.
-    pub(crate) fn judged(self, slot: &Slot, among: usize, requester: Requester) -> Self {
-        if among < 2 {
+    /// Reports the final status of the response to the module's outlier detection.
+    ///
+    /// `host_count` is the number of hosts that could have served the call.
+    pub(crate) fn with_outlier_detection(self, slot: &Slot, host_count: usize, requester: Requester) -> Self {
+        // A module's only host is never ejected, so there is nothing to track.
+        if host_count < 2 {
             return self;
         }
-        let module = Arc::clone(slot.facts());
-        let host = self.from.as_ref().map_or(Host::Here, Responder::host);
-        let judge = OutlierJudge { module, host, among, requester };
-        judge.note(self.response.headers());
+        let module = Arc::clone(slot.module_info());
+        let host = self.from.as_ref().map_or(HostId::Local, Responder::host);
+        let reporter = OutlierReporter { module, host, host_count, requester };
+        reporter.note(self.response.headers());
         let response = self.response.map(|body| {
             Body::new(body.inspect_frame(move |frame| {
                 if let Some(trailers) = frame.trailers_ref() {
-                    judge.note(trailers);
+                    reporter.note(trailers);
                 }
             }))
         });
         Self { response, ..self }
     }
 
-    /// Keeps a value until the body of the response is dropped.
+    /// Keeps `held` alive until the response body is dropped.
     pub(crate) fn holding(self, held: impl Send + 'static) -> Self {
         let response = self.response.map(|body| {
             Body::new(body.map_frame(move |frame| {
@@ -110,52 +121,55 @@ impl AttemptResponse {
     }
 }
 
-/// Reports the status of one response to the outlier detection of its module.
-struct OutlierJudge {
-    module: Arc<ModuleFacts>,
-    host: Host,
-    among: usize,
+/// Reports the status of a response to outlier detection.
+struct OutlierReporter {
+    module: Arc<ModuleInfo>,
+    host: HostId,
+    host_count: usize,
     requester: Requester,
 }
 
-impl OutlierJudge {
-    /// Reports the status in these headers or trailers, if they have one.
+impl OutlierReporter {
+    /// Records the gRPC status in the given headers or trailers, if present.
     fn note(&self, headers: &HeaderMap) {
         let Some(code) = code_in(headers) else { return };
-        // A node's own error says nothing about the module. Nor does INTERNAL, if a client has chosen the bytes: it is
-        // gRPC's code for a request that does not decode.
+        // Errors generated by a node say nothing about the module's health. We also ignore INTERNAL for client
+        // requests: gRPC uses that code for requests that fail to decode, so a client could otherwise get a healthy
+        // host ejected.
         let may_be_bad_request = code == Code::Internal && self.requester.client().is_some();
-        if !may_be_bad_request && !headers::is_of_a_node(headers) {
-            self.module.outliers.note(&self.module.name, || self.host.clone(), code, self.among);
+        if !may_be_bad_request && !headers::is_framework_error(headers) {
+            self.module.outliers.note(&self.module.name, || self.host.clone(), code, self.host_count);
         }
     }
 }
 
-/// The other process that answers a call.
+/// The remote process that responded to a call.
 pub(crate) enum Responder {
-    /// A node, and the epoch that the call is served at.
+    /// Another node, along with the epoch at which it served the call.
     Node(Arc<Link>, Option<Epoch>),
+    /// A server of an external module.
     External(SocketAddr),
 }
 
 impl Responder {
-    fn host(&self) -> Host {
+    fn host(&self) -> HostId {
         match self {
-            Self::Node(link, _) => Host::Node(link.node.clone()),
-            Self::External(server) => Host::Server(*server),
+            Self::Node(link, _) => HostId::Node(link.node.clone()),
+            Self::External(server) => HostId::Server(*server),
         }
     }
 
-    /// Returns the error for an answer that breaks off.
-    pub(crate) fn broken(&self, slot: &Slot, error: String) -> CallError {
+    /// Logs a connection failure during a call and returns the error to report to the caller.
+    pub(crate) fn connection_lost(&self, slot: &Slot, error: String) -> CallError {
         let module = slot.module().clone();
-        // The caller's error has no details. A crash breaks many calls at once, and one line is enough for them.
-        if BROKEN_CALLS.lock().may_log() {
+        // The error returned to the caller omits the cause, so we log it here. The log is throttled because a crash
+        // fails many calls at once.
+        if CONNECTION_LOST_LOG.lock().may_log() {
             let peer = match self {
                 Self::Node(link, _) => link.node.to_string(),
                 Self::External(server) => server.to_string(),
             };
-            tracing::warn!(%module, peer, error, "lost the connection during a call");
+            tracing::warn!(%module, peer, error, "connection lost during a call");
         }
         match self {
             Self::Node(link, epoch) => CallError::ConnectionLost { module, node: link.node.clone(), epoch: *epoch },

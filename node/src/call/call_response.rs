@@ -1,23 +1,23 @@
-//! The end of a call that has come as a request.
+//! The protocol-independent response to an incoming call.
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::Frame;
 use tonic::Status;
 
-use super::ending::InFlight;
+use super::cancellation::InFlight;
 use crate::{context::message::Response, link::frame};
 
-/// The answer for a door, which gives it the form that its caller reads.
+/// The response to a call, before the listener encodes it in the caller's protocol.
 pub(crate) enum CallResponse {
-    /// One message with its prefix, and the code OK. Only the fast path knows that much.
+    /// A successful unary response with a single length-prefixed message. Only the fast path returns this variant.
     Message { fields: HeaderMap, message: Bytes, in_flight: Option<InFlight> },
-    /// Any other response of gRPC.
+    /// A regular gRPC response.
     Response(Response),
 }
 
 impl CallResponse {
-    /// Returns the answer as a response of gRPC.
+    /// Converts `self` into a gRPC response.
     pub(crate) fn into_response(self) -> Response {
         match self {
             Self::Message { fields, message, in_flight } => frame::message(fields, message, in_flight),
@@ -26,7 +26,7 @@ impl CallResponse {
     }
 }
 
-/// Returns the trailers that end a response body with `status`.
+/// Builds a trailers frame that terminates a response body with `status`.
 pub(super) fn status_trailers(status: impl Into<Status>) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::new();
     status.into().add_header(&mut trailers)?;

@@ -1,4 +1,4 @@
-//! The in-process channel, through which any tonic client can call modules.
+//! An in-process channel for calling modules with any tonic client.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use tonic::{Status, body::Body};
 use super::{
     incoming::{self, IncomingCall},
     slot::Slot,
-    table::Table,
+    table::ServiceTable,
     upload::Upload,
 };
 use crate::{
@@ -22,33 +22,39 @@ use crate::{
         error::CallError,
         message::{Request, Response},
     },
-    observe::stats::{Locality, Source},
+    observe::stats::{CallSource, Locality},
 };
 
-/// A transport for any tonic client: `CartClient::new(channel)`. Cheap to clone.
+/// An in-process transport for tonic clients.
 ///
-/// The channel sends each call to the module that serves its path, wherever that module is. A call within the process
-/// needs no socket and no task, but its messages are encoded. A [`Handle`](crate::Handle) avoids the encoding too.
+/// Pass the channel to any generated client, as in `CartClient::new(channel)`. Each call is routed by its path to the
+/// module that serves it, on whichever node that module is running. Local calls use neither a socket nor a separate
+/// task, but their messages are still encoded. Use a [`Handle`](crate::Handle) to avoid the encoding as well.
 ///
-/// The channel returns a response in any case: an error becomes a gRPC status.
+/// The channel itself never fails. All errors are returned as responses with a gRPC status.
+///
+/// Cloning a `Channel` is cheap.
+///
+/// # Examples
 ///
 /// ```
 /// # use outpost_docs::v1::{Name, counter_client::CounterClient};
 /// # async fn count(ctx: outpost::Context) -> Result<(), tonic::Status> {
-/// // The module's registration says `.depends_on("counter")`.
+/// // The calling module must be registered with `.depends_on("counter")`.
 /// let mut counter = CounterClient::new(ctx.channel());
 /// counter.add(Name { name: "ada".into() }).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
 pub struct Channel {
-    table: Arc<Table>,
+    table: Arc<ServiceTable>,
     from: Option<Arc<DeclaredCalls>>,
-    /// Whether it makes saved calls. The program that saved one has checked its dependencies, and this one may have others.
-    is_for_saved_calls: bool,
+    /// Whether the channel delivers calls from an outbox. These calls skip the dependency check, because they were
+    /// checked when they were saved and the current version may declare different dependencies.
+    is_outbox: bool,
 }
 
-/// A module, and the dependencies that it declares.
+/// A module's name and its declared dependencies.
 #[derive(Debug)]
 pub(crate) struct DeclaredCalls {
     pub(crate) module: ModuleName,
@@ -56,38 +62,42 @@ pub(crate) struct DeclaredCalls {
 }
 
 impl Channel {
-    pub(crate) fn new(table: Arc<Table>) -> Self {
-        Self { table, from: None, is_for_saved_calls: false }
+    pub(crate) fn new(table: Arc<ServiceTable>) -> Self {
+        Self { table, from: None, is_outbox: false }
     }
 
-    /// Returns the channel of a module.
-    pub(crate) fn of_module(from: Arc<DeclaredCalls>, table: Arc<Table>) -> Self {
+    /// Creates a channel that makes calls on behalf of a module.
+    pub(crate) fn of_module(from: Arc<DeclaredCalls>, table: Arc<ServiceTable>) -> Self {
         Self { from: Some(from), ..Self::new(table) }
     }
 
-    /// Returns the channel of an outbox. Its calls can wait in the store, and need no declared dependency. The operator's
-    /// policy still applies to them.
-    pub(crate) fn for_saved_calls(self) -> Self {
-        Self { is_for_saved_calls: true, ..self }
+    /// Converts this channel into one that delivers calls from an outbox.
+    ///
+    /// Outbox calls fail fast if the module is unavailable, because they can wait in the store instead. They do not
+    /// require a declared dependency, but the authorization policy still applies.
+    pub(crate) fn for_outbox(self) -> Self {
+        Self { is_outbox: true, ..self }
     }
 
-    /// Checks whether the program has a method, and the channel's owner may call it.
+    /// Checks that `path` belongs to a known service and that the channel's owner is allowed to call it.
     pub(crate) fn check(&self, path: &str) -> Result<(), CallError> {
         self.may_call(self.table.find(path)?, path)
     }
 
-    /// Returns whether the program is known to lack a method. A service without descriptors may have any.
-    pub(crate) fn lacks(&self, path: &str) -> bool {
+    /// Returns `true` if the program is known not to have the given method.
+    ///
+    /// A service without descriptors is assumed to have every method.
+    pub(crate) fn lacks_method(&self, path: &str) -> bool {
         let Ok(slot) = self.table.find(path) else { return true };
         let methods = &slot.service.deliveries;
-        !methods.knows(path) && !methods.paths().is_empty()
+        !methods.contains(path) && !methods.paths().is_empty()
     }
 
-    /// Makes a call. It can take the fast path only if `upload` has its message.
+    /// Sends a request. The call is eligible for the local fast path only if `upload` contains the request message.
     pub(crate) fn send(&self, request: Request, upload: Upload) -> BoxFuture<'static, Result<Response, Infallible>> {
         let path = request.uri().path();
-        let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
-        let fails_fast = self.is_for_saved_calls;
+        let source = self.from.as_ref().map_or(CallSource::Program, |from| CallSource::Module(from.module.clone()));
+        let fails_fast = self.is_outbox;
         match self.permitted_slot(path, &source) {
             Ok(slot) => Box::pin(async move {
                 let call =
@@ -98,8 +108,8 @@ impl Channel {
         }
     }
 
-    /// Returns the slot of a method that the channel's owner may call. Counts a call that is denied.
-    fn permitted_slot(&self, path: &str, source: &Source) -> Result<Arc<Slot>, Status> {
+    /// Looks up the slot for `path` and authorizes the call. Denied calls are recorded in the metrics.
+    fn permitted_slot(&self, path: &str, source: &CallSource) -> Result<Arc<Slot>, Status> {
         let slot = self.table.find(path)?;
         if let Err(denied) = self.may_call(slot, path) {
             let status = Status::from(denied);
@@ -109,17 +119,17 @@ impl Channel {
         Ok(Arc::clone(slot))
     }
 
-    /// Checks whether the channel's owner may call a method.
+    /// Checks that the channel's owner is allowed to call the method.
     fn may_call(&self, slot: &Slot, path: &str) -> Result<(), CallError> {
         let Some(from) = &self.from else { return Ok(()) };
         if slot.is_built_in() {
             return Ok(());
         }
-        let module = slot.facts();
-        if !self.is_for_saved_calls && from.module != *slot.module() && !from.calls.contains(slot.module()) {
+        let module = slot.module_info();
+        if !self.is_outbox && from.module != *slot.module() && !from.calls.contains(slot.module()) {
             module.callers.undeclared(&from.module, &module.name, path)?;
         }
-        Ok(module.callers.admits_module(&from.module, &module.name, path)?)
+        Ok(module.callers.authorize_module(&from.module, &module.name, path)?)
     }
 }
 

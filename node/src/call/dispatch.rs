@@ -1,22 +1,23 @@
-//! Finds the instance that serves a call, and has the call served there.
+//! Locates the instance that serves a call and dispatches the call to it.
 //!
 //! ```text
-//! Dispatch::respond ─▶ once, or again while the answer is lost and the method allows it (repeat)
-//!     └─▶ find: makes attempts, and waits between them
-//!             ├─▶ here: the room `host` admits and runs the call
-//!             ├─▶ on other nodes: hosts sends the call, remote_answer judges the answer
-//!             ├─▶ outside the program: external
-//!             ├─▶ in a pool: pooled waits for a seat, and goes on here or on that node
-//!             └─▶ split: at the shards that have replaced the slot
+//! Dispatch::respond ─▶ runs once, or retries lost responses if the method allows it
+//!     └─▶ find: makes attempts and waits between them
+//!             ├─▶ local: the `host` layer admits and runs the call
+//!             ├─▶ other nodes: `hosts` sends the call, `remote_response` validates the response
+//!             ├─▶ external server: `external` sends the call
+//!             ├─▶ pool: `pooled` waits for a permit, then continues on the host that granted it
+//!             └─▶ split: continues on the shards that replaced the slot
 //! ```
-//! The body of the answer is a `response::CallBody`, which ends with the call.
+//!
+//! The response body is a `response::CallBody`, which keeps the call alive until the body ends.
 
 pub(crate) mod external;
 pub(crate) mod hosts;
 pub(crate) mod pooled;
 pub(crate) mod remote_response;
-pub(crate) mod repeat;
 pub(crate) mod response;
+pub(crate) mod retry_loop;
 #[cfg(test)]
 mod tests;
 
@@ -29,219 +30,231 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
-    attempt::{Attempt, AttemptResponse, Retry},
+    attempt::{Attempt, AttemptResponse, RetryWhen},
     retry::pending::PendingRequest,
-    shard::{Address, fan_out},
+    shard::{ShardAddress, fan_out},
     slot::Slot,
-    target::Target,
+    target::SlotTarget,
     waiting::ModuleWait,
 };
 use crate::{
-    context::{CallContext, arrival::Arrival, error::CallError, message::Request, origin::Origin},
-    host::{fair_queue::Claim, local::Local},
+    context::{CallContext, arrival::ForwardedContext, error::CallError, message::Request, origin::CallOrigin},
+    host::{fair_queue::QueueClaim, local::Local},
     observe::recorder::CallLocation,
 };
 
-/// A call that a module is to answer.
+/// The parameters needed to dispatch a call to its module.
 pub(crate) struct Dispatch<'a> {
     pub(crate) slot: &'a Arc<Slot>,
     pub(crate) path: &'a str,
     pub(crate) method: MethodDelivery,
     pub(crate) context: CallContext,
-    pub(crate) origin: Origin,
-    pub(crate) arrival: Arrival,
+    pub(crate) origin: CallOrigin,
+    pub(crate) arrival: ForwardedContext,
     pub(crate) location: &'a CallLocation,
-    /// When the call has begun at this node, or its present try if it is repeated.
-    pub(crate) began: Instant,
-    /// The shards that the call is for, if its module has keys.
-    pub(crate) address: Option<Address>,
-    /// Whether the call waits for its module only for a [`MOMENT`].
+    /// Time at which the call started on this node or, for a retry, at which the current attempt started.
+    pub(crate) started_at: Instant,
+    /// Shards that the call is addressed to, if the module is sharded.
+    pub(crate) address: Option<ShardAddress>,
+    /// Whether to give up after [`FAIL_FAST_TIMEOUT`] if the module is unavailable.
     pub(crate) fails_fast: bool,
 }
 
-/// The pause before the hosts of a module are tried again. A host that can't be reached may be about to be replaced.
-const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// Delay before trying a module's hosts again. An unreachable host may be about to be replaced.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 
-/// The time that a call from another node waits for this node to learn what the other node knows.
-const CATCH_UP: Duration = Duration::from_secs(2);
+/// How long a forwarded call waits for this node's view of the placement to catch up with the sender's.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A time that most moves end in.
-const MOMENT: Duration = Duration::from_millis(200);
+/// How long a fail-fast call waits for its module. Most moves complete within this time.
+const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The progress of a call that looks for its module.
-struct Search<'a> {
+/// The state of a call while it is looking for a host.
+struct HostSearch<'a> {
     request: PendingRequest,
-    /// The nodes that were tried since the call last waited.
+    /// The nodes that have already been tried. The list is reset whenever the call waits.
     nodes: Vec<NodeId>,
-    /// The reason why no host has served the call yet.
-    why: Cow<'static, str>,
-    /// The call's place among those that wait for the module, once it has waited.
+    /// Reason the most recent attempt did not reach the module.
+    reason: Cow<'static, str>,
+    /// Entry in the module's wait queue, created the first time the call has to wait.
     wait: Option<ModuleWait<'a>>,
 }
 
-impl Search<'_> {
+impl HostSearch<'_> {
     fn new(request: Request) -> Self {
-        Self { request: PendingRequest::new(request), nodes: Vec::new(), why: Cow::Borrowed(""), wait: None }
+        Self { request: PendingRequest::new(request), nodes: Vec::new(), reason: Cow::Borrowed(""), wait: None }
     }
 
-    /// Notes why the module did not run.
-    fn missed(&mut self, why: impl Into<Cow<'static, str>>, retry: Retry) -> Attempt {
-        self.why = why.into();
+    /// Records why the attempt did not reach the module.
+    fn missed(&mut self, reason: impl Into<Cow<'static, str>>, retry: RetryWhen) -> Attempt {
+        self.reason = reason.into();
         Attempt::NotRun(retry)
     }
 }
 
-/// Most calls that miss their module are dropped, at their deadline or by their caller.
-impl Drop for Search<'_> {
+// The failure is recorded on drop because most calls that never reach their module don't return an error. They are
+// dropped when the deadline expires or the caller cancels them.
+impl Drop for HostSearch<'_> {
     fn drop(&mut self) {
         if let Some(wait) = &self.wait {
-            wait.was_in_vain(&self.why);
+            wait.record_unreached(&self.reason);
         }
     }
 }
 
 impl<'a> Dispatch<'a> {
-    /// Has the call served, wherever its module is. `first` is the end of a try that the fast path has made, and that
-    /// the method allows to repeat.
+    /// Dispatches the call to its module and returns the response.
+    ///
+    /// `first` is the result of an attempt already made on the fast path. It is passed only if the method is retryable.
     pub(crate) async fn respond(
         &self,
         request: Request,
         first: Option<Box<Result<AttemptResponse, Status>>>,
     ) -> Result<AttemptResponse, Status> {
         if self.method.delivery != Delivery::Once && self.arrival.hops == 0 {
-            return Box::pin(self.repeat(request, first.map(|first| *first))).await;
+            return Box::pin(self.respond_with_retries(request, first.map(|first| *first))).await;
         }
         let target = Guard::into_inner(self.slot.target());
-        let mut search = Search::new(request);
-        // In the common case the module is here, and the call needs no box for the state of a wait.
-        if let Target::Local(local) = &*target
-            && let Ok(response) = self.attempt_here(local, &mut search).await?.into_attempt_response()
+        let mut search = HostSearch::new(request);
+        // In the common case the module is local, and we can avoid boxing the much larger `find` future.
+        if let SlotTarget::Local(local) = &*target
+            && let Ok(response) = self.attempt_local(local, &mut search).await?.into_attempt_response()
         {
             return Ok(response);
         }
+        // Don't keep the instance alive while the call waits.
         drop(target);
         Box::pin(self.find(search)).await
     }
 
-    /// Makes attempts until one is answered, for as long as the call may wait.
-    async fn find(&self, mut search: Search<'a>) -> Result<AttemptResponse, Status> {
-        let max_wait = if self.arrival.hops > 0 { Some(CATCH_UP) } else { self.fails_fast.then_some(MOMENT) };
-        let gives_up = max_wait.map(|max_wait| Instant::now() + max_wait);
+    /// Attempts the call repeatedly until it gets a response or times out waiting for the module.
+    async fn find(&self, mut search: HostSearch<'a>) -> Result<AttemptResponse, Status> {
+        let max_wait =
+            if self.arrival.hops > 0 { Some(CATCH_UP_TIMEOUT) } else { self.fails_fast.then_some(FAIL_FAST_TIMEOUT) };
+        let give_up_at = max_wait.map(|max_wait| Instant::now() + max_wait);
         loop {
-            // Taken before the target is read, so that no change is missed.
+            // Subscribe before reading the target, so that a concurrent change is not missed.
             let changed = self.slot.changed();
             let retry = match self.attempt(&mut search).await?.into_attempt_response() {
                 Ok(response) => {
+                    // The call reached its module, so dropping `search` must not record a failure.
                     search.wait = None;
                     return Ok(response);
                 }
-                Err(Retry::AtOnce) => continue,
+                Err(RetryWhen::Immediately) => continue,
                 Err(retry) => retry,
             };
-            if gives_up.is_some_and(|gives_up| gives_up <= Instant::now()) {
+            if give_up_at.is_some_and(|give_up_at| give_up_at <= Instant::now()) {
                 if self.arrival.hops > 0 {
-                    // The call has not failed yet: the sending node retries it, and records it if it fails.
+                    // Don't record this as a failure. The sending node will retry the call, and will record it if it
+                    // ultimately fails.
                     search.wait = None;
                 }
-                return Err(self.nowhere().into());
+                return Err(self.no_host().into());
             }
-            let Search { request, nodes, wait, .. } = &mut search;
+            let HostSearch { request, nodes, wait, .. } = &mut search;
             let wait = match wait {
                 Some(wait) => wait,
-                None => wait.insert(ModuleWait::begin(self.slot, self.context, self.began)?),
+                None => wait.insert(ModuleWait::begin(self.slot, self.context, self.started_at)?),
             };
-            let wakes = if retry == Retry::AfterPause { Some(Instant::now() + RETRY_PAUSE) } else { gives_up };
-            wait.wait(changed, wakes, retry == Retry::AfterStart, request.remember()).await?;
+            let wake_at = if retry == RetryWhen::AfterDelay { Some(Instant::now() + RETRY_DELAY) } else { give_up_at };
+            wait.wait(changed, wake_at, retry == RetryWhen::AfterStart, request.make_replayable()).await?;
+            // Hosts that failed earlier may have recovered during the wait, so they are all eligible again.
             nodes.clear();
         }
     }
 
-    /// Makes one attempt at the place that the slot leads to now.
-    async fn attempt(&self, search: &mut Search<'a>) -> Result<Attempt, Status> {
+    /// Makes a single attempt against the slot's current target.
+    async fn attempt(&self, search: &mut HostSearch<'a>) -> Result<Attempt, Status> {
         let slot = self.slot;
         let target = Guard::into_inner(slot.target());
         let is_forwarded = self.arrival.hops > 0;
-        // A node that has sent the call has chosen among the hosts.
+        // The sending node has already load balanced a forwarded call, so prefer the local instance.
         if is_forwarded
-            && !matches!(*target, Target::Local(_))
+            && !matches!(*target, SlotTarget::Local(_))
             && let Some(local) = target.here()
-            && let responded @ Attempt::Response(_) = self.attempt_here(local, search).await?
+            && let responded @ Attempt::Response(_) = self.attempt_local(local, search).await?
         {
             return Ok(responded);
         }
         match &*target {
-            Target::Local(local) => self.attempt_here(local, search).await,
-            Target::Hosts(hosts) if hosts.may_forward(self.arrival) => self.attempt_hosts(hosts, search).await,
-            // The sending node should choose another host. This node waits only if the sender knows of a newer epoch.
-            Target::Hosts(hosts) if hosts.replicated && self.arrival.epoch <= hosts.epoch => {
-                Err(self.not_here().into())
+            SlotTarget::Local(local) => self.attempt_local(local, search).await,
+            SlotTarget::HostSet(hosts) if hosts.may_forward(self.arrival) => self.attempt_hosts(hosts, search).await,
+            // Let the sender pick another replica. Waiting here only helps if the sender knows a newer epoch than we
+            // do.
+            SlotTarget::HostSet(hosts) if hosts.replicated && self.arrival.epoch <= hosts.epoch => {
+                Err(self.wrong_node().into())
             }
-            Target::Hosts(_) => Ok(search.missed("this node has yet to hear where it is", Retry::AfterChange)),
-            Target::External(external) => self.attempt_external(external, search).await,
-            Target::Pool(_) if is_forwarded => Err(self.not_here().into()),
-            Target::Pool(hosts) => {
-                // The wait for a seat may be long, and must not keep an instance that has left.
+            SlotTarget::HostSet(_) => {
+                Ok(search.missed("this node has not received the latest placement yet", RetryWhen::AfterChange))
+            }
+            SlotTarget::External(external) => self.attempt_external(external, search).await,
+            SlotTarget::Pool(_) if is_forwarded => Err(self.wrong_node().into()),
+            SlotTarget::Pool(hosts) => {
+                // Waiting for a permit can take a long time, so release the target. Otherwise it would keep an instance
+                // alive after the module has moved away.
                 let pool = Arc::clone(&hosts.pool);
                 drop(target);
                 Box::pin(self.attempt_pool(&pool, search)).await
             }
-            Target::Split => self.attempt_shards(search).await.map(Attempt::Response),
-            Target::Nowhere(why) => Ok(search.missed(why.to_string(), Retry::AfterChange)),
-            Target::Starting => Ok(search.missed("it has yet to start", Retry::AfterStart)),
-            // A handle sends to its own transport itself, so that target never comes here.
-            Target::Stopped | Target::Remote(_) => {
+            SlotTarget::Split => self.attempt_shards(search).await.map(Attempt::Response),
+            SlotTarget::Nowhere(reason) => Ok(search.missed(reason.to_string(), RetryWhen::AfterChange)),
+            SlotTarget::Starting => Ok(search.missed("the module has not started yet", RetryWhen::AfterStart)),
+            // `SlotTarget::Remote` does not occur here in practice, because handles call that transport directly.
+            SlotTarget::Stopped | SlotTarget::Remote(_) => {
                 Err(CallError::ModuleStopped { module: slot.module().clone(), epoch: slot.epoch() }.into())
             }
         }
     }
 
-    fn claim(&self) -> Claim {
-        Claim { requester: self.arrival.requester, is_stream: self.slot.service.is_stream(self.path, self.method) }
+    fn claim(&self) -> QueueClaim {
+        QueueClaim { requester: self.arrival.requester, is_stream: self.slot.service.is_stream(self.path, self.method) }
     }
 
-    /// Has the call served by an instance in this process.
-    async fn attempt_here(&self, local: &Local, search: &mut Search<'a>) -> Result<Attempt, Status> {
+    /// Attempts the call on a local instance.
+    async fn attempt_local(&self, local: &Local, search: &mut HostSearch<'a>) -> Result<Attempt, Status> {
         let call = self.slot.admission(self.path, self.context, self.origin, self.claim(), self.location);
         let Some(mut execution) = self.slot.admit(local, &call, &mut search.request).await? else {
-            return Ok(search.missed("it is starting or moving", Retry::AfterChange));
+            return Ok(search.missed("the module is starting or moving", RetryWhen::AfterChange));
         };
         search.wait = None;
-        // The delivery is looked up again: a call that waited may have arrived before this node knew it.
+        // Look up the delivery mode again, because a call that had to wait may have arrived before it was known.
         let delivery = self.slot.service.deliveries.of(self.path).delivery;
-        let response = execution.serve(self.take(search)?, delivery, self.address.and_then(Address::hash)).await?;
+        let response = execution.serve(self.take(search)?, delivery, self.address.and_then(ShardAddress::hash)).await?;
         Ok(Attempt::Response(AttemptResponse { pass: Some(execution.pass), ..AttemptResponse::of(response) }))
     }
 
-    /// Continues the call at the shards that have replaced its slot.
-    fn attempt_shards(&self, search: &mut Search<'a>) -> BoxFuture<'_, Result<AttemptResponse, Status>> {
+    /// Dispatches the call to the new shards after its original target has been split.
+    fn attempt_shards(&self, search: &mut HostSearch<'a>) -> BoxFuture<'_, Result<AttemptResponse, Status>> {
         search.wait = None;
         let request = self.take(search);
         Box::pin(async move {
             match self.address {
-                Some(Address::Key(hash) | Address::Any(hash)) => {
+                Some(ShardAddress::Key(hash) | ShardAddress::Any(hash)) => {
                     let slot = self.slot.shard_of(hash);
-                    let response = Dispatch { slot, ..*self }.find(Search::new(request?)).await?;
+                    let response = Dispatch { slot, ..*self }.find(HostSearch::new(request?)).await?;
                     Ok(AttemptResponse { shard: response.shard.or_else(|| Some(Arc::clone(slot))), ..response })
                 }
-                Some(Address::Each(range)) => fan_out::each(self, range, request?).await.map(AttemptResponse::of),
+                Some(ShardAddress::Each(range)) => fan_out::each(self, range, request?).await.map(AttemptResponse::of),
                 None => Err(CallError::UnknownService(self.path.to_owned()).into()),
             }
         })
     }
 
-    /// Returns the whole request, for the next attempt.
+    /// Returns the complete request for the next attempt.
     ///
     /// # Errors
-    /// A part of the request was sent, and is not remembered.
-    fn take(&self, search: &mut Search<'_>) -> Result<Request, CallError> {
-        search.request.take().ok_or_else(|| self.nowhere())
+    ///
+    /// Returns an error if part of the request has already been sent and was not buffered for replay.
+    fn take(&self, search: &mut HostSearch<'_>) -> Result<Request, CallError> {
+        search.request.take().ok_or_else(|| self.no_host())
     }
 
-    fn not_here(&self) -> CallError {
+    fn wrong_node(&self) -> CallError {
         CallError::WrongNode { module: self.slot.module().clone(), epoch: self.slot.epoch() }
     }
 
-    fn nowhere(&self) -> CallError {
+    fn no_host(&self) -> CallError {
         CallError::NoHost { module: self.slot.module().clone(), epoch: self.slot.epoch() }
     }
 }

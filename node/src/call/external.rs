@@ -1,4 +1,4 @@
-//! Sends a call to one server of an external module, on the fast path and on the general one.
+//! Sends a call to a single server of an external module. Used by both the fast path and the general path.
 
 mod response_body;
 
@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use super::{
     attempt::{AttemptResponse, Responder},
-    outliers::Host,
+    outliers::HostId,
     slot::Slot,
 };
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
         external::{Upstream, subchannel::Subchannel},
         outgoing_stream,
     },
-    observe::{observation::Place, recorder::CallLocation, stats::Locality},
+    observe::{observation::ServingLocation, recorder::CallLocation, stats::Locality},
 };
 use response_body::ResponseLimit;
 
@@ -38,67 +38,70 @@ pub(super) struct ExternalCall<'a> {
     pub(super) location: &'a CallLocation,
 }
 
-/// The result of an attempt at one server, unless the call has failed.
+/// The result of sending a call to an external server, which either responds or does not accept the call.
 pub(super) enum ServerOutcome {
-    /// The head of the response has arrived.
+    /// The response headers were received.
     Responded(AttemptResponse),
-    /// The server has not run the call, so another one may.
-    NotTaken { reason: String },
+    /// The server did not execute the call, so it is safe to try another server.
+    NotAccepted { reason: String },
 }
 
 impl ExternalCall<'_> {
-    /// Sends the request to a server that was chosen from `among`.
+    /// Sends the request to the server behind `subchannel`, which was selected from `host_count` candidates.
     ///
     /// # Errors
-    /// The call is in a loop, a layer has refused it, or its answer is lost or not valid.
+    ///
+    /// Returns an error if a routing loop is detected, a layer rejects the call, or the response is lost or invalid.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call at the server.
+    ///
+    /// Dropping the future cancels the call on the server.
     pub(super) async fn send(
         &self,
         subchannel: &Subchannel,
-        among: usize,
+        host_count: usize,
         mut request: Request,
     ) -> Result<ServerOutcome, Status> {
         let Self { slot, upstream, method, .. } = *self;
         self.prepare(&mut request)?;
         let sent = match method.single_request {
             true => subchannel.send(request).await,
-            // The future is boxed, so that other calls do not carry its size.
+            // Boxed so that this branch doesn't increase the size of the future for other calls.
             false => Box::pin(outgoing_stream::send(request, |request| subchannel.send(request))).await,
         };
         let from = Responder::External(subchannel.server);
         match sent {
             Ok(response) => {
                 let limit = ResponseLimit { module: slot.module().clone(), max: upstream.max_message };
-                let response = limit.apply(self.as_module(response)?, method.unary)?;
+                let response = limit.apply(self.normalize_response(response)?, method.unary)?;
                 Ok(ServerOutcome::Responded(AttemptResponse { from: Some(from), ..AttemptResponse::of(response) }))
             }
             Err(SendError::Broken(error)) => {
-                // A stream of requests also breaks by a fault of its client.
+                // A streaming request can also fail because of the client, so don't hold that against the server.
                 if method.single_request {
-                    slot.facts().outliers.note(
+                    slot.module_info().outliers.note(
                         slot.module(),
-                        || Host::Server(subchannel.server),
+                        || HostId::Server(subchannel.server),
                         Code::Unavailable,
-                        among,
+                        host_count,
                     );
                 }
-                Err(from.broken(slot, error).into())
+                Err(from.connection_lost(slot, error).into())
             }
-            Err(not_run) => Ok(ServerOutcome::NotTaken { reason: not_run.reason() }),
+            Err(not_run) => Ok(ServerOutcome::NotAccepted { reason: not_run.reason() }),
         }
     }
 
-    /// Gives a request the headers with which it leaves the program.
+    /// Checks for routing loops, runs the application's layers, and adds the headers for an outbound request.
     fn prepare(&self, request: &mut Request) -> Result<(), Status> {
         let Self { slot, upstream, context, location, .. } = *self;
         if request.headers().get_all(VIA).iter().any(|via| via == upstream.via) {
             return Err(CallError::RoutingLoop { module: slot.module().clone() }.into());
         }
         request.headers_mut().append(VIA, upstream.via.clone());
-        let place = Place { route: "external", ..slot.shard().place(Locality::Remote) };
+        let place = ServingLocation { route: "external", ..slot.shard().place(Locality::Remote) };
         location.elsewhere(place);
-        // The application's layers guard a module wherever it is.
+        // The application's layers apply to a module even when it runs externally.
         if let Some(observation) = &location.observation {
             let extensions = std::mem::take(request.extensions_mut());
             observation.serve(place, context, request.headers_mut(), extensions)?;
@@ -106,15 +109,15 @@ impl ExternalCall<'_> {
         if let Some(deadline) = context.deadline {
             deadline::write(deadline, request.headers_mut());
         }
-        // The node would only have to decompress the answer.
+        // Opt out of compression, since we would have to decompress the response anyway.
         request.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
         Ok(())
     }
 
-    /// Returns the answer of a server as a module would give it.
-    fn as_module(&self, mut response: Response) -> Result<Response, CallError> {
+    /// Normalizes a server's response so that it looks like a response from a regular module.
+    fn normalize_response(&self, mut response: Response) -> Result<Response, CallError> {
         let code = code_in(response.headers());
-        // The timer of a tonic server may be quicker than this node's, and reports CANCELLED.
+        // A tonic server reports an expired deadline as CANCELLED, and its timer may fire just before ours.
         if code == Some(Code::Cancelled)
             && let Some(deadline) = self.context.deadline
             && deadline <= Instant::now() + std::time::Duration::from_millis(1)
@@ -122,7 +125,8 @@ impl ExternalCall<'_> {
             return Err(CallError::DeadlineExceeded);
         }
         if code.is_none() && response.status() != StatusCode::OK {
-            // The answer is a proxy's. gRPC's "HTTP to gRPC Status Code Mapping" has the codes.
+            // This is a plain HTTP error from a proxy. Translate it according to the "HTTP to gRPC Status Code Mapping"
+            // in the gRPC docs.
             let code = match response.status().as_u16() {
                 400 => Code::Internal,
                 401 => Code::Unauthenticated,
@@ -133,7 +137,7 @@ impl ExternalCall<'_> {
             };
             return Ok(Status::new(
                 code,
-                format!("module `{}` answered with HTTP {}", self.slot.module(), response.status()),
+                format!("module `{}` returned HTTP status {}", self.slot.module(), response.status()),
             )
             .into_http());
         }

@@ -1,17 +1,22 @@
-//! The fast path of a call between nodes: from a handle on one node to a module's trait on another, without an HTTP
-//! request, a tonic client or a tonic server in between. A client's call that a node forwards takes the fast path from
-//! where its request is read.
+//! The fast path for unary calls between nodes.
+//!
+//! The fast path connects a handle on one node directly to a module's trait on another, bypassing HTTP requests and the
+//! tonic client and server. Client calls that a node forwards also use it once their request has been read.
 //!
 //! ```text
 //! handle ─ message ─▶ frame ─▶ shared stream ═══▶ admit, run ─ message ─▶ the service trait's method
 //!    ▲                                                                      │
 //!    └──────────── message ◀─ frame ◀═══════════════════════════════════════┘
 //! ```
-//! The fast path makes the first attempt of a unary call that fits a [`Lane`], and whose module is where this node expects it. The general
-//! path, [`IncomingCall::serve`](super::incoming::IncomingCall::serve), takes over from each result but a message: it
-//! reads a longer answer, looks for the module, or repeats the call. This file is the calling end, and [`serving`] the
-//! other. A request of HTTP whose module is on this node takes the same short cut: [`here`] for a call, and [`page`] for a
-//! request to a web module. So does a call of an [`external`] module.
+//!
+//! The fast path makes only the first attempt of a unary call, and only if the call fits in a [`Lane`] and the module
+//! is where this node expects it to be. If the attempt yields anything other than a single message, the general path
+//! ([`IncomingCall::serve`](super::incoming::IncomingCall::serve)) takes over to read a larger response, locate the
+//! module, or retry the call.
+//!
+//! This module implements the calling side, and [`serving`] implements the receiving side. Similar shortcuts exist for
+//! HTTP requests to a local module ([`here`]), requests to a local web module ([`page`]), and calls to an [`external`]
+//! module.
 
 mod external;
 pub(crate) mod here;
@@ -38,22 +43,22 @@ use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    attempt::{Attempt, Responder, Retry},
-    balance::{Choice, Hosts},
+    attempt::{Attempt, Responder, RetryWhen},
+    balance::{HostChoice, HostSet},
     dispatch::remote_response,
-    outliers::Host,
+    outliers::HostId,
     slot::Slot,
-    target::Target,
+    target::SlotTarget,
     unreached::InTransit,
 };
 use crate::{
     context::{
         CallContext,
-        arrival::Arrival,
+        arrival::ForwardedContext,
         message::{PREFIX, Request, message_of},
         requester::Requester,
     },
-    executor::StreamPlace,
+    executor::StreamPlacement,
     link::{
         Link, MuxResponse, SendError,
         frame::{self, EncodedCall, RequestBody},
@@ -63,67 +68,81 @@ use crate::{
     observe::{recorder::CallLocation, stats::Locality},
 };
 
-/// The result of an attempt that has sent nothing.
-pub(super) const NOT_SENT: Attempt = Attempt::NotRun(Retry::AtOnce);
+/// The result returned when a call attempt ends before the request is sent.
+pub(super) const NOT_SENT: Attempt = Attempt::NotRun(RetryWhen::Immediately);
 
-/// The host for the first attempt of a call that begins at this node.
+/// A fast-path route to the host selected for a call that originates on this node.
 pub(crate) struct FastPath<'a> {
     slot: &'a Slot,
-    /// The epoch of the assignment that names the host.
+    /// Epoch of the assignment from which the host was selected.
     epoch: Epoch,
     link: &'a Arc<Link>,
-    /// The number of hosts that the link was chosen from.
-    among: usize,
+    /// Number of hosts that the link was selected from.
+    host_count: usize,
     pub(super) delivery: Delivery,
     context: CallContext,
 }
 
-/// Returns the place in which a client's call begins. The task of its connection costs less for a call that is only
-/// forwarded, and for one that is answered at once.
-pub(crate) fn first_place(slot: &Slot, path: &str, method: MethodDelivery) -> StreamPlace {
+/// Decides which task should start running a call from a client.
+///
+/// Using the connection's task is cheaper than spawning a new one if the call is only forwarded or completes
+/// immediately.
+pub(crate) fn initial_placement(slot: &Slot, path: &str, method: MethodDelivery) -> StreamPlacement {
     match &**slot.target() {
-        Target::Hosts(hosts) if takes_fast_path(hosts, method) => StreamPlace::WithConnection,
-        // The call moves on if its shard turns out to be here.
-        Target::Split if is_direct(method) => StreamPlace::WithConnection,
-        Target::Local(_) if slot.service.inline_tracker(path).is_some_and(|method| method.runs_inline()) => {
-            StreamPlace::Aside
+        SlotTarget::HostSet(hosts) if takes_fast_path(hosts, method) => StreamPlacement::WithConnection,
+        // We don't know the shard yet. If it turns out to be local, the call changes tasks at that point.
+        SlotTarget::Split if is_direct(method) => StreamPlacement::WithConnection,
+        SlotTarget::Local(_) if slot.service.inline_tracker(path).is_some_and(|method| method.runs_inline()) => {
+            StreamPlacement::Inline
         }
-        _ => StreamPlace::OwnTask,
+        _ => StreamPlacement::OwnTask,
     }
 }
 
-/// Returns whether a method can be called without its tonic server. Only the general path reaches the answers that an
-/// instance keeps.
+/// Returns `true` if the method can be called without going through its tonic server.
+///
+/// Deduplicated methods are excluded because only the general path consults the dedupe cache.
 pub(super) fn is_direct(method: MethodDelivery) -> bool {
     method.unary && method.delivery != Delivery::Dedupe
 }
 
-/// Returns whether calls of a method may take the fast path. If one of the hosts is this node, the general path chooses
-/// the host: to choose twice would favour the others.
-fn takes_fast_path(hosts: &Hosts, method: MethodDelivery) -> bool {
+/// Returns `true` if calls to the method are eligible for the fast path.
+///
+/// If this node is one of the hosts, host selection is left to the general path. Selecting a host twice would bias the
+/// choice toward the remote hosts.
+fn takes_fast_path(hosts: &HostSet, method: MethodDelivery) -> bool {
     hosts.here.is_none() && is_direct(method)
 }
 
 impl<'a> FastPath<'a> {
-    /// Chooses the host, if calls of the method may take the fast path.
-    pub(crate) fn to(slot: &'a Slot, hosts: &'a Hosts, method: MethodDelivery, context: CallContext) -> Option<Self> {
+    /// Selects a host, or returns `None` if the call is not eligible for the fast path.
+    pub(crate) fn to(slot: &'a Slot, hosts: &'a HostSet, method: MethodDelivery, context: CallContext) -> Option<Self> {
         if !takes_fast_path(hosts, method) {
             return None;
         }
-        match hosts.choose(&[], &slot.facts().outliers) {
-            Choice::There(link) => {
-                Some(Self { slot, epoch: hosts.epoch, link, among: hosts.count(), delivery: method.delivery, context })
-            }
-            Choice::Here(_) | Choice::Nowhere => None,
+        match hosts.choose(&[], &slot.module_info().outliers) {
+            HostChoice::Remote(link) => Some(Self {
+                slot,
+                epoch: hosts.epoch,
+                link,
+                host_count: hosts.count(),
+                delivery: method.delivery,
+                context,
+            }),
+            HostChoice::Local(_) | HostChoice::Exhausted => None,
         }
     }
 
-    /// Sends the message of a handle.
+    /// Sends a request from a handle.
     ///
     /// # Errors
-    /// The module may have run, or its answer does not count.
+    ///
+    /// Returns an error if the response is lost or comes from an owner that has been fenced off. In both cases the
+    /// module may have executed the call.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call at the peer.
+    ///
+    /// Dropping the future cancels the call on the peer.
     pub(crate) async fn call(
         &self,
         path: &'static str,
@@ -138,15 +157,20 @@ impl<'a> FastPath<'a> {
             request.get_ref(),
             &self.head(Bytes::from_static(path.as_bytes()), fields, Requester::default()),
         );
-        self.ask(call, Requester::default(), location).await
+        self.send_call(call, Requester::default(), location).await
     }
 
-    /// Forwards a request. Leaves the request whole, unless the answer is a message.
+    /// Forwards an incoming request to the selected host.
+    ///
+    /// Unless the attempt returns a message, `request` is left intact so that the general path can send it again.
     ///
     /// # Errors
-    /// The errors of [`FastPath::call`], and a request that breaks off.
+    ///
+    /// Returns the same errors as [`FastPath::call`], and also fails if the request body cannot be read.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call at the peer, and loses the body of the request.
+    ///
+    /// Dropping the future cancels the call on the peer, and the request body is lost.
     pub(crate) async fn forward(
         &self,
         request: &mut Request,
@@ -163,9 +187,9 @@ impl<'a> FastPath<'a> {
                 return Ok(NOT_SENT);
             }
             Err(status) => {
-                // A repeat must not take the empty rest for the whole request.
-                let broken = stream::iter([Err::<Frame<Bytes>, _>(status.clone())]);
-                *request.body_mut() = Body::new(StreamBody::new(broken));
+                // Leave a failing body behind, so that a retry doesn't mistake an empty body for the complete request.
+                let failing = stream::iter([Err::<Frame<Bytes>, _>(status.clone())]);
+                *request.body_mut() = Body::new(StreamBody::new(failing));
                 return Err(status);
             }
         };
@@ -174,53 +198,66 @@ impl<'a> FastPath<'a> {
             let head = self.head(Bytes::copy_from_slice(path.as_bytes()), request.headers(), requester);
             EncodedCall::new(&MuxCall { body: body.clone(), ..head })
         };
-        let attempt = self.ask(call, requester, location).await;
+        let attempt = self.send_call(call, requester, location).await;
         if !matches!(attempt, Ok(Attempt::Message(..))) {
             *request.body_mut() = Body::new(Full::new(body));
         }
         attempt
     }
 
-    /// Returns the call without its body.
+    /// Builds a `MuxCall` with an empty body.
     fn head(&self, path: Bytes, fields: &HeaderMap, requester: Requester) -> MuxCall {
-        let way = Arrival { requester, ..Arrival::default() }.next(self.epoch, &self.context);
-        probes::hops(self.slot.module(), &self.link.node, probes::Leg::default(), way.leg(), fields);
+        let next_hop = ForwardedContext { requester, ..ForwardedContext::default() }.next(self.epoch, &self.context);
+        probes::hops(self.slot.module(), &self.link.node, probes::HopInfo::default(), next_hop.leg(), fields);
         let left = self.context.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        MuxCall { path, fields: frame::fields(fields), head: Some(frame::head(way, left)), ..MuxCall::default() }
+        MuxCall { path, fields: frame::fields(fields), head: Some(frame::head(next_hop, left)), ..MuxCall::default() }
     }
 
-    /// Returns the error for a response that breaks off, or is malformed.
-    fn broken(&self, error: impl ToString) -> Status {
-        Responder::Node(Arc::clone(self.link), Some(self.epoch)).broken(self.slot, error.to_string()).into()
+    /// Returns the error for an interrupted or malformed response.
+    fn connection_lost(&self, error: impl ToString) -> Status {
+        Responder::Node(Arc::clone(self.link), Some(self.epoch)).connection_lost(self.slot, error.to_string()).into()
     }
 
-    /// Sends a call to the host, and waits for the answer.
-    async fn ask(&self, call: EncodedCall, requester: Requester, location: &CallLocation) -> Result<Attempt, Status> {
-        let Self { slot, epoch, link, among, .. } = *self;
+    /// Sends a call to the host and waits for the response.
+    async fn send_call(
+        &self,
+        call: EncodedCall,
+        requester: Requester,
+        location: &CallLocation,
+    ) -> Result<Attempt, Status> {
+        let Self { slot, epoch, link, host_count, .. } = *self;
         location.elsewhere(slot.shard().place(Locality::Remote));
         let in_transit = InTransit::new(slot, link);
-        let sent = link.call(&slot.facts().name, call).await;
+        let sent = link.call(&slot.module_info().name, call).await;
         in_transit.end();
         let response = match sent {
             Some(Ok(MuxResponse::Reply(mux_reply))) => {
+                // A successful reply with a single message is handled here, without building an HTTP response.
                 if let (Some(Trailers::Ok(_)), Some(owner)) = (&mux_reply.trailers, &mux_reply.owner)
                     && message_of(&mux_reply.body).is_some()
                 {
                     slot.shard().fence_off(Epoch(owner.fence));
-                    remote_response::fenced(slot, Some(Epoch(owner.epoch)))?;
+                    remote_response::check_fence(slot, Some(Epoch(owner.epoch)))?;
                     probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&mux_reply.body));
-                    let fields = frame::headers(mux_reply.headers).map_err(|malformed| self.broken(malformed))?;
-                    slot.facts().outliers.note(slot.module(), || Host::Node(link.node.clone()), Code::Ok, among);
+                    let fields =
+                        frame::headers(mux_reply.headers).map_err(|malformed| self.connection_lost(malformed))?;
+                    slot.module_info().outliers.note(
+                        slot.module(),
+                        || HostId::Node(link.node.clone()),
+                        Code::Ok,
+                        host_count,
+                    );
                     return Ok(Attempt::Message(fields, mux_reply.body));
                 }
-                frame::response(mux_reply).map_err(|malformed| self.broken(malformed))?
+                frame::response(mux_reply).map_err(|malformed| self.connection_lost(malformed))?
             }
             Some(Ok(MuxResponse::Fetched(response))) => response,
             None | Some(Err(SendError::NotSent(..) | SendError::NotRun(_))) => {
-                return Ok(Attempt::NotRun(Retry::AtOnce));
+                return Ok(Attempt::NotRun(RetryWhen::Immediately));
             }
-            Some(Err(SendError::Broken(error))) => return Err(self.broken(error)),
+            Some(Err(SendError::Broken(error))) => return Err(self.connection_lost(error)),
         };
-        Ok(remote_response::judge(slot, link, epoch, 0, response)?.judged(slot, among, requester))
+        Ok(remote_response::validate(slot, link, epoch, 0, response)?
+            .with_outlier_detection(slot, host_count, requester))
     }
 }

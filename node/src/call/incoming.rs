@@ -1,9 +1,9 @@
-//! Serves calls that arrive as gRPC requests, and answers them with gRPC responses.
+//! Serves calls that arrive as gRPC requests.
 //!
 //! ```text
-//!                            ┌─ unary ─▶ the fast path, here or to another node ──────┐
-//! request ─▶ begin ─▶ receive                                                         ├─▶ response
-//!                            └─ any other call ─▶ dispatch, to wherever its module is ┘
+//!                            ┌─ unary ─▶ fast path (local or remote) ─┐
+//! request ─▶ begin ─▶ receive                                         ├─▶ response
+//!                            └─ any other call ─▶ dispatch ───────────┘
 //! ```
 
 use std::{
@@ -23,54 +23,54 @@ use tonic::{Code, Status, body::Body};
 use super::{
     attempt::{Attempt, AttemptResponse},
     call_response::CallResponse,
+    cancellation::{CANCEL_GRACE_PERIOD, InFlight},
     dispatch::{
         Dispatch,
         response::{self, CallBody},
     },
-    ending::{InFlight, LAST_WORDS},
     external::ExternalCall,
     fast_path::{FastPath, NOT_SENT, here::LocalAttempt, is_direct},
     memory::Reservation,
-    shard::{Address, first_message, key_field::Lookup},
+    shard::{ShardAddress, first_message, key_field::ShardLookup},
     slot::Slot,
     stream::request_stream,
-    target::Target,
+    target::SlotTarget,
     upload::{RequestStream, Upload},
 };
 use crate::{
     context::{
         CallContext,
-        arrival::Arrival,
+        arrival::ForwardedContext,
         caller::BaggageGuard,
         deadline, delivery,
         error::CallError,
         headers::{self, CALL_ID},
-        message::{PREFIX, Request, Response, code_in, head_of},
-        origin::Origin,
-        web::Page,
+        message::{PREFIX, Request, Response, clone_head, code_in},
+        origin::CallOrigin,
+        web::WebResponseInfo,
     },
-    executor::{CallTask, end_stream_at},
-    host::fair_queue::Claim,
+    executor::{CallTask, reset_stream_on},
+    host::fair_queue::QueueClaim,
     observe::{
         observation::Observation,
         recorder::{CallLocation, CallRecorder},
-        stats::Source,
+        stats::CallSource,
     },
 };
 
-/// A call, with the facts that its listener knows.
+/// An incoming request together with the information that the listener has about it.
 pub(crate) struct IncomingCall {
     pub(crate) slot: Arc<Slot>,
     pub(crate) request: Request,
     pub(crate) upload: Upload,
-    pub(crate) origin: Origin,
-    /// The caller, if the call begins at this node and is no part of another.
-    pub(crate) source: Option<Source>,
-    /// The observation of the handle that makes the call.
+    pub(crate) origin: CallOrigin,
+    /// Caller to attribute the call to. `None` if the call originated on another node or is part of a fan-out.
+    pub(crate) source: Option<CallSource>,
+    /// Observation started by the handle that is making the call, if any.
     pub(crate) observation: Option<Arc<Observation>>,
-    /// The facts that the sending node reported about the call.
-    pub(crate) arrival: Arrival,
-    /// Keeps the client's identity for as long as the call lasts.
+    /// Routing information provided by the sending node.
+    pub(crate) arrival: ForwardedContext,
+    /// Keeps the client's identity alive for the duration of the call.
     pub(crate) client: Option<BaggageGuard>,
     pub(crate) in_flight: Option<InFlight>,
     pub(crate) task: CallTask,
@@ -78,46 +78,46 @@ pub(crate) struct IncomingCall {
     pub(crate) fails_fast: bool,
 }
 
-/// An attempt that a handle has made on the fast path, and that has not ended the call.
+/// A call that a handle started on the fast path and that must be completed on the general path.
 pub(crate) struct FirstAttempt {
     pub(crate) recorder: CallRecorder,
-    /// The result is boxed, so that other calls do not carry its size.
+    /// Result of the attempt, boxed to keep other calls small.
     pub(crate) result: Box<Result<Attempt, Status>>,
 }
 
-/// The facts that hold for a call that has begun.
-struct CallTerms {
+/// Per-call values that are determined when the call starts.
+struct CallParams {
     context: CallContext,
-    /// The deadline to enforce; `None` if an outer call enforces it.
+    /// Deadline to enforce, or `None` if there is no deadline or an outer call already enforces it.
     deadline: Option<Instant>,
-    /// The id by which the caller can repeat the call.
+    /// Call ID that the caller can use to retry the call safely.
     call_id: Option<HeaderValue>,
 }
 
-/// The facts of a call that goes on to the general path.
+/// The state of a call that is handed over to the general path.
 struct ReceivedCall {
     path: PathAndQuery,
     method: MethodDelivery,
-    terms: CallTerms,
+    params: CallParams,
     recorder: CallRecorder,
-    address: Option<Address>,
+    address: Option<ShardAddress>,
     requests: Option<Arc<RequestStream>>,
 }
 
 impl IncomingCall {
-    /// Returns a call that begins in this process.
+    /// Creates a call that originates in this process.
     pub(crate) fn new(slot: Arc<Slot>, mut request: Request) -> Self {
-        // Extensions do not cross a call.
+        // Extensions wouldn't survive a network hop, so local calls don't propagate them either.
         request.extensions_mut().clear();
         headers::strip_request(request.headers_mut());
         Self {
             slot,
             request,
             upload: Upload::Trusted,
-            origin: Origin::Here,
-            source: Some(Source::Program),
+            origin: CallOrigin::Here,
+            source: Some(CallSource::Program),
             observation: None,
-            arrival: Arrival::default(),
+            arrival: ForwardedContext::default(),
             client: None,
             in_flight: None,
             task: CallTask::Own,
@@ -126,48 +126,51 @@ impl IncomingCall {
         }
     }
 
-    /// Serves the call: catches panics, and enforces the deadline, for the body of the response too. Forwards the call if
-    /// its module is on another node.
+    /// Serves the call, forwarding it if the module is on another node.
     ///
-    /// The future always returns a response. Dropping the future, or the response's body, ends the call. It also ends the
-    /// stream of requests, wherever the module keeps that.
+    /// Panics are caught and the deadline is enforced, including while the response body is streamed. The future always
+    /// resolves to a response.
+    ///
+    /// Dropping the future or the response body cancels the call. This also terminates the request stream, even if the
+    /// module has moved it to another task.
     pub(crate) fn serve(self) -> impl Future<Output = Response> + Send {
         self.respond().map(CallResponse::into_response)
     }
 
-    /// Serves the call as [`IncomingCall::serve`] does, for a door that can use a bare message.
+    /// Like [`IncomingCall::serve`], but can return a bare message for listeners that do not need a gRPC response.
     pub(crate) fn respond(mut self) -> impl Future<Output = CallResponse> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let method = self.slot.service.deliveries.of(path.path());
-        // The recorder opens before the call has a task, so it tells how long the call has waited for a thread.
+        // Open the recorder outside the async block, so that it captures the time the call spends waiting to be
+        // scheduled.
         let (mut recorder, first) = match self.first_attempt.take() {
             Some(first) => (first.recorder, Some(first.result)),
             None => (self.recorder(path.path(), method), None),
         };
         async move {
-            let CallTerms { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
-                Ok(terms) => terms,
-                Err(error) => return CallResponse::Response(refuse(error.into(), &mut recorder, None)),
+            let CallParams { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
+                Ok(params) => params,
+                Err(error) => return CallResponse::Response(reject(error.into(), &mut recorder, None)),
             };
-            // The request counts against the node's memory until its answer begins.
+            // The request counts against the node's memory limit until the response starts.
             let (_reservation, requests) = match self.receive(deadline).await {
                 Ok(received) => received,
-                Err(status) => return CallResponse::Response(refuse(status, &mut recorder, call_id)),
+                Err(status) => return CallResponse::Response(reject(status, &mut recorder, call_id)),
             };
             let mut address = None;
             if self.slot.router().is_some() {
                 address = match deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await {
                     Ok(address) => address,
-                    Err(status) => return CallResponse::Response(refuse(status, &mut recorder, call_id)),
+                    Err(status) => return CallResponse::Response(reject(status, &mut recorder, call_id)),
                 };
             }
             let first = match (first, address) {
                 (Some(first), _) => *first,
-                (None, None | Some(Address::Key(_))) => {
+                (None, None | Some(ShardAddress::Key(_))) => {
                     self.attempt(path.path(), method, context, deadline, recorder.location()).await
                 }
-                // The fast path can't tell the next node a range.
-                (None, Some(Address::Any(_) | Address::Each(_))) => Ok(NOT_SENT),
+                // The fast path has no way to send a hash range to the next node.
+                (None, Some(ShardAddress::Any(_) | ShardAddress::Each(_))) => Ok(NOT_SENT),
             };
             match first {
                 Ok(Attempt::Message(fields, message)) => {
@@ -176,28 +179,31 @@ impl IncomingCall {
                     CallResponse::Message { fields, message, in_flight: self.in_flight }
                 }
                 first => {
-                    let terms = CallTerms { context, deadline, call_id };
+                    let params = CallParams { context, deadline, call_id };
                     let first = first.map(|attempt| attempt.into_attempt_response().ok()).transpose();
-                    let call = ReceivedCall { path, method, terms, recorder, address, requests };
-                    // The rest is boxed, so that calls of the fast path do not carry its size.
+                    let call = ReceivedCall { path, method, params, recorder, address, requests };
+                    // Boxed so that the general path doesn't increase the size of the future for fast-path calls.
                     CallResponse::Response(Box::pin(self.dispatch(call, first)).await)
                 }
             }
         }
     }
 
-    /// Takes over from the fast path. `first` is the end of its attempt, if the module may have run.
+    /// Continues the call on the general path.
+    ///
+    /// `first` is the result of the fast-path attempt, or `None` if that attempt did not reach the module.
     async fn dispatch(mut self, call: ReceivedCall, first: Option<Result<AttemptResponse, Status>>) -> Response {
-        let ReceivedCall { path, method, terms, mut recorder, address, requests } = call;
-        let CallTerms { context, deadline, call_id } = terms;
+        let ReceivedCall { path, method, params, mut recorder, address, requests } = call;
+        let CallParams { context, deadline, call_id } = params;
         let mut ongoing = None;
         let result = match first {
+            // The fast-path result is final unless the retry loop has to inspect it.
             Some(ended) if !self.may_retry(method) => ended,
             first => {
-                // A module may compute for long, so the call leaves the task of its connection.
+                // The module may run for a long time, so move off the connection's task to avoid stalling other calls.
                 self.task.leave().await;
-                let (goes_on, ended) = request_stream::ongoing();
-                ongoing = Some(goes_on);
+                let (guard, ended) = request_stream::ongoing();
+                ongoing = Some(guard);
                 let request = self.request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended)));
                 let call = Dispatch {
                     slot: &self.slot,
@@ -207,20 +213,21 @@ impl IncomingCall {
                     origin: self.origin,
                     arrival: self.arrival,
                     location: recorder.location(),
-                    began: recorder.began(),
+                    started_at: recorder.started_at(),
                     address,
                     fails_fast: self.fails_fast,
                 };
                 deadline::within(deadline, pin!(call.respond(request, first.map(Box::new)))).await
             }
         };
+        // An error in the request stream overrides whatever the module returned.
         let result = match requests.as_deref().and_then(RequestStream::fault) {
             Some(fault) => Err(fault),
             None => result,
         };
         let AttemptResponse { mut response, pass, from, shard } = match result {
             Ok(result) => result,
-            Err(status) => return refuse(status, &mut recorder, call_id),
+            Err(status) => return reject(status, &mut recorder, call_id),
         };
         let slot = shard.unwrap_or(self.slot);
         if let Some(pass) = &pass
@@ -228,20 +235,20 @@ impl IncomingCall {
         {
             headers::write_epoch(response.headers_mut(), pass.epoch(), slot.shard().fence());
         }
-        let of_node = headers::is_of_a_node(response.headers());
-        let may_be_endless = read_head(&slot, response.headers_mut(), &mut recorder);
-        let passes_through = from.is_some() && !method.unary;
-        if passes_through
-            && may_be_endless
+        let is_framework_error = headers::is_framework_error(response.headers());
+        let may_be_long_lived = read_head(&slot, response.headers_mut(), &mut recorder);
+        let is_proxied_stream = from.is_some() && !method.unary;
+        if is_proxied_stream
+            && may_be_long_lived
             && let Some(in_flight) = &mut self.in_flight
         {
-            in_flight.pass_through();
+            in_flight.mark_proxied();
         }
         let response = response.map(|body| {
             let mut body = CallBody::new(body, slot, path, context);
             body.from = from;
-            body.passes_through = passes_through;
-            body.may_be_endless = may_be_endless;
+            body.is_proxied_stream = is_proxied_stream;
+            body.may_be_long_lived = may_be_long_lived;
             body.pass = pass;
             body.ongoing = ongoing;
             body.requests = requests;
@@ -250,11 +257,12 @@ impl IncomingCall {
             body.recorder = Some(recorder);
             Body::new(body)
         });
-        let response = if of_node { with_call_id(response, call_id) } else { response };
-        if method.unary && self.origin == Origin::Client { response::drain(response).await } else { response }
+        let response = if is_framework_error { with_call_id(response, call_id) } else { response };
+        // Buffer a client's unary response, so that a client that never reads it cannot hold on to the call's permit.
+        if method.unary && self.origin == CallOrigin::Client { response::drain(response).await } else { response }
     }
 
-    /// Returns whether this node retries the call if its response is lost. Only the node where a call begins does.
+    /// Returns `true` if this node retries the call when its response is lost. Only the originating node retries.
     fn may_retry(&self, method: MethodDelivery) -> bool {
         method.delivery != Delivery::Once && self.arrival.hops == 0
     }
@@ -262,24 +270,24 @@ impl IncomingCall {
     fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {
         let source = if self.slot.is_built_in() { None } else { self.source.take() };
         let unary = method.unary || self.slot.service.is_web;
-        self.slot.recorder(path, self.origin, unary, source.as_ref().map(Source::as_str))
+        self.slot.recorder(path, self.origin, unary, source.as_ref().map(CallSource::as_str))
     }
 
-    /// Finds the context of the call, begins to observe it, and sheds it if the node is overloaded.
+    /// Builds the call context, starts observing the call, and sheds it if the node is overloaded.
     fn begin(
         &mut self,
         path: &str,
         method: MethodDelivery,
         recorder: &mut CallRecorder,
-    ) -> Result<CallTerms, CallError> {
+    ) -> Result<CallParams, CallError> {
         let timeout = self.request.headers().get(deadline::NAME).map(HeaderValue::as_bytes);
-        // A module's call inherits the current call context. A call from another node, or of a known client, brings its
-        // own.
+        // A call made by a module inherits the current call context, whereas a call from another node or an identified
+        // client carries its own.
         let (context, deadline) = match (self.arrival.hops, self.arrival.baggage) {
-            (0, None) => CallContext::of_call(timeout)?,
+            (0, None) => CallContext::for_call(timeout)?,
             (_, baggage) => {
                 let outer = CallContext::arrived(self.arrival.depth, self.arrival.call_path, baggage);
-                outer.enter(|| CallContext::of_call(timeout))?
+                outer.enter(|| CallContext::for_call(timeout))?
             }
         };
         let context = if self.observation.is_some() || self.slot.is_built_in() {
@@ -287,17 +295,26 @@ impl IncomingCall {
         } else {
             recorder.observe(path, context, self.request.headers_mut(), || self.slot.target().callee())
         };
-        // A call that begins here belongs to work that is half done, or to an operator.
-        if self.origin != Origin::Here && context.deadline.is_some() {
-            self.slot.facts().host.shed(self.slot.module(), recorder.began(), Instant::now(), context.deadline)?;
+        // Never shed calls that originate in this process. They belong to work that is already in progress, or to an
+        // operator.
+        if self.origin != CallOrigin::Here && context.deadline.is_some() {
+            self.slot.module_info().host.shed(
+                self.slot.module(),
+                recorder.started_at(),
+                Instant::now(),
+                context.deadline,
+            )?;
         }
-        let kept = method.delivery == Delivery::Dedupe;
-        delivery::identify(self.request.headers_mut(), kept)?;
-        let call_id = if kept { self.request.headers().get(CALL_ID).cloned() } else { None };
-        Ok(CallTerms { context, deadline, call_id })
+        let is_deduplicated = method.delivery == Delivery::Dedupe;
+        delivery::ensure_call_id(self.request.headers_mut(), is_deduplicated)?;
+        let call_id = if is_deduplicated { self.request.headers().get(CALL_ID).cloned() } else { None };
+        Ok(CallParams { context, deadline, call_id })
     }
 
-    /// Waits for the message of a method that takes one, and returns its reservation. Or returns the stream of requests.
+    /// Receives the request.
+    ///
+    /// For a single-message request, waits for the message and returns its memory reservation. For a streaming request,
+    /// returns the shared stream state immediately.
     async fn receive(
         &mut self,
         deadline: Option<Instant>,
@@ -319,34 +336,42 @@ impl IncomingCall {
             Upload::Stream(stream) => {
                 if let Some(connection) = self.in_flight.as_ref().and_then(InFlight::connection) {
                     stream.connection.get_or_init(|| Arc::clone(connection));
-                    // A module that reads on gets an error, and the client a status. Any other would keep its memory.
-                    end_stream_at(stream.evicted.clone().cancelled_owned().then(|()| sleep(LAST_WORDS)).boxed());
+                    // On eviction, a module that is still reading sees an error and the client receives a status. A
+                    // module that has stopped reading would hold on to the memory, so we end the stream after a grace
+                    // period.
+                    reset_stream_on(
+                        stream.evicted.clone().cancelled_owned().then(|()| sleep(CANCEL_GRACE_PERIOD)).boxed(),
+                    );
                 }
                 Ok((None, Some(stream)))
             }
         }
     }
 
-    /// Finds the shards that the call is for, and goes on to the slot of its shard. Returns `None` for an unknown method.
-    async fn address(&mut self, path: &str) -> Result<Option<Address>, Status> {
+    /// Determines which shards the call is addressed to and, if it is a single shard, switches to that shard's slot.
+    ///
+    /// Returns `None` if the method is unknown.
+    async fn address(&mut self, path: &str) -> Result<Option<ShardAddress>, Status> {
         let Some(router) = self.slot.router() else { return Ok(None) };
         let Some(lookup) = router.methods.get(path) else { return Ok(None) };
         let address = match lookup {
-            Lookup::Each => Address::Each(self.arrival.range.unwrap_or(self.slot.shard().range)),
-            Lookup::Any => {
-                Address::Any(self.arrival.range.map_or_else(|| self.slot.near_hash(), |range| range.first()))
+            ShardLookup::Each => ShardAddress::Each(self.arrival.range.unwrap_or(self.slot.shard().range)),
+            ShardLookup::Any => {
+                ShardAddress::Any(self.arrival.range.map_or_else(|| self.slot.near_hash(), |range| range.first()))
             }
-            Lookup::Key(reader) => {
+            ShardLookup::Key(reader) => {
                 let message = match &self.upload {
                     Upload::Whole(whole) if whole.len() - PREFIX <= router.max_message => Some(whole.slice(PREFIX..)),
                     _ => first_message::peek(&mut self.request, router.max_message).await?,
                 };
-                let key = reader.read(&message.ok_or_else(|| reader.fault("is missing: the call has no message"))?)?;
-                // A handle that has found the shard has counted the key too.
+                let key = reader.read(
+                    &message.ok_or_else(|| reader.fault("is missing because the request contains no message"))?,
+                )?;
+                // If a handle has already resolved the shard, it has also counted the key.
                 if self.arrival.hops == 0 && !self.slot.module().is_shard() {
-                    self.slot.facts().hot_keys.count(key.as_bytes());
+                    self.slot.module_info().hot_keys.count(key.as_bytes());
                 }
-                Address::Key(key.key_hash())
+                ShardAddress::Key(key.key_hash())
             }
         };
         if let Some(hash) = address.hash() {
@@ -355,7 +380,7 @@ impl IncomingCall {
         Ok(Some(address))
     }
 
-    /// Makes the first attempt on the fast path, if the call can take it.
+    /// Makes the first attempt on the fast path, if the call is eligible.
     async fn attempt(
         &mut self,
         path: &str,
@@ -364,60 +389,63 @@ impl IncomingCall {
         deadline: Option<Instant>,
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
-        let may_repeat = self.may_retry(method);
+        let is_retryable = self.may_retry(method);
         let Self { slot, request, arrival, origin, task, .. } = self;
         let upload = mem::take(&mut self.upload);
         let is_forwarded = arrival.hops > 0;
         let requester = arrival.requester;
         let target = Guard::into_inner(slot.target());
         let message = match (&*target, upload) {
-            (Target::Hosts(hosts), _) if !is_forwarded => {
-                let Some(path) = FastPath::to(slot, hosts, method, context) else { return Ok(NOT_SENT) };
-                return deadline::within(deadline, pin!(path.forward(request, requester, location))).await;
+            // The fast path always sends a call as its first hop, so a call that was already forwarded cannot use it.
+            (SlotTarget::HostSet(hosts), _) if !is_forwarded => {
+                let Some(fast_path) = FastPath::to(slot, hosts, method, context) else { return Ok(NOT_SENT) };
+                return deadline::within(deadline, pin!(fast_path.forward(request, requester, location))).await;
             }
-            (Target::External(external), Upload::Whole(message))
+            (SlotTarget::External(external), Upload::Whole(message))
                 if is_direct(method) && !is_forwarded && external.limiter.is_none() =>
             {
                 let call = ExternalCall { slot, upstream: &external.upstream, method, context, location };
-                // The future is boxed, so that other calls do not carry its size.
-                let mut attempt = Box::pin(call.unary(head_of(request), message, requester));
+                // Boxed so that this branch doesn't increase the size of the future for other calls.
+                let mut attempt = Box::pin(call.unary(clone_head(request), message, requester));
                 return deadline::within(deadline, attempt.as_mut()).await;
             }
-            (Target::Local(_), Upload::Whole(message)) if is_direct(method) => message,
+            (SlotTarget::Local(_), Upload::Whole(message)) if is_direct(method) => message,
             _ => return Ok(NOT_SENT),
         };
-        // The call may wait, and must not keep an instance that has left.
+        // The call may have to wait, so release the target. Otherwise it would keep an instance alive after the module
+        // has moved away.
         drop(target);
-        let admission = slot.admission(path, context, *origin, Claim { requester, is_stream: false }, location);
-        let attempt = LocalAttempt { slot, admission, message, is_forwarded, may_repeat };
+        let admission = slot.admission(path, context, *origin, QueueClaim { requester, is_stream: false }, location);
+        let attempt = LocalAttempt { slot, admission, message, is_forwarded, is_retryable };
         deadline::within(deadline, pin!(attempt.make(request, task))).await
     }
 }
 
-/// Serves a call that begins in this process.
+/// Serves a call that originates in this process.
 pub(crate) async fn serve_local(call: IncomingCall) -> Response {
     let mut response = call.serve().await;
-    // Extensions do not cross a call.
+    // Extensions wouldn't survive a network hop, so local calls don't propagate them either.
     response.extensions_mut().clear();
     response
 }
 
-/// Tells the recorder what the head of an answer says. Returns whether the body may have no end.
+/// Records the response headers. Returns `true` if the body may be a long-lived stream.
 fn read_head(slot: &Slot, head: &mut HeaderMap, recorder: &mut CallRecorder) -> bool {
     head.remove(header::CONTENT_LENGTH);
-    let page = if slot.service.is_web { Page::of(head) } else { None };
+    let page = if slot.service.is_web { WebResponseInfo::of(head) } else { None };
     if let Some(page) = page {
         recorder.responded(page, |route| slot.service.route(route));
     }
-    // A page, and an error without a body, have their code in the headers. Other errors have it in the trailers.
+    // Web responses and trailers-only errors carry their status in the headers. For all other responses, `CallBody`
+    // records it from the trailers.
     if let Some(code) = code_in(head) {
         recorder.close_with(code, head);
     }
     page.is_none_or(|page| page.is_endless)
 }
 
-/// Counts a call that ends without a module's response, and returns its error as a response.
-fn refuse(status: Status, recorder: &mut CallRecorder, call_id: Option<HeaderValue>) -> Response {
+/// Records a call that failed without a response from the module, and converts the error into a response.
+fn reject(status: Status, recorder: &mut CallRecorder, call_id: Option<HeaderValue>) -> Response {
     recorder.close(status.code());
     with_call_id(status.into_http(), call_id)
 }
@@ -455,7 +483,7 @@ mod tests {
     #[tokio::test]
     async fn call_to_local_module_leaves_its_connection_task() {
         let slot = Arc::new(Slot::built_in("a.B", Box::new(Here)));
-        let streams = StreamExecutor::staying();
+        let streams = StreamExecutor::attached();
         let task = CallTask::WithConnection(streams.clone());
         let (response_tx, responded) = oneshot::channel();
         let call = IncomingCall { task, ..IncomingCall::new(slot, Request::default()) };
@@ -463,6 +491,6 @@ mod tests {
         let mut together = ConnectionTask::new(pending::<()>(), streams);
         assert!((&mut together).now_or_never().is_none());
         let responded = timeout(Duration::from_secs(30), responded).await;
-        assert!(responded.is_ok(), "it waits for its connection to be polled");
+        assert!(responded.is_ok(), "the call should complete without its connection being polled again");
     }
 }

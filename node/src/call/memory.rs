@@ -1,9 +1,11 @@
-//! Bounds the bytes that calls hold on a node.
+//! Limits the memory that in-flight calls can hold on a node.
 //!
-//! Three rules keep room for an honest caller. A reservation leaves as much free as it takes, so large ones can't crowd
-//! out small ones (A. Choudhury, E. Hahne: Dynamic Queue Length Thresholds for Shared-Memory Packet Switches, 1998).
-//! Streams of requests, which may last for ever, get half at most. And a reservation that waits for a slow peer is
-//! evicted when others need its room.
+//! Three rules keep capacity available for well-behaved callers:
+//!
+//! - A reservation must leave at least as much memory free as it uses, so that large requests cannot crowd out small
+//!   ones. See Choudhury and Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet Switches" (1998).
+//! - Request streams, which can stay open indefinitely, are limited to half of the memory.
+//! - A reservation that is waiting on a slow peer is evicted when other calls need the memory.
 
 use std::{
     collections::BTreeMap,
@@ -25,50 +27,50 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::error::CallError;
 
-/// How long an answer may wait for its client when memory is short.
+/// How long response data can remain unread by a client before it is eligible for eviction under memory pressure.
 pub(crate) const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often laggards are looked at while the limit is passed.
+/// Interval between eviction checks while the limit is exceeded.
 const REAP_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The bytes that all reservations share.
+/// A memory limit shared by a set of reservations.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryLimit {
     max: usize,
     used: AtomicUsize,
-    /// The part of the used bytes that streams of requests have.
-    of_streams: AtomicUsize,
-    laggards: Mutex<Laggards>,
-    /// Notified when a reservation has passed the limit.
-    passed: Notify,
+    /// Portion of `used` that is reserved by request streams.
+    used_by_streams: AtomicUsize,
+    stalled: Mutex<StalledReservations>,
+    /// Notified when a reservation pushes usage over the limit.
+    exceeded: Notify,
 }
 
-/// The time from which a reservation may be evicted, and a number that tells it from others.
-type Rank = (Instant, u64);
+/// The time at which a reservation becomes evictable, plus a sequence number to break ties.
+type EvictionKey = (Instant, u64);
 
-/// The reservations that wait for their peers, each with its bytes and the signal of its eviction.
+/// The reservations that are waiting on their peers, each stored with its size and eviction token.
 #[derive(Debug, Default)]
-struct Laggards {
-    /// Those of single messages, and those of streams.
-    ranked: [BTreeMap<Rank, (usize, CancellationToken)>; 2],
+struct StalledReservations {
+    /// Eviction queues for single messages (index 0) and streams (index 1).
+    queues: [BTreeMap<EvictionKey, (usize, CancellationToken)>; 2],
     count: u64,
 }
 
-/// The bytes of one call. Dropping the reservation frees them.
+/// Memory reserved for a single call. The memory is released when the reservation is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     limit: Arc<MemoryLimit>,
     bytes: usize,
     is_stream: bool,
-    /// The rank, while the reservation waits for its peer.
-    rank: Option<Rank>,
+    /// Key in the eviction queue, set while the reservation is waiting on its peer.
+    eviction_key: Option<EvictionKey>,
 }
 
-/// The error of a reservation that the node has no room for, with the limit.
+/// Error returned when a reservation does not fit within the memory limit. Contains the limit in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct NoRoom(usize);
+pub(crate) struct MemoryLimitExceeded(usize);
 
-impl From<NoRoom> for CallError {
-    fn from(NoRoom(max): NoRoom) -> Self {
+impl From<MemoryLimitExceeded> for CallError {
+    fn from(MemoryLimitExceeded(max): MemoryLimitExceeded) -> Self {
         Self::RequestBufferFull { max }
     }
 }
@@ -78,36 +80,41 @@ impl MemoryLimit {
         Arc::new(Self { max, ..Self::default() })
     }
 
-    /// Returns the bytes of all reservations.
+    /// Returns the total number of reserved bytes.
     #[inline]
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Returns whether an eighth of the memory is used.
+    /// Returns `true` if more than an eighth of the limit is in use.
     pub(crate) fn is_busy(&self) -> bool {
         self.used() > self.max / 8
     }
 
-    /// Returns a reservation of no bytes.
+    /// Creates an empty reservation.
     #[inline]
     pub(crate) fn reservation(self: &Arc<Self>, is_stream: bool) -> Reservation {
-        Reservation { limit: Arc::clone(self), bytes: 0, is_stream, rank: None }
+        Reservation { limit: Arc::clone(self), bytes: 0, is_stream, eviction_key: None }
     }
 
-    /// Returns a reservation for bytes that can't be refused. It may pass the limit: see [`MemoryLimit::reap`].
-    pub(crate) fn insist(self: &Arc<Self>, bytes: usize) -> Reservation {
+    /// Reserves `bytes` unconditionally, even if that exceeds the limit.
+    ///
+    /// [`MemoryLimit::reap`] later brings usage back under the limit.
+    pub(crate) fn force_reserve(self: &Arc<Self>, bytes: usize) -> Reservation {
         if self.used.fetch_add(bytes, Ordering::Relaxed) + bytes > self.max {
-            self.passed.notify_one();
+            self.exceeded.notify_one();
         }
-        Reservation { limit: Arc::clone(self), bytes, is_stream: false, rank: None }
+        Reservation { limit: Arc::clone(self), bytes, is_stream: false, eviction_key: None }
     }
 
-    /// Evicts laggards whenever the limit is passed. The further it is passed, the less patience they get.
+    /// Evicts stalled reservations whenever usage exceeds the limit.
+    ///
+    /// The more the limit is exceeded, the sooner stalled reservations are evicted.
     pub(crate) async fn reap(&self) -> Infallible {
         loop {
-            self.passed.notified().await;
+            self.exceeded.notified().await;
             while self.used() > self.max {
+                // Shorten the timeout in proportion to the overshoot. At twice the limit, for example, it is halved.
                 let early = SLOW_CLIENT_TIMEOUT.mul_f64((1.0 - self.max as f64 / self.used() as f64).max(0.0));
                 if !self.evict(false, Instant::now() + early) {
                     sleep(REAP_INTERVAL).await;
@@ -116,20 +123,20 @@ impl MemoryLimit {
         }
     }
 
-    /// Tries to keep this many bytes free, by evicting single messages that would be due within a time.
+    /// Tries to keep `bytes` free by evicting single-message reservations up to `within` ahead of their eviction time.
     #[inline]
     pub(crate) fn evict_early(&self, bytes: usize, within: Duration) {
         while self.used() + bytes > self.max && self.evict(false, Instant::now() + within) {}
     }
 
-    /// Evicts the laggard of this kind that was due first, if it is due at this time.
+    /// Evicts the most overdue reservation of the given kind. Returns `false` if none is evictable at `now`.
     #[cold]
     fn evict(&self, is_stream: bool, now: Instant) -> bool {
-        let mut laggards = self.laggards.lock();
-        let first = laggards.ranked[usize::from(is_stream)].first_entry();
+        let mut stalled = self.stalled.lock();
+        let first = stalled.queues[usize::from(is_stream)].first_entry();
         let Some((bytes, evicted)) = first.filter(|it| it.key().0 <= now).map(|it| it.remove()) else { return false };
         self.release(bytes, is_stream);
-        drop(laggards);
+        drop(stalled);
         evicted.cancel();
         true
     }
@@ -138,15 +145,15 @@ impl MemoryLimit {
     fn release(&self, bytes: usize, is_stream: bool) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
         if is_stream {
-            self.of_streams.fetch_sub(bytes, Ordering::Relaxed);
+            self.used_by_streams.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
-    /// Evicts laggards until this many bytes are free. Returns whether they are.
+    /// Evicts stalled reservations until at least `bytes` are free. Returns `false` if that is not possible.
     #[inline]
     fn keep_free(&self, bytes: usize) -> bool {
         while self.used() + bytes > self.max {
-            // A stream may be idle for a good reason, so it goes last.
+            // Streams can be idle for legitimate reasons, so they are evicted last.
             if !self.evict(false, Instant::now()) && !self.evict(true, Instant::now()) {
                 return false;
             }
@@ -154,9 +161,9 @@ impl MemoryLimit {
         true
     }
 
-    /// Does the same within the half that streams may have.
+    /// Like [`MemoryLimit::keep_free`], but for the half of the limit that is available to streams.
     fn keep_free_for_streams(&self, bytes: usize) -> bool {
-        while self.of_streams.load(Ordering::Relaxed) + bytes.min(self.max / 16) > self.max / 2 {
+        while self.used_by_streams.load(Ordering::Relaxed) + bytes.min(self.max / 16) > self.max / 2 {
             if !self.evict(true, Instant::now()) {
                 return false;
             }
@@ -174,53 +181,62 @@ impl Reservation {
         &self.limit
     }
 
-    /// Makes the reservation at least this large. It must not wait for its peer meanwhile.
+    /// Grows the reservation to at least `bytes`.
+    ///
+    /// This must not be called while the reservation is marked as stalled.
     ///
     /// # Errors
-    /// The node has no room. The reservation is empty then.
+    ///
+    /// Returns an error if there is not enough memory, in which case the entire reservation is released.
     #[inline]
-    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), NoRoom> {
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), MemoryLimitExceeded> {
         let Some(more @ 1..) = bytes.checked_sub(self.bytes) else { return Ok(()) };
         let limit = &self.limit;
         self.bytes = bytes;
+        // Count the memory before checking the limit, so that concurrent reservations cannot both claim the same free
+        // space.
         limit.used.fetch_add(more, Ordering::Relaxed);
         if self.is_stream {
-            limit.of_streams.fetch_add(more, Ordering::Relaxed);
+            limit.used_by_streams.fetch_add(more, Ordering::Relaxed);
         }
         if (!self.is_stream || limit.keep_free_for_streams(bytes)) && limit.keep_free(bytes) {
             return Ok(());
         }
         limit.release(mem::take(&mut self.bytes), self.is_stream);
-        Err(NoRoom(limit.max))
+        Err(MemoryLimitExceeded(limit.max))
     }
 
-    /// Notes that the call waits for its peer. From the time `due` on, others may take its room, and cancel `evicted`.
-    pub(crate) fn lag(&mut self, due: Instant, evicted: CancellationToken) {
-        let mut laggards = self.limit.laggards.lock();
-        laggards.count += 1;
-        let rank = (due, laggards.count);
-        laggards.ranked[usize::from(self.is_stream)].insert(rank, (self.bytes, evicted));
-        self.rank = Some(rank);
+    /// Marks the reservation as stalled, meaning that the call is waiting on its peer.
+    ///
+    /// After `due`, the reservation can be evicted to free memory for other calls, which cancels `evicted`.
+    pub(crate) fn mark_stalled(&mut self, due: Instant, evicted: CancellationToken) {
+        let mut stalled = self.limit.stalled.lock();
+        stalled.count += 1;
+        let eviction_key = (due, stalled.count);
+        stalled.queues[usize::from(self.is_stream)].insert(eviction_key, (self.bytes, evicted));
+        self.eviction_key = Some(eviction_key);
     }
 
-    /// Notes that the call no longer waits for its peer.
+    /// Marks the reservation as no longer stalled.
     ///
     /// # Errors
-    /// The reservation was evicted, and is empty.
-    pub(crate) fn catch_up(&mut self) -> Result<(), NoRoom> {
-        let Some(rank) = self.rank.take() else { return Ok(()) };
-        if self.limit.laggards.lock().ranked[usize::from(self.is_stream)].remove(&rank).is_some() {
+    ///
+    /// Returns an error if the reservation has already been evicted, in which case it is now empty.
+    pub(crate) fn clear_stalled(&mut self) -> Result<(), MemoryLimitExceeded> {
+        let Some(eviction_key) = self.eviction_key.take() else { return Ok(()) };
+        if self.limit.stalled.lock().queues[usize::from(self.is_stream)].remove(&eviction_key).is_some() {
             return Ok(());
         }
+        // Eviction has already released the memory, so don't release it again on drop.
         self.bytes = 0;
-        Err(NoRoom(self.limit.max))
+        Err(MemoryLimitExceeded(self.limit.max))
     }
 }
 
 impl Drop for Reservation {
     #[inline]
     fn drop(&mut self) {
-        if self.rank.is_none() || self.catch_up().is_ok() {
+        if self.eviction_key.is_none() || self.clear_stalled().is_ok() {
             self.limit.release(self.bytes, self.is_stream);
         }
     }
@@ -246,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_get_half() {
+    fn streams_are_limited_to_half_of_the_memory() {
         let limit = MemoryLimit::new(100);
         for _ in 0..2 {
             let streams: Vec<_> = std::iter::from_fn(|| reserve(&limit, 1, true)).collect();
@@ -256,33 +272,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn laggards_are_evicted_once_they_are_due_and_only_as_needed() {
+    async fn stalled_reservations_are_evicted_when_due_and_only_as_needed() {
         let limit = MemoryLimit::new(100);
-        let mut laggards = [1, 2, 3].map(|seconds| {
+        let mut stalled = [1, 2, 3].map(|seconds| {
             let evicted = CancellationToken::new();
             let mut reservation = reserve(&limit, 25, false).unwrap();
-            reservation.lag(Instant::now() + Duration::from_secs(seconds), evicted.clone());
+            reservation.mark_stalled(Instant::now() + Duration::from_secs(seconds), evicted.clone());
             (reservation, evicted)
         });
         assert!(reserve(&limit, 20, false).is_none());
         tokio::time::advance(Duration::from_secs(2)).await;
         assert!(reserve(&limit, 20, false).is_some());
-        assert_eq!(laggards.each_ref().map(|(_, evicted)| evicted.is_cancelled()), [true, false, false]);
-        assert!(laggards[0].0.catch_up().is_err());
-        assert!(laggards[1].0.catch_up().is_ok());
+        assert_eq!(stalled.each_ref().map(|(_, evicted)| evicted.is_cancelled()), [true, false, false]);
+        assert!(stalled[0].0.clear_stalled().is_err());
+        assert!(stalled[1].0.clear_stalled().is_ok());
         assert_eq!(limit.used(), 50);
-        drop(laggards);
+        drop(stalled);
         assert_eq!(limit.used(), 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn patience_shrinks_with_the_excess() {
+    async fn eviction_timeout_shrinks_as_usage_exceeds_the_limit() {
         let limit = MemoryLimit::new(100);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let evicted = CancellationToken::new();
-        let mut unread = limit.insist(400);
-        unread.lag(began + SLOW_CLIENT_TIMEOUT, evicted.clone());
+        let mut unread = limit.force_reserve(400);
+        unread.mark_stalled(started_at + SLOW_CLIENT_TIMEOUT, evicted.clone());
         evicted.run_until_cancelled(limit.reap()).await;
-        assert_eq!((began.elapsed(), limit.used()), (SLOW_CLIENT_TIMEOUT / 4, 0));
+        assert_eq!((started_at.elapsed(), limit.used()), (SLOW_CLIENT_TIMEOUT / 4, 0));
     }
 }

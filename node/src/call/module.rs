@@ -1,4 +1,4 @@
-//! The facts that the services of one module share.
+//! Per-module state shared by all of a module's services.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -10,79 +10,87 @@ use tokio::sync::Notify;
 
 use super::{
     outliers::Outliers,
-    retry::lost_hosts::Suspect,
-    shard::{hot_keys::HotKeys, key_field::Router},
-    unreached::Unreached,
+    retry::lost_hosts::PoisonCallSlot,
+    shard::{hot_keys::HotKeys, key_field::ShardRouter},
+    unreached::UnreachedCalls,
 };
 use crate::{
-    context::marks::Site,
+    context::marks::PollSite,
     host::{
-        lag::Lag,
+        lag::SchedulerLag,
         module::HostedModule,
-        queue::{Queue, QueueLimits},
+        queue::{QueueCounters, QueueLimits},
         shard::Shard,
     },
     observe::{interceptor::Interceptors, module::ModuleObserver},
     security::{CallPolicy, PublicMethods},
 };
 
-/// The facts that the calls of a module need before they have found an instance.
+/// The per-module state that calls need before they reach an instance.
 #[derive(Debug)]
-pub(crate) struct ModuleFacts {
+pub(crate) struct ModuleInfo {
     pub(crate) name: ModuleName,
     pub(crate) observer: Arc<ModuleObserver>,
     pub(crate) host: Arc<HostedModule>,
-    /// Whether the answers that an instance keeps move with the module.
+    /// Whether the dedupe cache is transferred when the module moves.
     pub(super) dedupe_cache_moves: bool,
-    /// The methods that clients may call.
+    /// Methods that external clients are allowed to call.
     pub(crate) public: PublicMethods,
     pub(super) callers: CallPolicy,
-    /// The module as one shard, from which all others are split.
+    /// Root shard, which covers the entire hash range. All other shards are split from it.
     pub(crate) whole: Arc<Shard>,
-    /// The routing of a module that is registered as sharded. Set before the first call.
-    pub(crate) router: OnceLock<Router>,
+    /// Shard routing rules, if the module is registered as sharded. Set before the first call.
+    pub(crate) router: OnceLock<ShardRouter>,
     pub(crate) hot_keys: HotKeys,
-    pub(crate) suspect: Suspect,
+    pub(crate) suspect: PoisonCallSlot,
     pub(crate) outliers: Outliers,
-    pub(crate) unreached: Unreached,
-    /// The calls that wait for the module to be on some node.
-    pub(super) waiting: Queue,
+    pub(crate) unreached: UnreachedCalls,
+    /// Calls that are waiting for the module to become available on any node.
+    pub(super) waiting: QueueCounters,
     pub(crate) queue_limits: QueueLimits,
     pub(super) hinted: Arc<Notify>,
     pub(super) inline_threshold: Duration,
     #[cfg(outpost_simulation)]
-    pub(crate) waits: crate::machine::simulated::Waits,
+    pub(crate) waits: crate::machine::simulated::WaitingCalls,
 }
 
-/// The values that the program and the node's settings give to a module.
+/// Per-module options derived from the program and the node's settings.
 #[derive(Default)]
-pub(crate) struct ModuleTerms {
+pub(crate) struct ModuleCallOptions {
     pub(crate) dedupe_cache_moves: bool,
     pub(crate) public: PublicMethods,
     pub(crate) callers: CallPolicy,
     pub(crate) queue_limits: QueueLimits,
-    /// Notified when another node reports where the module is.
+    /// Notified when another node reports the module's location.
     pub(crate) hinted: Arc<Notify>,
-    /// The lag of the shared workers; `None` if no call is refused for overload.
-    pub(crate) lag: Option<Arc<Lag>>,
-    /// The time below which a call is quick.
+    /// Scheduling lag of the shared worker threads, or `None` if load shedding is disabled.
+    pub(crate) lag: Option<Arc<SchedulerLag>>,
+    /// The longest that a call may take and still be run inline in its connection's task.
     pub(crate) inline_threshold: Duration,
     pub(crate) layers: Interceptors,
 }
 
-impl ModuleFacts {
-    pub(crate) fn new(name: ModuleName, terms: ModuleTerms) -> Arc<Self> {
-        Self::at(Site::new(), name, terms)
+impl ModuleInfo {
+    pub(crate) fn new(name: ModuleName, options: ModuleCallOptions) -> Arc<Self> {
+        Self::at(PollSite::new(), name, options)
     }
 
-    /// Returns the facts of a service that the cluster does not place, and that no call waits for.
+    /// Creates the state for a service that is not placed by the cluster and therefore never has waiting calls.
     pub(crate) fn plain(name: ModuleName) -> Arc<Self> {
-        Self::at(Site::default(), name, ModuleTerms::default())
+        Self::at(PollSite::default(), name, ModuleCallOptions::default())
     }
 
-    fn at(site: Site, name: ModuleName, terms: ModuleTerms) -> Arc<Self> {
-        let ModuleTerms { dedupe_cache_moves, public, callers, queue_limits, hinted, lag, inline_threshold, layers } =
-            terms;
+    fn at(site: PollSite, name: ModuleName, options: ModuleCallOptions) -> Arc<Self> {
+        let ModuleCallOptions {
+            dedupe_cache_moves,
+            public,
+            callers,
+            queue_limits,
+            hinted,
+            lag,
+            inline_threshold,
+            layers,
+        } = options;
         let observer = ModuleObserver::new(name.clone(), layers);
         let host = HostedModule::new(Arc::clone(&observer), site, lag);
         Arc::new(Self {
@@ -95,10 +103,10 @@ impl ModuleFacts {
             callers,
             router: OnceLock::new(),
             hot_keys: HotKeys::default(),
-            suspect: Suspect::default(),
+            suspect: PoisonCallSlot::default(),
             outliers: Outliers::default(),
-            unreached: Unreached::default(),
-            waiting: Queue::default(),
+            unreached: UnreachedCalls::default(),
+            waiting: QueueCounters::default(),
             queue_limits,
             hinted,
             inline_threshold,
@@ -107,7 +115,7 @@ impl ModuleFacts {
         })
     }
 
-    /// Returns how many calls wait for the module to be on some node.
+    /// Returns the number of calls that are waiting for the module to become available.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }

@@ -1,7 +1,7 @@
-//! Ejects a host that keeps failing its calls, as Envoy's outlier detection does.
+//! Outlier detection, modeled on Envoy's, which temporarily ejects hosts that fail repeatedly.
 //!
-//! A balancer prefers the host that answers soonest, and nothing is as fast as an error. A health check does not show
-//! that.
+//! The load balancer favors hosts with low latency, so a host that fails quickly attracts even more traffic. Health
+//! checks alone do not catch this.
 
 use std::{
     collections::BTreeMap,
@@ -16,80 +16,85 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Code;
 
-/// A host is ejected after this many failures in a row.
-const FAILURES: u32 = 5;
-/// The length of a host's first ejection. Each further one lasts this much longer.
-const EJECTION: Duration = Duration::from_secs(5);
-/// The longest ejection. A host that has neither failed nor been ejected for this long is forgiven.
-const LONGEST: Duration = Duration::from_secs(60);
+/// Number of consecutive failures after which a host is ejected.
+const MAX_CONSECUTIVE_FAILURES: u32 = 5;
+/// Duration of a host's first ejection. Each subsequent ejection is longer by the same amount.
+const BASE_EJECTION_TIME: Duration = Duration::from_secs(5);
+/// Maximum duration of an ejection. A host's history is also reset after this long without a failure or ejection.
+const MAX_EJECTION_TIME: Duration = Duration::from_secs(60);
 
-/// A process that serves a module.
+/// Identifies a process that serves a module.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Host {
-    Here,
+pub(crate) enum HostId {
+    Local,
     Node(NodeId),
     Server(SocketAddr),
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for HostId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Here => f.write_str("its own instance"),
+            Self::Local => f.write_str("the local instance"),
             Self::Node(node) => write!(f, "node `{node}`"),
-            Self::Server(server) => write!(f, "the server {server}"),
+            Self::Server(server) => write!(f, "server {server}"),
         }
     }
 }
 
-/// The hosts of one module that have failed calls of this node lately.
+/// Tracks which of a module's hosts have recently failed calls from this node.
 #[derive(Debug, Default)]
 pub(crate) struct Outliers {
-    /// Whether there is a record. Nearly always there is none, and a call takes no lock.
+    /// Whether `records` is non-empty. It is almost always empty, so this lets most calls skip the lock.
     any: AtomicBool,
-    records: Mutex<BTreeMap<Host, Record>>,
+    records: Mutex<BTreeMap<HostId, HostRecord>>,
 }
 
 #[derive(Debug)]
-struct Record {
-    /// The failures since the last other answer.
+struct HostRecord {
+    /// Number of consecutive failures.
     failures: u32,
     ejections: u32,
-    /// The end of the last ejection, or else the time of the last failure.
+    /// End of the most recent ejection or time of the most recent failure, whichever is later.
     until: Instant,
 }
 
 impl Outliers {
-    /// Notes the code with which a host has answered. The module has `among` hosts, of which half at most are ejected: a
-    /// fault that all hosts share must not send all calls to one.
-    pub(crate) fn note(&self, module: &ModuleName, host: impl FnOnce() -> Host, code: Code, among: usize) {
+    /// Records the status code that a host returned.
+    ///
+    /// `host_count` is the module's total number of hosts. At most half of them are ejected at a time, so that a problem
+    /// affecting every host does not concentrate all traffic on one.
+    pub(crate) fn note(&self, module: &ModuleName, host: impl FnOnce() -> HostId, code: Code, host_count: usize) {
         let is_failure = matches!(code, Code::Unavailable | Code::Unknown | Code::Internal | Code::DataLoss);
-        if among < 2 || !is_failure && !self.any.load(Ordering::Relaxed) {
+        if host_count < 2 || !is_failure && !self.any.load(Ordering::Relaxed) {
             return;
         }
         let now = Instant::now();
         let host = host();
         let mut records = self.records.lock();
         let ejected = records.values().filter(|record| record.until > now).count();
-        let record = records.entry(host.clone()).or_insert(Record { failures: 0, ejections: 0, until: now });
-        // The calls that were under way at an ejection do not count.
+        let record = records.entry(host.clone()).or_insert(HostRecord { failures: 0, ejections: 0, until: now });
+        // Ignore results while the host is ejected, since they typically come from calls that were already in flight.
         if record.until <= now {
             record.failures = if is_failure { record.failures + 1 } else { 0 };
-            if record.failures >= FAILURES && ejected < among / 2 {
+            if record.failures >= MAX_CONSECUTIVE_FAILURES && ejected < host_count / 2 {
                 record.failures = 0;
                 record.ejections += 1;
-                let span = (EJECTION * record.ejections).min(LONGEST);
+                let span = (BASE_EJECTION_TIME * record.ejections).min(MAX_EJECTION_TIME);
                 record.until = now + span;
-                tracing::warn!(%module, %host, ?code, seconds = span.as_secs(), "ejected a host that keeps failing");
+                tracing::warn!(%module, %host, ?code, seconds = span.as_secs(), "ejected host after consecutive failures");
             } else if is_failure {
                 record.until = now;
             }
         }
-        records.retain(|_, record| (record.failures, record.ejections) != (0, 0) && now < record.until + LONGEST);
+        // Forget hosts that have a clean record or have not failed for a while, so that calls can skip the lock again.
+        records.retain(|_, record| {
+            (record.failures, record.ejections) != (0, 0) && now < record.until + MAX_EJECTION_TIME
+        });
         self.any.store(!records.is_empty(), Ordering::Relaxed);
     }
 
-    /// Returns the hosts that get no calls, unless no other host can be called.
-    pub(crate) fn ejected(&self) -> Vec<Host> {
+    /// Returns the currently ejected hosts, which receive calls only if no other host is available.
+    pub(crate) fn ejected(&self) -> Vec<HostId> {
         if !self.any.load(Ordering::Relaxed) {
             return Vec::new();
         }
@@ -97,11 +102,11 @@ impl Outliers {
         self.records.lock().iter().filter(|(_, record)| record.until > now).map(|(host, _)| host.clone()).collect()
     }
 
-    /// Describes each ejected host, for operators.
-    pub(crate) fn troubles(&self) -> impl Iterator<Item = String> {
-        self.ejected()
-            .into_iter()
-            .map(|host| format!("this node avoids {host}, which has failed {FAILURES} calls in a row"))
+    /// Returns a human-readable description of each ejected host, for status reports.
+    pub(crate) fn describe_ejections(&self) -> impl Iterator<Item = String> {
+        self.ejected().into_iter().map(|host| {
+            format!("ejected {host} from load balancing after {MAX_CONSECUTIVE_FAILURES} consecutive failed calls")
+        })
     }
 }
 
@@ -111,8 +116,8 @@ mod tests {
 
     use super::*;
 
-    fn server(port: u16) -> Host {
-        Host::Server(([127, 0, 0, 1], port).into())
+    fn server(port: u16) -> HostId {
+        HostId::Server(([127, 0, 0, 1], port).into())
     }
 
     fn respond(outliers: &Outliers, port: u16, code: Code, times: u32) {
@@ -122,22 +127,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_failures_in_a_row_eject_and_only_half_of_the_hosts() {
+    async fn consecutive_failures_eject_at_most_half_of_the_hosts() {
         let outliers = Outliers::default();
-        respond(&outliers, 1, Code::Unavailable, FAILURES - 1);
+        respond(&outliers, 1, Code::Unavailable, MAX_CONSECUTIVE_FAILURES - 1);
         respond(&outliers, 1, Code::NotFound, 1);
-        respond(&outliers, 1, Code::Unavailable, FAILURES - 1);
+        respond(&outliers, 1, Code::Unavailable, MAX_CONSECUTIVE_FAILURES - 1);
         assert_eq!(outliers.ejected(), []);
         respond(&outliers, 1, Code::Internal, 1);
-        respond(&outliers, 2, Code::Unavailable, FAILURES);
+        respond(&outliers, 2, Code::Unavailable, MAX_CONSECUTIVE_FAILURES);
         assert_eq!(outliers.ejected(), [server(1)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn ejections_grow_until_the_host_is_forgiven() {
+    async fn ejection_time_grows_and_resets_after_healthy_period() {
         let outliers = Outliers::default();
-        for (length, healthy_for) in [(EJECTION, Duration::ZERO), (2 * EJECTION, LONGEST), (EJECTION, Duration::ZERO)] {
-            respond(&outliers, 1, Code::Unavailable, 2 * FAILURES);
+        for (length, healthy_for) in [
+            (BASE_EJECTION_TIME, Duration::ZERO),
+            (2 * BASE_EJECTION_TIME, MAX_EJECTION_TIME),
+            (BASE_EJECTION_TIME, Duration::ZERO),
+        ] {
+            respond(&outliers, 1, Code::Unavailable, 2 * MAX_CONSECUTIVE_FAILURES);
             advance(length - Duration::from_millis(1)).await;
             assert_eq!(outliers.ejected(), [server(1)]);
             advance(Duration::from_millis(1) + healthy_for).await;

@@ -1,12 +1,14 @@
-//! Finds a free host of a pool for each call, by late binding (Ousterhout et al., "Sparrow", SOSP 2013).
+//! Assigns each pool call to a free host using late binding (Ousterhout et al., "Sparrow", SOSP 2013).
 //!
 //! ```text
-//! call ─▶ this node's queue ─▶ the first asks each host for a seat ─▶ the first seat wins ─▶ the request goes there, once
+//! call ─▶ local queue ─▶ head requests a permit from every host ─▶ first grant wins ─▶ request is sent once
 //! ```
-//! A host has `concurrency` seats. A seat is a stream that stays open, so the end of a caller or of its node frees it.
 //!
-//! **Invariant:** no call waits for one host while another one has a free seat, unless that host is ejected, or the
-//! call is a stream of a client that has its share.
+//! Each host has `concurrency` permits. A remote permit is held by keeping a stream open, so it is released
+//! automatically if the caller is dropped or its node fails.
+//!
+//! **Invariant:** a call never waits for one host while another host has a free permit. The exceptions are when the
+//! free host has been ejected, and when the call is a stream from a client that has used up its share of permits.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -23,89 +25,95 @@ use tokio::{
 use tonic::Status;
 use tower::{service_fn, util::BoxCloneService};
 
-use super::{balance::Hosts, outliers::Host};
+use super::{balance::HostSet, outliers::HostId};
 use crate::{
-    context::arrival::Arrival,
+    context::arrival::ForwardedContext,
     host::{fair_queue::FairQueue, local::Local, queue::QueueLimits},
     link::{Link, RETRY},
 };
 
-/// Hosts are asked in groups of this size, with a pause between two groups. So calls fill the first hosts, and the last
-/// ones can go.
-const GROUP: usize = 4;
-const GROUP_PAUSE: Duration = Duration::from_millis(2);
+/// Number of hosts that are asked for a permit at the same time.
+///
+/// Successive groups are delayed by `GROUP_DELAY`. This concentrates load on the first hosts, so that the last ones can
+/// be scaled down.
+const GROUP_SIZE: usize = 4;
+const GROUP_DELAY: Duration = Duration::from_millis(2);
 
-/// The part that one node has in a pool: as a caller, and perhaps as a host.
+/// This node's state for a pool, both as a caller and as a potential host.
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) concurrency: usize,
     pub(crate) limits: QueueLimits,
-    /// The seats of the instance on this node.
-    seats: Arc<Semaphore>,
-    /// The calls that wait. The one whose turn it is asks for a seat.
+    /// Permits of the local instance.
+    permits: Arc<Semaphore>,
+    /// Waiting calls. Only the call at the head of the queue requests a permit.
     pub(super) queue: Arc<FairQueue>,
-    meter: Mutex<Meter>,
+    meter: Mutex<DemandMeter>,
 }
 
-/// The calls that began at this node, and run or wait.
+/// Measures demand, defined as the number of running or waiting calls that originated on this node.
 #[derive(Debug)]
-struct Meter {
+struct DemandMeter {
     calls: usize,
-    /// The time that all calls have spent together, from `since` to `until`.
+    /// Total time spent by all calls between `since` and `until`.
     spent: Duration,
     since: Instant,
     until: Instant,
 }
 
-/// A call that counts as demand, until this value is dropped.
-pub(super) struct Demand(Arc<Pool>);
+/// A guard that counts a call toward the pool's demand until it is dropped.
+pub(super) struct DemandGuard(Arc<Pool>);
 
-/// A host that has room for one call, until this value is dropped.
-pub(super) struct Seat {
-    pub(super) host: Hosts,
+/// A permit to run one call on a specific pool host. The permit is released on drop.
+pub(super) struct PoolPermit {
+    pub(super) host: HostSet,
     _reservation: Box<dyn Any + Send + Sync>,
 }
 
-impl Seat {
-    /// Returns a seat at one host: the only one of `links`, or the instance `here`.
+impl PoolPermit {
+    /// Creates a permit for a single host, which is either the only entry in `links` or the local instance `here`.
     fn new(epoch: Epoch, links: Vec<Arc<Link>>, here: Option<Local>, reservation: Box<dyn Any + Send + Sync>) -> Self {
-        Self { host: Hosts::new(epoch, true, links, 1, here, 0), _reservation: reservation }
+        Self { host: HostSet::new(epoch, true, links, 1, here, 0), _reservation: reservation }
     }
 }
 
 impl Pool {
     pub(crate) fn new(concurrency: usize, limits: QueueLimits) -> Arc<Self> {
         let now = Instant::now();
-        let meter = Mutex::new(Meter { calls: 0, spent: Duration::ZERO, since: now, until: now });
-        let seats = Arc::new(Semaphore::new(concurrency));
-        Arc::new(Self { concurrency, limits, seats, queue: Arc::default(), meter })
+        let meter = Mutex::new(DemandMeter { calls: 0, spent: Duration::ZERO, since: now, until: now });
+        let permits = Arc::new(Semaphore::new(concurrency));
+        Arc::new(Self { concurrency, limits, permits, queue: Arc::default(), meter })
     }
 
-    /// Returns how many calls of this node wait for a seat.
+    /// Returns the number of calls on this node that are waiting for a permit.
     pub(crate) fn waiting(&self) -> usize {
         self.queue.len()
     }
 
-    /// Waits for a seat of the instance on this node.
-    pub(crate) async fn own_seat(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.seats).acquire_owned().await.expect("nobody closes the seats")
+    /// Acquires a permit for the local instance.
+    pub(crate) async fn acquire_local_permit(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed")
     }
 
-    /// Counts a call, and returns how many calls of this node run or wait now.
-    pub(super) fn enter(self: &Arc<Self>) -> (Demand, usize) {
+    /// Registers a call. Returns its guard and the number of running or waiting calls on this node, including the new
+    /// one.
+    pub(super) fn enter(self: &Arc<Self>) -> (DemandGuard, usize) {
         let mut meter = self.meter();
         meter.calls += 1;
-        (Demand(Arc::clone(self)), meter.calls)
+        (DemandGuard(Arc::clone(self)), meter.calls)
     }
 
-    /// Returns the mean number of calls since the last look, in hundredths. A single short call counts as 1.
+    /// Returns the average number of concurrent calls since this method was last called, in hundredths.
+    ///
+    /// The result is rounded up, so even a single short call yields 1.
     pub(crate) fn take_demand(&self) -> u32 {
         let meter = &mut *self.meter();
         let period = meter.until - std::mem::replace(&mut meter.since, meter.until);
         (100.0 * std::mem::take(&mut meter.spent).div_duration_f64(period)).ceil() as u32
     }
 
-    fn meter(&self) -> MutexGuard<'_, Meter> {
+    /// Locks the demand meter and updates it to the current time.
+    fn meter(&self) -> MutexGuard<'_, DemandMeter> {
         let mut meter = self.meter.lock();
         let now = Instant::now();
         let spent = (now - meter.until) * meter.calls as u32;
@@ -114,50 +122,54 @@ impl Pool {
         meter
     }
 
-    /// Waits for a seat at any of these hosts that is not `ejected`. Dropping the future withdraws all requests.
-    pub(super) async fn reserve(&self, module: &ModuleName, hosts: &Hosts, ejected: &[Host]) -> Seat {
-        let mut asked = FuturesUnordered::new();
-        let is_here = hosts.here.is_some() && !ejected.contains(&Host::Here);
-        // An ejected host is better than none.
-        let asks_all = !is_here && hosts.links.iter().all(|link| link.is_down() || is_ejected(link, ejected));
-        if is_here || asks_all && hosts.here.is_some() {
-            let ask =
-                self.own_seat().map(|seat| Seat::new(hosts.epoch, Vec::new(), hosts.here.clone(), Box::new(seat)));
-            asked.push(ask.boxed());
+    /// Waits for a permit from any host that is not in `ejected`. Dropping the future withdraws all pending requests.
+    pub(super) async fn reserve(&self, module: &ModuleName, hosts: &HostSet, ejected: &[HostId]) -> PoolPermit {
+        let mut requests = FuturesUnordered::new();
+        let is_here = hosts.here.is_some() && !ejected.contains(&HostId::Local);
+        // Fall back to ejected hosts if no other host is available.
+        let include_ejected = !is_here && hosts.links.iter().all(|link| link.is_down() || is_ejected(link, ejected));
+        if is_here || include_ejected && hosts.here.is_some() {
+            let ask = self
+                .acquire_local_permit()
+                .map(|permit| PoolPermit::new(hosts.epoch, Vec::new(), hosts.here.clone(), Box::new(permit)));
+            requests.push(ask.boxed());
         }
-        for (index, link) in hosts.links.iter().filter(|link| asks_all || !is_ejected(link, ejected)).enumerate() {
+        for (index, link) in hosts.links.iter().filter(|link| include_ejected || !is_ejected(link, ejected)).enumerate()
+        {
             let ask = async move {
-                if index >= GROUP {
-                    sleep(GROUP_PAUSE * (index / GROUP) as u32).await;
+                if index >= GROUP_SIZE {
+                    sleep(GROUP_DELAY * (index / GROUP_SIZE) as u32).await;
                 }
-                let reservation = seat_at(link, module).await;
-                Seat::new(hosts.epoch, vec![Arc::clone(link)], None, reservation)
+                let reservation = acquire_remote_permit(link, module).await;
+                PoolPermit::new(hosts.epoch, vec![Arc::clone(link)], None, reservation)
             };
-            asked.push(ask.boxed());
+            requests.push(ask.boxed());
         }
-        match asked.next().await {
-            Some(seat) => seat,
+        // The first grant wins. Dropping the other futures cancels their requests and releases any extra permits.
+        match requests.next().await {
+            Some(permit) => permit,
+            // There are no hosts. The caller starts over when the slot changes.
             None => std::future::pending().await,
         }
     }
 }
 
-impl Drop for Demand {
+impl Drop for DemandGuard {
     fn drop(&mut self) {
         self.0.meter().calls -= 1;
     }
 }
 
-fn is_ejected(link: &Link, ejected: &[Host]) -> bool {
-    ejected.contains(&Host::Node(link.node.clone()))
+fn is_ejected(link: &Link, ejected: &[HostId]) -> bool {
+    ejected.contains(&HostId::Node(link.node.clone()))
 }
 
-/// Waits for a seat at another node. Asks again while that node can't be reached, or does not serve the module yet.
-async fn seat_at(link: &Arc<Link>, module: &ModuleName) -> Box<dyn Any + Send + Sync> {
+/// Acquires a permit from another node, retrying while that node is unreachable or not serving the module yet.
+async fn acquire_remote_permit(link: &Arc<Link>, module: &ModuleName) -> Box<dyn Any + Send + Sync> {
     let link = Arc::clone(link);
     let mut client = PoolClient::new(BoxCloneService::new(service_fn(move |request| {
         let link = Arc::clone(&link);
-        async move { link.exchange(request, Arrival::default()).await.map_err(Status::from) }
+        async move { link.exchange(request, ForwardedContext::default()).await.map_err(Status::from) }
     })));
     let mut failures = 0_u32;
     loop {
@@ -165,6 +177,7 @@ async fn seat_at(link: &Arc<Link>, module: &ModuleName) -> Box<dyn Any + Send + 
             Ok(stream) => return Box::new(stream),
             Err(_) => failures = failures.saturating_add(1),
         }
+        // Capping the failure count bounds the backoff, because a call is waiting for this permit.
         sleep(RETRY.jittered(failures.min(3))).await;
     }
 }

@@ -1,8 +1,8 @@
-//! Decides whether a call that may have run is made again.
+//! The retry policy for calls that may already have been executed.
 //!
-//! A call that did not run is sent to another host in any case: see [`dispatch`](super::dispatch). This file decides
-//! the rest: the answer was lost, or a node reports that it can't be trusted. Only the node where the call begins
-//! decides, since retries of several nodes along the way would multiply.
+//! A call that is known not to have run is always sent to another host by [`dispatch`](super::dispatch). This module
+//! handles the remaining cases, in which the response was lost or a node reported that it cannot be trusted. Only the
+//! originating node retries, because retrying at every hop would multiply the number of attempts.
 
 pub(crate) mod lost_hosts;
 pub(crate) mod pending;
@@ -24,42 +24,44 @@ use crate::{
     context::{headers, message::Response},
     link::RETRY,
 };
-use replay::MAX_REMEMBERED;
+use replay::MAX_REPLAY_BYTES;
 
-/// The most tries of a call that may have run each time.
-const MAX_TRIES: u32 = 5;
+/// Maximum number of attempts for a call, counting only attempts that may have been executed.
+const MAX_ATTEMPTS: u32 = 5;
 
-/// The retry budget of a service, as in gRPC's retry throttling (its proposal A6). An error costs one token, and an
-/// answer gives a tenth back. Retries need more than half of all tokens. So in the long run at most a tenth of the
-/// calls are retries, and a node that ends with many calls inside does not use up the budget.
+/// A per-service retry budget, modeled on gRPC retry throttling (gRFC A6).
+///
+/// Each failure costs one token and each response returns a tenth of a token. Retries are allowed only while more than
+/// half of the tokens remain. This limits retries to a tenth of all calls in the long run, while still absorbing the
+/// burst of failures when a busy node crashes.
 #[derive(Debug)]
 pub(crate) struct RetryBudget {
-    /// Tenths of a token.
+    /// Remaining budget, in tenths of a token.
     tokens: AtomicU32,
 }
 
-/// 1000 tokens, the most that the proposal allows.
-const FULL: u32 = 10_000;
-const ERROR: u32 = 10;
-const RESPONSE: u32 = 1;
+/// Capacity of the budget, in tenths of a token. 1000 tokens is the maximum allowed by gRFC A6.
+const MAX_TOKENS: u32 = 10_000;
+const FAILURE_COST: u32 = 10;
+const RESPONSE_REFUND: u32 = 1;
 
 impl Default for RetryBudget {
     fn default() -> Self {
-        Self { tokens: AtomicU32::new(FULL) }
+        Self { tokens: AtomicU32::new(MAX_TOKENS) }
     }
 }
 
 impl RetryBudget {
     pub(crate) fn responded(&self) {
-        // The budget is full most of the time, and then nothing is written.
-        if self.tokens.load(Ordering::Relaxed) < FULL {
-            self.change(|tokens| (tokens + RESPONSE).min(FULL));
+        // The budget is usually full, so check first to avoid a contended write on every call.
+        if self.tokens.load(Ordering::Relaxed) < MAX_TOKENS {
+            self.change(|tokens| (tokens + RESPONSE_REFUND).min(MAX_TOKENS));
         }
     }
 
-    /// Counts a failed call. Returns whether the call may be made again.
+    /// Records a failed call. Returns `true` if the budget allows a retry.
     pub(crate) fn failed(&self) -> bool {
-        self.change(|tokens| tokens.saturating_sub(ERROR)) > FULL / 2
+        self.change(|tokens| tokens.saturating_sub(FAILURE_COST)) > MAX_TOKENS / 2
     }
 
     fn change(&self, change: impl Fn(u32) -> u32) -> u32 {
@@ -68,40 +70,46 @@ impl RetryBudget {
     }
 }
 
-/// The number of times that a call was made.
+/// Counts the failed attempts of a call.
 #[derive(Debug, Default)]
-pub(crate) struct Tries(u32);
+pub(crate) struct AttemptCounter(u32);
 
-impl Tries {
-    /// Counts a try that failed, and after which the module may have run. Returns the pause before the next try, or
-    /// `None` if there must be none.
+impl AttemptCounter {
+    /// Records a failed attempt that may have been executed. Returns the delay before the next attempt, or `None` if
+    /// the call must not be retried.
     ///
-    /// `found` says that the call will find the answers that an instance has kept, wherever it goes next. That is not
-    /// so if the module has several instances, or moves without its answers.
-    pub(crate) fn again(&mut self, delivery: Delivery, found: bool, budget: &RetryBudget) -> Option<Duration> {
+    /// `sees_cache` indicates whether a retry is guaranteed to see the dedupe cache of the previous attempt. This is not the
+    /// case if the module has several instances or moves without its cache.
+    pub(crate) fn next_delay(
+        &mut self,
+        delivery: Delivery,
+        sees_cache: bool,
+        budget: &RetryBudget,
+    ) -> Option<Duration> {
         self.0 += 1;
-        let harmless = match delivery {
+        let is_safe = match delivery {
             Delivery::Once => false,
             Delivery::Idempotent => true,
-            Delivery::Dedupe => found,
+            Delivery::Dedupe => sees_cache,
         };
-        // The budget counts the error even if this call may not be made again.
+        // Charge the budget even if this call isn't retryable.
         let is_within_budget = budget.failed();
-        if is_within_budget && harmless && self.0 < MAX_TRIES { Some(RETRY.jittered(self.0)) } else { None }
+        if is_within_budget && is_safe && self.0 < MAX_ATTEMPTS { Some(RETRY.jittered(self.0)) } else { None }
     }
 }
 
-/// The end of a try, as far as it tells whether the module ran.
+/// Classifies the result of an attempt by whether the module executed the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TryOutcome {
-    /// The module has answered, or another try would end with the same error.
+pub(crate) enum AttemptOutcome {
+    /// The module responded, or the call failed with an error that a retry would not fix.
     Responded,
+    /// The call was not executed.
     NotRun,
-    /// The answer was lost, or can't be trusted.
+    /// The response was lost or cannot be trusted.
     MayHaveRun,
 }
 
-impl TryOutcome {
+impl AttemptOutcome {
     pub(crate) fn of(ended: Result<&HeaderMap, &Status>) -> Self {
         let (not_run, may_have_run) = match ended {
             Ok(headers) => (headers::is_not_executed(headers), headers::may_have_run(headers)),
@@ -119,21 +127,23 @@ impl TryOutcome {
     }
 }
 
-/// Reads an answer to its end, or until it is too large to remember. If the answer ends with a node's own error, the
-/// response has that error in its headers.
+/// Buffers a response until it ends or exceeds the replay limit.
+///
+/// If the response ends with an error generated by a node, that error is moved into the response headers.
 ///
 /// # Errors
-/// The reason why the answer broke off.
-pub(crate) async fn arrived(response: Response) -> Result<Response, Status> {
+///
+/// Returns an error if reading the response body fails.
+pub(crate) async fn buffer_response(response: Response) -> Result<Response, Status> {
     let (mut parts, mut body) = response.into_parts();
     let mut frames = Vec::new();
     let mut size = 0;
-    while size <= MAX_REMEMBERED {
+    while size <= MAX_REPLAY_BYTES {
         match body.frame().await {
             None => break,
             Some(Err(broken)) => return Err(broken),
             Some(Ok(frame)) => {
-                if let Some(trailers) = frame.trailers_ref().filter(|trailers| headers::is_of_a_node(trailers)) {
+                if let Some(trailers) = frame.trailers_ref().filter(|trailers| headers::is_framework_error(trailers)) {
                     parts.headers.extend(trailers.clone());
                     return Ok(Response::from_parts(parts, Body::empty()));
                 }
@@ -150,9 +160,10 @@ pub(crate) async fn arrived(response: Response) -> Result<Response, Status> {
     Ok(Response::from_parts(parts, body))
 }
 
-/// Returns whether a call ended because of where its module is, and not because of the module. Then another try may
-/// help. A module's own status never says so.
-pub(crate) fn ended_on_the_way(status: &Status) -> bool {
+/// Returns `true` if `status` is a transient routing or transport error, in which case a retry may succeed.
+///
+/// This is never the case for a status returned by the module itself.
+pub(crate) fn is_transient_routing_error(status: &Status) -> bool {
     status.code() == Code::Unavailable && status.metadata().contains_key(keys::OUTCOME)
 }
 
@@ -161,32 +172,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn call_is_tried_at_most_five_times_with_growing_pauses() {
+    fn call_is_attempted_at_most_five_times_with_backoff() {
         let budget = RetryBudget::default();
-        let mut tries = Tries::default();
-        let pauses: Vec<Duration> =
-            std::iter::from_fn(|| tries.again(Delivery::Idempotent, true, &budget)).take(20).collect();
-        assert_eq!(pauses.len(), 4);
-        for (pause, nominal) in pauses.iter().zip([50, 100, 200, 400].map(Duration::from_millis)) {
-            assert!((nominal.mul_f64(0.79)..nominal.mul_f64(1.21)).contains(pause), "{pauses:?}");
+        let mut attempts = AttemptCounter::default();
+        let delays: Vec<Duration> =
+            std::iter::from_fn(|| attempts.next_delay(Delivery::Idempotent, true, &budget)).take(20).collect();
+        assert_eq!(delays.len(), 4);
+        for (delay, nominal) in delays.iter().zip([50, 100, 200, 400].map(Duration::from_millis)) {
+            assert!((nominal.mul_f64(0.79)..nominal.mul_f64(1.21)).contains(delay), "{delays:?}");
         }
     }
 
     #[test]
     fn only_safe_calls_are_retried() {
-        let again = |delivery, found| Tries::default().again(delivery, found, &RetryBudget::default()).is_some();
-        assert_eq!([again(Delivery::Once, false), again(Delivery::Once, true)], [false, false]);
-        assert_eq!([again(Delivery::Idempotent, false), again(Delivery::Idempotent, true)], [true, true]);
-        assert_eq!([again(Delivery::Dedupe, false), again(Delivery::Dedupe, true)], [false, true]);
+        let next_delay = |delivery, sees_cache| {
+            AttemptCounter::default().next_delay(delivery, sees_cache, &RetryBudget::default()).is_some()
+        };
+        assert_eq!([next_delay(Delivery::Once, false), next_delay(Delivery::Once, true)], [false, false]);
+        assert_eq!([next_delay(Delivery::Idempotent, false), next_delay(Delivery::Idempotent, true)], [true, true]);
+        assert_eq!([next_delay(Delivery::Dedupe, false), next_delay(Delivery::Dedupe, true)], [false, true]);
     }
 
     #[test]
-    fn failures_exhaust_retry_budget_and_answers_refill_it() {
+    fn failures_exhaust_retry_budget_and_responses_refill_it() {
         let budget = RetryBudget::default();
         let allowed = (0..2000).filter(|_| budget.failed()).count();
         assert_eq!(allowed, 499);
-        // No token is left. 5,020 answers bring back 502 of 1,000. The first failure leaves 501, which is more than
-        // half. The second leaves 500.
+        // The budget is now empty, and 5,020 responses restore 502 of its 1,000 tokens. The first failure leaves 501,
+        // which is still more than half, but the second leaves only 500.
         for _ in 0..5_020 {
             budget.responded();
         }
@@ -194,6 +207,6 @@ mod tests {
         for _ in 0..100_000 {
             budget.responded();
         }
-        assert_eq!(budget.tokens.load(Ordering::Relaxed), FULL);
+        assert_eq!(budget.tokens.load(Ordering::Relaxed), MAX_TOKENS);
     }
 }

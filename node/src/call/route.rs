@@ -1,7 +1,8 @@
-//! Makes the calls of a handle.
+//! The runtime support behind generated handles.
 //!
-//! Each streaming kind has a function of its own. A unary call is begun, and then made, by the generated method itself:
-//! requests and responses are large, and each function in between would copy them once more.
+//! Each kind of streaming call has a dedicated function here. Unary calls are instead started and driven by the
+//! generated method itself, because requests and responses are large and every intermediate function would copy them
+//! again.
 
 mod budgeted;
 pub(crate) mod direct;
@@ -36,67 +37,71 @@ use super::{
         LocalStream, StreamSource, Streaming,
         request_stream::{self, CallEnd, CallGuard},
     },
-    target::Target,
+    target::SlotTarget,
 };
 use crate::{
     context::{
         CallContext, deadline, delivery,
-        direct_response::{BoxStream, CallFuture, without_reserved},
+        direct_response::{BoxStream, CallFuture, strip_reserved},
         error::{CallError, cause},
         headers,
         message::PREFIX,
-        origin::Origin,
+        origin::CallOrigin,
         trace::{TRACEPARENT, Trace},
     },
     host::{
-        admission::WholeRequest,
-        gate::{Gate, Pass, Ticket},
+        admission::BufferedRequest,
+        gate::{Gate, GateGuard, GateTicket},
     },
     observe::{interceptor::Interceptors, observation::Observation, recorder::CallRecorder, stats::sample},
     security::CallingModule,
 };
-use transport::{SlotWay, Transport, Way};
+use transport::{HandleTransport, SlotTransport, TransportKind};
 
-/// A method of a service's local trait.
+/// A pointer to a method of a service's local trait.
 pub(crate) type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
 
-/// Boxes a response stream: once for each call, not for each message.
+/// Boxes a response stream. This allocates once per call, not once per message.
 pub fn box_stream<T>(stream: impl Stream<Item = Result<T, Status>> + Send + 'static) -> BoxStream<T> {
     Box::pin(stream)
 }
 
-/// The route from a handle to its service. Cheap to clone.
+/// The route from a handle to its service. Cloning a `Route` is cheap.
 #[derive(Debug, Clone)]
 pub struct Route {
     pub(super) slot: Arc<Slot>,
-    /// The module that holds the handle, if a module does.
+    /// Module that owns the handle, or `None` if the handle is used outside of a module.
     from: Option<Arc<CallingModule>>,
     interceptors: Option<Arc<Interceptors>>,
-    /// Whether the handle has interceptors, or the module has layers.
+    /// Whether the handle has interceptors or the target module has layers.
     is_intercepted: bool,
 }
 
-/// The slot of a key's shard.
+/// A reference to the slot of the shard that owns a key.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardSlot<'a>(&'a Arc<Slot>);
 
 impl Route {
     pub(crate) fn new(slot: Arc<Slot>) -> Self {
-        Self { is_intercepted: !slot.facts().observer.layers.is_empty(), slot, from: None, interceptors: None }
+        Self { is_intercepted: !slot.module_info().observer.layers.is_empty(), slot, from: None, interceptors: None }
     }
 
-    /// Returns the route of a module's handle.
+    /// Creates a route for a handle owned by the module `from`.
     pub(crate) fn of_module(from: ModuleName, slot: Arc<Slot>) -> Self {
         Self { from: Some(Arc::new(CallingModule::new(from))), ..Self::new(slot) }
     }
 
-    /// Begins a call: checks that the module may make it, finds its deadline, removes what would not cross a wire, and
-    /// looks up where the service is. Extensions are facts of one process, and never cross a call.
+    /// Starts a call.
     ///
-    /// `L` is the trait that the caller asks [`HandleCall::local`] for, or `()` if the call is never direct.
+    /// This authorizes the caller, determines the deadline, and resolves the service's current location. It also
+    /// removes everything from the request that would not survive a network hop, including extensions.
+    ///
+    /// `L` is the trait that will be passed to [`HandleCall::local`], or `()` if the call is never made directly.
     ///
     /// # Errors
-    /// The module may not make the call, its id is not valid, its deadline has passed, or calls are nested too deep.
+    ///
+    /// Returns an error if the calling module is not authorized, the call ID is invalid, the deadline has already
+    /// passed, or the maximum call depth is exceeded.
     #[inline]
     pub fn begin<L: ?Sized + 'static, T>(
         &self,
@@ -106,10 +111,11 @@ impl Route {
         self.begin_at::<L, T>(ShardSlot(&self.slot), path, request)
     }
 
-    /// Finds the shard of a key. `field` names the key for people.
+    /// Returns the shard that owns `key`. `field` is the name of the key field, for use in error messages.
     ///
     /// # Errors
-    /// The module is sharded, and the key is missing, empty or too long.
+    ///
+    /// Returns an error if the module is sharded and the key is missing, empty or too long.
     #[inline]
     pub fn shard(&self, field: &str, key: Option<&impl AsKey>) -> Result<ShardSlot<'_>, Status> {
         if self.slot.router().is_none() {
@@ -117,21 +123,22 @@ impl Route {
         }
         key.ok_or_else(|| key_field::fault(field, "is missing"))?.with_bytes(|key| {
             key_field::check(field, key)?;
-            self.slot.facts().hot_keys.count(key);
+            self.slot.module_info().hot_keys.count(key);
             Ok(ShardSlot(self.slot.shard_of(key.key_hash())))
         })
     }
 
-    /// Returns the route to one shard.
+    /// Returns a route to the given shard.
     #[must_use]
     pub fn to(&self, ShardSlot(slot): ShardSlot<'_>) -> Self {
         Self { slot: Arc::clone(slot), from: self.from.clone(), interceptors: self.interceptors.clone(), ..*self }
     }
 
-    /// Begins a call at a shard, as [`Route::begin`] does.
+    /// Starts a call to a specific shard.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`].
+    ///
+    /// Returns the same errors as [`Route::begin`].
     #[inline]
     pub fn begin_at<'a, L: ?Sized + 'static, T>(
         &'a self,
@@ -142,6 +149,7 @@ impl Route {
         request.extensions_mut().clear();
         let metadata = request.metadata_mut();
         let is_bare = metadata.is_empty();
+        // Keep observation off the hot path. An unobserved call pays only for these checks (INV-10).
         if sample::is_due()
             || self.is_intercepted
             || CallContext::is_recorded()
@@ -162,31 +170,36 @@ impl Route {
         metadata: Option<&mut MetadataMap>,
     ) -> Result<HandleCall<'a>, Status> {
         if let Some(from) = &self.from {
-            let module = self.slot.facts();
+            let module = self.slot.module_info();
             module
                 .callers
-                .admits_caller(from, &module.name, path)
+                .authorize_caller(from, &module.name, path)
                 .map_err(|denied| self.refused(path, CallError::from(denied)))?;
         }
         let (context, deadline) = match metadata {
-            None => CallContext::of_call(None).map_err(|error| self.refused(path, error))?,
+            None => CallContext::for_call(None).map_err(|error| self.refused(path, error))?,
             Some(metadata) => context_of(metadata).map_err(|error| self.refused(path, error))?,
         };
         let target = slot.target();
+        // Entering the gate now keeps the instance from being drained before the direct call completes. If the gate is
+        // closed, the call takes the general path and waits there.
         let is_inside = match &**target {
-            Target::Local(local) => local.gate.enter(context.call_path, Origin::Here).is_some(),
+            SlotTarget::Local(local) => local.gate.enter(context.call_path, CallOrigin::Here).is_some(),
             _ => false,
         };
         let is_inside = AtomicBool::new(is_inside);
         Ok(HandleCall { route: self, slot, path, context, deadline, target, is_inside, observation: None })
     }
 
-    /// Makes a call with one request and a stream of responses.
+    /// Makes a server-streaming call.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`] and [`HandleCall::unary`].
+    ///
+    /// Returns the same errors as [`Route::begin`] and [`HandleCall::unary`].
+    ///
     /// # Cancel safety
-    /// Dropping the future, or the stream that it returned, ends the call.
+    ///
+    /// Dropping the future or the returned stream cancels the call.
     pub async fn server_stream<L, Req, Res, C>(
         &self,
         path: &'static str,
@@ -205,18 +218,21 @@ impl Route {
             let response = call.direct(|| direct(service, request)).await?;
             return Ok(response.map(|stream| call.streaming(call.local_stream(stream), None)));
         }
-        let response = call.over_wire(call.way(), request, None, async move |transport, request| {
+        let response = call.over_wire(call.via(), request, None, async move |transport, request| {
             transport.client().await?.server_streaming(request, PathAndQuery::from_static(path), codec).await
         });
         Ok(response.await?.map(|stream| call.streaming(StreamSource::Wire(Box::new(stream)), None)))
     }
 
-    /// Makes a call with a stream of requests and one response.
+    /// Makes a client-streaming call.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`] and [`HandleCall::unary`].
+    ///
+    /// Returns the same errors as [`Route::begin`] and [`HandleCall::unary`].
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call. Requests that the module has not read are not sent.
+    ///
+    /// Dropping the future cancels the call. Request messages that the module has not read yet are not sent.
     pub async fn client_stream<L, S, Res, C>(
         &self,
         path: &'static str,
@@ -236,18 +252,21 @@ impl Route {
             let request = request.map(|messages| request_stream::streaming(messages, ended));
             return call.direct(|| direct(service, request)).await;
         }
-        call.over_wire(call.way(), request, Some(ended), async move |transport, request| {
+        call.over_wire(call.via(), request, Some(ended), async move |transport, request| {
             transport.client().await?.client_streaming(request, PathAndQuery::from_static(path), codec).await
         })
         .await
     }
 
-    /// Makes a call with a stream of requests and a stream of responses.
+    /// Makes a bidirectional streaming call.
     ///
     /// # Errors
-    /// The errors of [`Route::begin`] and [`HandleCall::unary`].
+    ///
+    /// Returns the same errors as [`Route::begin`] and [`HandleCall::unary`].
+    ///
     /// # Cancel safety
-    /// Dropping the future, or the stream that it returned, ends the call.
+    ///
+    /// Dropping the future or the returned stream cancels the call.
     pub async fn bidi<L, S, Res, C>(
         &self,
         path: &'static str,
@@ -268,25 +287,27 @@ impl Route {
             let response = call.direct(|| direct(service, request)).await?;
             return Ok(response.map(|stream| call.streaming(call.local_stream(stream), Some(ongoing))));
         }
-        let response = call.over_wire(call.way(), request, Some(ended), async move |transport, request| {
+        let response = call.over_wire(call.via(), request, Some(ended), async move |transport, request| {
             transport.client().await?.streaming(request, PathAndQuery::from_static(path), codec).await
         });
         Ok(response.await?.map(|stream| call.streaming(StreamSource::Wire(Box::new(stream)), Some(ongoing))))
     }
 }
 
-/// A call that a handle makes.
+/// An in-progress call made through a handle.
 #[derive(Debug)]
 pub struct HandleCall<'a> {
     route: &'a Route,
     slot: &'a Arc<Slot>,
     path: &'static str,
     context: CallContext,
-    /// The deadline to enforce; `None` if an outer call enforces it.
+    /// Deadline to enforce, or `None` if there is no deadline or an outer call already enforces it.
     deadline: Option<Instant>,
-    target: Guard<Arc<Target>>,
-    /// Whether the call is inside the target's gate. An atomic and not a `Cell`, since the future of a call must be `Send`
-    /// while it borrows this. No two threads use it at once.
+    target: Guard<Arc<SlotTarget>>,
+    /// Whether the call has entered the target's gate.
+    ///
+    /// This is never accessed concurrently. It is an atomic rather than a `Cell` only because the call's future borrows
+    /// it and must be `Send`.
     is_inside: AtomicBool,
     observation: Option<Arc<Observation>>,
 }
@@ -294,50 +315,53 @@ pub struct HandleCall<'a> {
 impl Drop for HandleCall<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.leave(Origin::Here);
+        self.leave(CallOrigin::Here);
     }
 }
 
 impl HandleCall<'_> {
-    /// Returns the service's local trait, if the call can be made on that now.
+    /// Returns the service's local trait object if the call can be made directly.
     #[inline]
     #[must_use]
     pub fn local<L: ?Sized + 'static>(&self) -> Option<&L> {
         match &**self.target {
-            Target::Local(local) if self.is_inside.load(Relaxed) => local.direct::<L>(),
+            SlotTarget::Local(local) if self.is_inside.load(Relaxed) => local.direct::<L>(),
             _ => None,
         }
     }
 
-    /// Returns the gate if the call is inside. From then on, the caller must make the call leave it.
+    /// Returns the gate if the call has entered it. The caller becomes responsible for leaving the gate.
     #[inline]
     fn take_gate(&self) -> Option<&Arc<Gate>> {
-        // A swap would be a locked instruction.
+        // A separate load and store avoids the locked instruction that `swap` would require.
         let was_inside = self.is_inside.load(Relaxed);
         self.is_inside.store(false, Relaxed);
         match &**self.target {
-            Target::Local(local) if was_inside => Some(&local.gate),
+            SlotTarget::Local(local) if was_inside => Some(&local.gate),
             _ => None,
         }
     }
 
     #[inline]
-    fn leave(&self, counted_as: Origin) {
+    fn leave(&self, counted_as: CallOrigin) {
         if let Some(gate) = self.take_gate() {
-            gate.leave(Ticket(counted_as));
+            gate.leave(GateTicket(counted_as));
         }
     }
 
-    /// Leaves the gate without being counted. The call enters a gate again where it is served.
-    fn step_out(&self) {
-        self.leave(Origin::Part);
+    /// Leaves the admission gate without counting the call. The call will pass through a gate again on the node that
+    /// eventually serves it.
+    fn leave_uncounted(&self) {
+        self.leave(CallOrigin::Part);
     }
 
-    /// Makes the call through a tonic client: the module is on another node, or behind an interceptor, or has yet to
-    /// start.
+    /// Makes a unary call through a tonic client.
+    ///
+    /// This is used if the module is on another node, is wrapped in an interceptor, or has not started yet.
     ///
     /// # Errors
-    /// The module's status, or one of the framework's.
+    ///
+    /// Returns the error status from the module, or a status generated by the framework.
     pub fn unary<'c, Req, Res, C>(
         &'c self,
         request: Request<Req>,
@@ -348,17 +372,21 @@ impl HandleCall<'_> {
         Res: Send + Sync + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        // The future is boxed, so that direct calls do not carry its size.
-        Box::pin(self.over_wire(self.way(), request, None, async move |transport, request| {
+        // Boxed so that this path doesn't increase the size of the future for direct calls.
+        Box::pin(self.over_wire(self.via(), request, None, async move |transport, request| {
             transport.client().await?.unary(request, PathAndQuery::from_static(self.path), codec).await
         }))
     }
 
-    /// Makes the call as [`HandleCall::unary`] does, for messages of prost. A call to a module on another node takes the
-    /// [fast path](crate::call::fast_path) if it can. A call to a module here that has a budget is made on `method`.
+    /// Makes a unary call with prost messages.
+    ///
+    /// This behaves like [`HandleCall::unary`], with two optimizations. A call to a remote module uses the [fast
+    /// path](crate::call::fast_path) when possible, and a call to a local module with a budget invokes `method` without
+    /// encoding the messages.
     ///
     /// # Errors
-    /// The errors of [`HandleCall::unary`].
+    ///
+    /// Returns the same errors as [`HandleCall::unary`].
     pub fn message<'c, L, Req, Res, C>(
         &'c self,
         mut request: Request<Req>,
@@ -371,7 +399,7 @@ impl HandleCall<'_> {
         Res: Message + Default + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        if let Target::Local(local) = &**self.target
+        if let SlotTarget::Local(local) = &**self.target
             && local.has_budget()
             && let Some(service) = local.local_trait::<L>()
         {
@@ -379,7 +407,8 @@ impl HandleCall<'_> {
                 let size = request.get_ref().encoded_len();
                 let mut extensions = Extensions::default();
                 let whole =
-                    WholeRequest { headers: request.metadata_mut().as_mut(), extensions: &mut extensions, size };
+                    BufferedRequest { headers: request.metadata_mut().as_mut(), extensions: &mut extensions, size };
+                // If the instance did not admit the call, let the general path locate the module.
                 let Some(execution) = self.admit(local, whole).await? else { return self.unary(request, codec).await };
                 *request.extensions_mut() = extensions;
                 let service = Arc::clone(service);
@@ -388,53 +417,59 @@ impl HandleCall<'_> {
             });
         }
         Box::pin(async move {
-            let Some(path) = self.fast_path() else { return self.message_by(self.way(), request, codec).await };
+            let Some(fast_path) = self.fast_path() else { return self.message_via(self.via(), request, codec).await };
             let mut recorder = self.send(request.metadata_mut());
             let result =
-                deadline::within(self.deadline, pin!(path.call(self.path, &request, recorder.location()))).await;
+                deadline::within(self.deadline, pin!(fast_path.call(self.path, &request, recorder.location()))).await;
             let Ok(Attempt::Message(fields, body)) = result else {
-                return self.message_by(self.take_over(recorder, result), request, codec).await;
+                return self.message_via(self.take_over(recorder, result), request, codec).await;
             };
-            // tonic's client gives the same status.
+            // Report decode errors with the same status as tonic's client.
             let message = Res::decode(body.slice(PREFIX..)).map_err(|error| Status::internal(error.to_string()));
             let code = message.as_ref().map_or_else(Status::code, |_| Code::Ok);
-            self.slot.succeeded(&mut recorder, code, path.delivery != Delivery::Once);
+            self.slot.succeeded(&mut recorder, code, fast_path.delivery != Delivery::Once);
             self.outcome(code);
             Ok(Response::from_parts(MetadataMap::from_headers(fields), message?, Extensions::default()))
         })
     }
 
     fn fast_path(&self) -> Option<FastPath<'_>> {
-        let Target::Hosts(hosts) = &**self.target else { return None };
+        let SlotTarget::HostSet(hosts) = &**self.target else { return None };
         FastPath::to(self.slot, hosts, self.slot.service.deliveries.of(self.path), self.context)
     }
 
-    /// Opens the recorder of a call that is about to take the fast path.
+    /// Propagates the trace context and opens a recorder for a call that is about to take the fast path.
     fn send(&self, metadata: &mut MetadataMap) -> CallRecorder {
         Trace::pass_on(self.context.baggage, metadata);
-        let mut recorder = self.slot.recorder(self.path, Origin::Here, true, Some(self.route.caller()));
+        let mut recorder = self.slot.recorder(self.path, CallOrigin::Here, true, Some(self.route.caller()));
         recorder.share(self.context, self.observation.clone());
         recorder
     }
 
-    /// Returns the way on which the general path takes over from an attempt of the fast path.
-    fn take_over(&self, recorder: CallRecorder, mut result: Result<Attempt, Status>) -> Way {
-        // The shard may be split before the answer is read, and the fences of the new shards do not apply to it.
+    /// Hands the result of a fast-path attempt over to the general path.
+    fn take_over(&self, recorder: CallRecorder, mut result: Result<Attempt, Status>) -> TransportKind {
+        // Pin the response to this slot. The shard may be split before the response is read, and the fences of the new
+        // shards don't apply to it.
         if let Ok(Attempt::Response(response)) = &mut result {
             response.shard = Some(Arc::clone(self.slot));
         }
         self.through_slot(Some(Box::new(FirstAttempt { recorder, result: Box::new(result) })))
     }
 
-    fn through_slot(&self, first_attempt: Option<Box<FirstAttempt>>) -> Way {
+    fn through_slot(&self, first_attempt: Option<Box<FirstAttempt>>) -> TransportKind {
         let observation = self.observation.clone();
-        Way::Slot(SlotWay { slot: Arc::clone(self.slot), source: self.route.source(), observation, first_attempt })
+        TransportKind::Slot(SlotTransport {
+            slot: Arc::clone(self.slot),
+            source: self.route.source(),
+            observation,
+            first_attempt,
+        })
     }
 
-    /// Makes a unary call on the general path. The future is boxed, so that the fast path does not carry its size.
-    fn message_by<'c, Req, Res, C>(
+    /// Makes a unary call on the general path. The future is boxed to keep the fast path's future small.
+    fn message_via<'c, Req, Res, C>(
         &'c self,
-        way: Way,
+        via: TransportKind,
         request: Request<Req>,
         codec: C,
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
@@ -444,68 +479,73 @@ impl HandleCall<'_> {
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
         Box::pin(
-            self.over_wire(way, request, None, move |transport, request| transport.message(self.path, request, codec)),
+            self.over_wire(via, request, None, move |transport, request| transport.message(self.path, request, codec)),
         )
     }
 
     fn local_stream<T>(&self, stream: BoxStream<T>) -> StreamSource<T> {
-        // The stream outlives this `HandleCall`, so it takes over the place at the gate.
-        let pass = self.take_gate().map(|gate| Pass::of(gate, Ticket(Origin::Here)));
+        // The stream outlives this `HandleCall`, so it takes over the gate pass.
+        let pass = self.take_gate().map(|gate| GateGuard::of(gate, GateTicket(CallOrigin::Here)));
         let slot = Arc::clone(self.slot);
         StreamSource::Local(LocalStream::new(slot, self.path, self.route.source(), self.context, stream, pass))
     }
 
-    /// Returns the stream that the caller reads. It keeps the call's deadline and observation.
+    /// Wraps `source` in the stream that is returned to the caller. The stream takes over the call's deadline and its
+    /// `Observation`.
     fn streaming<T>(&self, source: StreamSource<T>, ongoing: Option<CallGuard>) -> Streaming<T> {
+        // The call counts as cancelled unless the stream is read to the end, which overwrites this outcome.
         self.outcome(Code::Cancelled);
         Streaming::new(source, self.context.deadline, ongoing, self.observation.clone())
     }
 
-    fn way(&self) -> Way {
+    fn via(&self) -> TransportKind {
         match &**self.target {
-            Target::Remote(remote) => Way::Remote(remote.clone()),
+            SlotTarget::Remote(remote) => TransportKind::Remote(remote.clone()),
             _ => self.through_slot(None),
         }
     }
 
-    /// Makes the call as a request of gRPC: within this process if the service is here, but can't be called directly.
+    /// Makes the call as a gRPC request. The request stays in process if the service is local but cannot be called
+    /// directly.
     async fn over_wire<Req, T, F>(
         &self,
-        way: Way,
+        via: TransportKind,
         mut request: Request<Req>,
         ended: Option<CallEnd>,
-        call: impl FnOnce(Transport, Request<Req>) -> F,
+        call: impl FnOnce(HandleTransport, Request<Req>) -> F,
     ) -> Result<Response<T>, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.step_out();
+        self.leave_uncounted();
         if let Some(deadline) = self.context.deadline {
             deadline::write(deadline, request.metadata_mut().as_mut());
         }
         Trace::pass_on(self.context.baggage, request.metadata_mut());
-        let mut call = Box::pin(call(Transport { way, ended }, request).map_err(late_not_cancelled));
+        let mut call = Box::pin(call(HandleTransport { via, ended }, request).map_err(map_timeout_status));
         let result = deadline::within(self.deadline, call.as_mut()).await;
         self.outcome(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
         let mut response = result?;
+        // Extensions wouldn't survive a network hop, so clear them even if the call stayed in process.
         response.extensions_mut().clear();
         Ok(response)
     }
 }
 
-/// Checks the metadata of a call, and returns what [`CallContext::of_call`] does.
+/// Sanitizes and validates the request metadata, then builds the context with [`CallContext::for_call`].
 fn context_of(metadata: &mut MetadataMap) -> Result<(CallContext, Option<Instant>), CallError> {
-    without_reserved(metadata, headers::strip_request);
-    delivery::identify(metadata.as_mut(), false)?;
-    match CallContext::of_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))? {
+    strip_reserved(metadata, headers::strip_request);
+    delivery::ensure_call_id(metadata.as_mut(), false)?;
+    match CallContext::for_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))? {
         (_, Some(deadline)) if deadline <= Instant::now() => Err(CallError::DeadlineExceeded),
         started => Ok(started),
     }
 }
 
-/// Turns CANCELLED into DEADLINE_EXCEEDED where a deadline has passed: tonic's channel enforces the deadline too, and
-/// uses the wrong code if it comes first.
-fn late_not_cancelled(status: Status) -> Status {
+/// Maps tonic's timeout error to `DEADLINE_EXCEEDED`.
+///
+/// A tonic channel also enforces the deadline, but reports `CANCELLED` if its timer fires before ours.
+fn map_timeout_status(status: Status) -> Status {
     let is_late = cause::<tonic::TimeoutExpired>(&status).is_some();
     if is_late { CallError::DeadlineExceeded.into() } else { status }
 }

@@ -1,4 +1,4 @@
-//! The facts that the shards of one service share.
+//! Per-service state shared by all of a service's shards.
 
 use std::{
     collections::HashMap,
@@ -12,40 +12,40 @@ use tonic::Code;
 use super::retry::RetryBudget;
 use crate::{
     context::{
-        delivery::Deliveries,
-        web::{self, Exchange},
+        delivery::DeliveryModes,
+        web::{self, WebMethod},
     },
     executor::InlineTracker,
     observe::{
         module::ModuleObserver,
-        stats::{Locality, Series, Source},
+        stats::{CallSource, Locality, Series},
     },
 };
 
-/// The most series of a web module. Further routes are counted with those that have no name.
+/// Maximum number of metric series per web module. Additional routes are counted together with unnamed routes.
 const MAX_ROUTES: usize = 500;
 
-/// The methods of a service: how they are delivered, and where their calls are counted.
+/// The delivery options, retry budget and metrics for a service's methods.
 #[derive(Debug)]
-pub(crate) struct ServiceFacts {
-    /// The full name: `shop.v1.Cart`.
+pub(crate) struct ServiceInfo {
+    /// Fully qualified service name, such as `shop.v1.Cart`.
     pub(crate) name: String,
-    /// The delivery of each method, which says what happens to a call whose answer was lost.
-    pub(crate) deliveries: Deliveries,
+    /// Delivery options of each method, which determine whether a call is retried if its response is lost.
+    pub(crate) deliveries: DeliveryModes,
     pub(crate) retries: RetryBudget,
-    /// Whether this is the service of a web module.
+    /// Whether the service belongs to a web module.
     pub(crate) is_web: bool,
     observer: Arc<ModuleObserver>,
-    /// The time below which a call is quick. With zero, no method has a record.
+    /// Maximum duration of a call that can run inline. Zero disables inline calls.
     inline_threshold: Duration,
-    /// The record of each unary method, once the methods are known.
+    /// Inline tracker for each unary method, initialized once the methods are known.
     inline_tracker: OnceLock<HashMap<String, Arc<InlineTracker>, foldhash::fast::FixedState>>,
 }
 
-impl ServiceFacts {
+impl ServiceInfo {
     pub(crate) fn new(name: String, observer: Arc<ModuleObserver>, inline_threshold: Duration) -> Arc<Self> {
         let is_web = web::is_service(&name);
-        let deliveries = Deliveries::known(&name);
+        let deliveries = DeliveryModes::known(&name);
         Arc::new(Self {
             deliveries,
             name,
@@ -57,51 +57,55 @@ impl ServiceFacts {
         })
     }
 
-    /// Returns the record of a unary method.
+    /// Returns the inline tracker for a unary method, or `None` if the method is not tracked.
     #[inline]
     pub(crate) fn inline_tracker(&self, path: &str) -> Option<&Arc<InlineTracker>> {
         if let Some(methods) = self.inline_tracker.get() {
             return methods.get(path);
         }
+        // Don't initialize the map until the methods are known, or it would stay empty forever.
         let paths = Some(self.deliveries.paths()).filter(|paths| !paths.is_empty())?;
         let unary = paths.into_iter().filter(|path| self.deliveries.of(path).unary && !self.inline_threshold.is_zero());
         let records = unary.map(|path| (path, Arc::new(InlineTracker::new(self.inline_threshold))));
         self.inline_tracker.get_or_init(|| records.collect()).get(path)
     }
 
-    /// Counts a direct call that an instance here has admitted, and that has failed.
+    /// Records the failure of a direct call that was admitted by a local instance.
     #[cold]
     pub(crate) fn failed(&self, path: &str, from: &str, code: Code) {
         self.observer.metrics.errors.count(code);
         self.series(path, from).at(Locality::Direct).codes.count(code);
     }
 
-    /// Counts a client's call that was refused before it began.
-    pub(crate) fn refused_client(&self, path: &str, code: Code) {
+    /// Records a client call that was rejected before it started.
+    pub(crate) fn record_client_rejection(&self, path: &str, code: Code) {
         self.observer.metrics.refused(code);
-        self.series(path, Source::Clients.as_str()).at(Locality::Local).codes.count(code);
+        self.series(path, CallSource::Clients.as_str()).at(Locality::Local).codes.count(code);
     }
 
-    /// Returns whether a client decides how long a call keeps its share of the budget.
+    /// Returns `true` if this is a streaming call, in which case the client controls how long the budget permit is
+    /// held.
     pub(crate) fn is_stream(&self, path: &str, method: MethodDelivery) -> bool {
-        if self.is_web { Exchange::of(path) == Some(Exchange::Upload) } else { !method.unary }
+        if self.is_web { WebMethod::of(path) == Some(WebMethod::Upload) } else { !method.unary }
     }
 
-    /// Returns the series of a web module's route.
+    /// Returns the metric series for a web route, or `None` if the series limit has been reached.
     pub(crate) fn route(&self, route: &str) -> Option<Arc<Series>> {
         let methods = &self.observer.methods;
-        let from = Source::Clients.as_str();
+        let from = CallSource::Clients.as_str();
         match methods.find(route, from) {
             None if methods.len() < MAX_ROUTES => Some(methods.open(route, from)),
             found => found,
         }
     }
 
-    /// Returns the series of a method and a caller. Unknown methods share one, so callers can't add series.
+    /// Returns the metric series for a method and caller.
+    ///
+    /// Unknown methods share a single series, so that callers cannot inflate metric cardinality.
     pub(crate) fn series(&self, path: &str, from: &str) -> Arc<Series> {
         let methods = &self.observer.methods;
         methods
             .find(path, from)
-            .unwrap_or_else(|| methods.open(if self.deliveries.knows(path) { path } else { &self.name }, from))
+            .unwrap_or_else(|| methods.open(if self.deliveries.contains(path) { path } else { &self.name }, from))
     }
 }

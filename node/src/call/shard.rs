@@ -1,4 +1,4 @@
-//! Sends each call of a sharded module to the shard of its key.
+//! Call routing for sharded modules. Each call is sent to the shard that owns its key.
 //!
 //! ```text
 //! handle ─ reads the key field ───────────────┐                        ┌─▶ slot of cart/0 ─▶ here, or a link
@@ -6,8 +6,9 @@
 //!                                                                                          └─▶ slot of cart/1.1
 //! ```
 //!
-//! Shards only ever split. So their slots form a tree that only grows, and a call walks down without a lock. From its
-//! shard's slot on, a call takes the same path as any other. A module that is not sharded is a tree of one shard.
+//! Shards are split but never merged, so their slots form an append-only tree that calls can traverse without locking.
+//! Once a call reaches its shard's slot, it follows the same path as any other call. An unsharded module is a tree with
+//! a single shard.
 
 pub(crate) mod fan_out;
 pub(crate) mod first_message;
@@ -16,19 +17,19 @@ pub(crate) mod key_field;
 
 use outpost_proto::shard::HashRange;
 
-/// The shards that a call is for.
+/// The shard or shards that a call is addressed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Address {
-    /// The shard of the call's key, by the key's hash.
+pub(crate) enum ShardAddress {
+    /// The shard that owns the call's key, identified by the key's hash.
     Key(u16),
-    /// The shard of a hash that the first node has chosen.
+    /// An arbitrary shard, identified by a hash that the originating node picked.
     Any(u16),
-    /// All shards in a range.
+    /// Every shard in the given hash range.
     Each(HashRange),
 }
 
-impl Address {
-    /// Returns the hash of a call that is for one shard.
+impl ShardAddress {
+    /// Returns the hash if the call is addressed to a single shard.
     pub(crate) fn hash(self) -> Option<u16> {
         match self {
             Self::Key(hash) | Self::Any(hash) => Some(hash),
@@ -36,8 +37,8 @@ impl Address {
         }
     }
 
-    /// Returns the range that the next node must be told, since it can't find the range in the request.
-    pub(crate) fn range_to_tell(self) -> Option<HashRange> {
+    /// Returns the hash range to send to the next node, or `None` if that node can derive it from the request.
+    pub(crate) fn range_to_forward(self) -> Option<HashRange> {
         match self {
             Self::Key(_) => None,
             Self::Any(hash) => Some(HashRange::of(hash)),

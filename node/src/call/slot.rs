@@ -1,4 +1,6 @@
-//! The slot of a service says where the service is now. Calls look only there, and a move changes only that.
+//! Slots, which track the current location of each service.
+//!
+//! Every call is routed through a slot, so moving a module only requires updating its slots.
 
 use std::{
     fmt,
@@ -13,52 +15,54 @@ use outpost_proto::{
 use tokio::sync::{Notify, futures::Notified};
 
 use super::{
-    module::ModuleFacts,
-    service::ServiceFacts,
-    shard::key_field::Router,
+    module::ModuleInfo,
+    service::ServiceInfo,
+    shard::key_field::ShardRouter,
     startup::StartupWaits,
-    target::{RemoteTransport, Target},
+    target::{RemoteTransport, SlotTarget},
 };
 use crate::host::{
     local::{GrpcService, Local},
     shard::Shard,
 };
 
-/// The place that says where calls of one service go. Handles, the channel and the ingress keep a slot for life, while
-/// its target changes.
+/// A swappable pointer to the current location of a service.
+///
+/// Handles, the channel and the ingress hold on to the same slot for their entire lifetime. Only the slot's target
+/// changes.
 pub(crate) struct Slot {
-    pub(crate) service: Arc<ServiceFacts>,
-    module: Arc<ModuleFacts>,
+    pub(crate) service: Arc<ServiceInfo>,
+    module: Arc<ModuleInfo>,
     shard: Arc<Shard>,
-    /// The slots that replace this one, once its shard is split.
+    /// Slots that replace this one after its shard has been split.
     children: OnceLock<Vec<Arc<Self>>>,
     built_in: bool,
-    target: ArcSwap<Target>,
+    target: ArcSwap<SlotTarget>,
     changed: Notify,
-    /// The factories that wait for modules while the node starts.
+    /// Tracks the modules that each factory is waiting for during node startup.
     pub(super) startup: Arc<StartupWaits>,
 }
 
 impl Slot {
-    pub(crate) fn starting(service: String, module: Arc<ModuleFacts>, waits: Arc<StartupWaits>) -> Self {
-        Self::with(service, module, waits, Target::Starting)
+    pub(crate) fn starting(service: String, module: Arc<ModuleInfo>, waits: Arc<StartupWaits>) -> Self {
+        Self::with(service, module, waits, SlotTarget::Starting)
     }
 
-    /// Returns the slot of one of the node's own services, such as health.
+    /// Creates a slot for a built-in service, such as the health service.
     pub(crate) fn built_in(service: &str, wire: Box<dyn GrpcService>) -> Self {
-        let module = ModuleFacts::plain(ModuleName::node());
-        let target = Target::Local(Local::new(None, wire));
+        let module = ModuleInfo::plain(ModuleName::node());
+        let target = SlotTarget::Local(Local::new(None, wire));
         Self { built_in: true, ..Self::with(service.to_owned(), module, Arc::default(), target) }
     }
 
     pub(crate) fn remote(service: &str, remote: RemoteTransport) -> Self {
-        let module = ModuleFacts::plain(ModuleName::node());
-        Self::with(service.to_owned(), module, Arc::default(), Target::Remote(remote))
+        let module = ModuleInfo::plain(ModuleName::node());
+        Self::with(service.to_owned(), module, Arc::default(), SlotTarget::Remote(remote))
     }
 
-    fn with(service: String, module: Arc<ModuleFacts>, waits: Arc<StartupWaits>, target: Target) -> Self {
+    fn with(service: String, module: Arc<ModuleInfo>, waits: Arc<StartupWaits>, target: SlotTarget) -> Self {
         Self {
-            service: ServiceFacts::new(service, Arc::clone(&module.observer), module.inline_threshold),
+            service: ServiceInfo::new(service, Arc::clone(&module.observer), module.inline_threshold),
             shard: Arc::clone(&module.whole),
             children: OnceLock::new(),
             module,
@@ -77,7 +81,7 @@ impl Slot {
         self.built_in
     }
 
-    /// Returns the name of the module, with the shard if the slot is one of a shard.
+    /// Returns the module name, including the shard suffix if this slot belongs to a shard.
     pub(crate) fn module(&self) -> &ModuleName {
         &self.shard.name
     }
@@ -88,15 +92,16 @@ impl Slot {
     }
 
     #[inline]
-    pub(crate) fn router(&self) -> Option<&Router> {
+    pub(crate) fn router(&self) -> Option<&ShardRouter> {
         self.module.router.get()
     }
 
-    /// Replaces this slot by one for each new shard. Calls that wait here go on there.
+    /// Splits the slot into `count` child slots, one per new shard. Waiting calls continue on the children.
     pub(crate) fn split(&self, count: u16) -> &[Arc<Self>] {
         let shards = self.shard.split(count);
         let children = self.children.get_or_init(|| shards.iter().map(|shard| self.child(shard)).collect());
-        self.set(Target::Split);
+        // Switch the target last, so that the calls it wakes can find the children.
+        self.set(SlotTarget::Split);
         children
     }
 
@@ -107,13 +112,13 @@ impl Slot {
             shard: Arc::clone(shard),
             children: OnceLock::new(),
             built_in: false,
-            target: ArcSwap::from_pointee(Target::Starting),
+            target: ArcSwap::from_pointee(SlotTarget::Starting),
             changed: Notify::new(),
             startup: Arc::clone(&self.startup),
         })
     }
 
-    /// Returns the slot of the shard that owns a hash.
+    /// Returns the slot of the shard that owns `hash`.
     #[inline]
     pub(crate) fn shard_of(self: &Arc<Self>, hash: u16) -> &Arc<Self> {
         let mut slot = self;
@@ -123,14 +128,16 @@ impl Slot {
         slot
     }
 
-    /// Returns the slots of the shards that own a part of a range.
+    /// Returns the slots of all shards that overlap `range`.
     pub(crate) fn shards_in(self: &Arc<Self>, range: HashRange) -> Vec<&Arc<Self>> {
         let Some(children) = self.children.get() else { return vec![self] };
         children.iter().filter(|slot| slot.shard.range.overlaps(range)).flat_map(|slot| slot.shards_in(range)).collect()
     }
 
-    /// Returns a hash of a shard on this node, or else of a shard whose node is up.
+    /// Picks a key hash to route by. Hashes owned by a local shard are preferred, followed by those owned by a shard on
+    /// a reachable node.
     pub(crate) fn near_hash(self: &Arc<Self>) -> u16 {
+        // Start at a random hash to spread calls across the eligible shards.
         let start: u16 = rand::random();
         let mut hash = start;
         let mut reachable = None;
@@ -138,39 +145,40 @@ impl Slot {
         while seen < HashRange::ALL.size() {
             let slot = self.shard_of(hash);
             match &**slot.target() {
-                Target::Local(_) => return hash,
-                Target::Hosts(hosts) if hosts.links.iter().any(|link| !link.is_down()) => {
+                SlotTarget::Local(_) => return hash,
+                SlotTarget::HostSet(hosts) if hosts.links.iter().any(|link| !link.is_down()) => {
                     reachable = reachable.or(Some(hash))
                 }
                 _ => {}
             }
+            // Skip to the first hash of the next shard, wrapping around at the end of the range.
             hash = slot.shard.range.last().wrapping_add(1);
             seen += slot.shard.range.size();
         }
         reachable.unwrap_or(start)
     }
 
-    /// Returns the epoch of the module's assignment, if this node knows one.
+    /// Returns the epoch of the module's assignment, if known.
     pub(crate) fn epoch(&self) -> Option<Epoch> {
         self.shard.known_epoch()
     }
 
-    pub(crate) fn facts(&self) -> &Arc<ModuleFacts> {
+    pub(crate) fn module_info(&self) -> &Arc<ModuleInfo> {
         &self.module
     }
 
-    pub(crate) fn set(&self, target: Target) {
+    pub(crate) fn set(&self, target: SlotTarget) {
         self.target.store(Arc::new(target));
         self.changed.notify_waiters();
     }
 
-    /// Returns where calls go now. Takes no reference count, unless very many guards are held.
+    /// Returns the current target. This does not touch the reference count unless many guards are held at once.
     #[inline]
-    pub(crate) fn target(&self) -> arc_swap::Guard<Arc<Target>> {
+    pub(crate) fn target(&self) -> arc_swap::Guard<Arc<SlotTarget>> {
         self.target.load()
     }
 
-    /// Notes where the module is, as another node has reported in an answer.
+    /// Records a placement hint that another node included in a response.
     #[cold]
     pub(crate) fn moved(&self, epoch: Epoch, node: &NodeId) {
         if self.shard.moved(epoch, node) {
@@ -178,21 +186,22 @@ impl Slot {
         }
     }
 
-    /// Wakes the calls that wait, since a gate of this slot may admit them now.
+    /// Wakes waiting calls after one of the slot's gates has opened.
     pub(crate) fn opened(&self) {
         self.changed.notify_waiters();
     }
 
-    /// Returns a future that is ready when the target changes, or a gate opens, after this call.
+    /// Returns a future that completes the next time the target changes or a gate opens.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Waits until calls no longer go through the gate and the limiter of this service.
+    /// Waits until the slot no longer routes calls through the gate and limiter of `local`.
     pub(crate) async fn leaves(&self, local: &Local) {
         loop {
+            // Subscribe before reading the target, so that a concurrent change is not missed.
             let changed = self.changed();
-            if !self.target().here().is_some_and(|here| here.has_admission_of(local)) {
+            if !self.target().here().is_some_and(|here| here.shares_admission_with(local)) {
                 return;
             }
             changed.await;
@@ -203,15 +212,15 @@ impl Slot {
 impl fmt::Debug for Slot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let target = match **self.target.load() {
-            Target::Starting => "starting",
-            Target::Nowhere(_) => "nowhere",
-            Target::Hosts(_) => "placed",
-            Target::Pool(_) => "pool",
-            Target::External(_) => "external",
-            Target::Local(_) => "local",
-            Target::Remote(_) => "remote",
-            Target::Stopped => "stopped",
-            Target::Split => "split",
+            SlotTarget::Starting => "starting",
+            SlotTarget::Nowhere(_) => "nowhere",
+            SlotTarget::HostSet(_) => "placed",
+            SlotTarget::Pool(_) => "pool",
+            SlotTarget::External(_) => "external",
+            SlotTarget::Local(_) => "local",
+            SlotTarget::Remote(_) => "remote",
+            SlotTarget::Stopped => "stopped",
+            SlotTarget::Split => "split",
         };
         f.debug_struct("Slot").field("service", &self.service.name).field("target", &target).finish_non_exhaustive()
     }

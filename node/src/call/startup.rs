@@ -1,4 +1,4 @@
-//! Finds factories that wait for each other while a node starts.
+//! Detects deadlocks between module factories during node startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,26 +8,27 @@ use tokio::sync::Notify;
 
 use crate::context::{StartingModule, error::CallError};
 
-/// The waits of factories for modules. A circle of waits would never end. So a call that would close one gets an error,
-/// and the start fails.
+/// A wait-for graph of module factories.
+///
+/// A cycle in the graph is a deadlock. A call that would complete a cycle is rejected, which causes startup to fail.
 #[derive(Debug, Default)]
 pub(crate) struct StartupWaits {
     pub(crate) node: u32,
     pub(crate) names: Vec<ModuleName>,
-    state: Mutex<State>,
+    state: Mutex<WaitGraphState>,
     cycle_found: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    /// The number of calls with which a module's factory waits for another module now.
+struct WaitGraphState {
+    /// Number of waiting calls for each `(caller, callee)` pair, where the caller is a running factory.
     waits: BTreeMap<(ModuleName, ModuleName), usize>,
     cycle: Option<Vec<ModuleName>>,
 }
 
-impl State {
-    fn graph(&self) -> Graph {
-        let mut graph = Graph::new();
+impl WaitGraphState {
+    fn graph(&self) -> DependencyGraph {
+        let mut graph = DependencyGraph::new();
         for (from, to) in self.waits.keys() {
             graph.entry(from.clone()).or_default().insert(to.clone());
         }
@@ -36,47 +37,51 @@ impl State {
 }
 
 impl StartupWaits {
-    /// Creates a graph without waits. No other node of the process may have the number `node`.
+    /// Creates an empty graph. `node` must be unique among the nodes in this process.
     pub(crate) fn new(node: u32, names: Vec<ModuleName>) -> Self {
         Self { node, names, ..Self::default() }
     }
 
-    /// Notes that a factory waits for a module, until the guard is dropped.
+    /// Records that a factory is waiting for `module` until the returned guard is dropped.
+    ///
+    /// Returns `None` if the call was not made by one of this node's factories, and an error if the wait would
+    /// deadlock.
     pub(crate) fn wait(
         &self,
         starting: Option<StartingModule>,
         module: &ModuleName,
-    ) -> Result<Option<Edge<'_>>, CallError> {
+    ) -> Result<Option<WaitEdge<'_>>, CallError> {
         let Some(from) = starting.filter(|starting| starting.node == self.node) else { return Ok(None) };
         let edge = (self.names[from.index as usize].clone(), module.clone());
         let mut state = self.state.lock();
         *state.waits.entry(edge.clone()).or_default() += 1;
+        // A path from the caller back to itself means that the new edge has closed a cycle.
         let cycle = path(&state.graph(), &edge.0, &edge.0);
-        // The guard takes the lock when it is dropped.
+        // Release the lock before creating the guard, whose `Drop` impl acquires it.
         drop(state);
-        let edge = Edge { waits: self, edge };
+        let edge = WaitEdge { waits: self, edge };
         let Some(cycle) = cycle else { return Ok(Some(edge)) };
         self.state.lock().cycle = Some(cycle.clone());
         self.cycle_found.notify_one();
         Err(CallError::StartupDeadlock(cycle))
     }
 
-    /// Returns the modules that wait, each with the modules that it waits for.
-    pub(crate) fn graph(&self) -> Graph {
+    /// Returns a snapshot of the graph, mapping each waiting module to the modules it is waiting for.
+    pub(crate) fn graph(&self) -> DependencyGraph {
         self.state.lock().graph()
     }
 
-    /// Forgets the circle. A module that is tried again may find that the others have started meanwhile.
-    pub(crate) fn forget_cycle(&self) {
+    /// Clears the detected cycle before a retry, since the other modules may have started in the meantime.
+    pub(crate) fn clear_cycle(&self) {
         self.state.lock().cycle = None;
     }
 
-    /// Returns the circle that was found, if there is one.
+    /// Returns the detected cycle, if any.
     pub(crate) fn found_cycle(&self) -> Option<Vec<ModuleName>> {
         self.state.lock().cycle.clone()
     }
 
-    /// Waits until a circle is found. Cancel safe.
+    /// Waits until a cycle is detected. This method is cancel safe.
     pub(crate) async fn cycle(&self) -> Vec<ModuleName> {
         loop {
             if let Some(cycle) = self.found_cycle() {
@@ -87,13 +92,13 @@ impl StartupWaits {
     }
 }
 
-/// The wait of a factory for a module. Ends when dropped.
-pub(crate) struct Edge<'a> {
+/// A guard that removes an edge from the wait-for graph when dropped.
+pub(crate) struct WaitEdge<'a> {
     waits: &'a StartupWaits,
     edge: (ModuleName, ModuleName),
 }
 
-impl Drop for Edge<'_> {
+impl Drop for WaitEdge<'_> {
     fn drop(&mut self) {
         let mut state = self.waits.state.lock();
         if let Some(count) = state.waits.get_mut(&self.edge) {
@@ -105,5 +110,5 @@ impl Drop for Edge<'_> {
     }
 }
 
-/// A graph of modules. An edge leads from a module to one that it calls, or waits for.
-pub(crate) type Graph = BTreeMap<ModuleName, BTreeSet<ModuleName>>;
+/// A directed graph that maps each module to the modules it calls or waits for.
+pub(crate) type DependencyGraph = BTreeMap<ModuleName, BTreeSet<ModuleName>>;

@@ -1,19 +1,20 @@
-//! The steps that every call path takes before and after a module runs.
+//! Steps shared by every call path, before and after the module runs.
 //!
 //! ```text
 //! Slot::recorder ─▶ CallRecorder::observe ─▶ Slot::admit ─▶ Execution::run ─▶ Shard::prepare_response ─▶ Slot::succeeded
 //! ```
-//! None of these functions is `async`, so they add no state to the future of a call.
+//!
+//! None of these functions is `async`, so they do not increase the size of a call's future.
 
 use tonic::{Code, Status};
 
 use super::slot::Slot;
 use crate::{
-    context::{CallContext, origin::Origin},
+    context::{CallContext, origin::CallOrigin},
     host::{
         admission::{AdmissionRequest, WaitingRequest},
         execution::Execution,
-        fair_queue::Claim,
+        fair_queue::QueueClaim,
         local::Local,
     },
     observe::{
@@ -23,27 +24,29 @@ use crate::{
 };
 
 impl Slot {
-    /// Starts recording a call. `caller` is set only on the node where the call begins, which counts it by method.
+    /// Starts recording a call.
+    ///
+    /// `caller` is set only on the originating node, which is responsible for the per-method metrics.
     #[inline]
-    pub(super) fn recorder(&self, path: &str, origin: Origin, unary: bool, caller: Option<&str>) -> CallRecorder {
+    pub(super) fn recorder(&self, path: &str, origin: CallOrigin, unary: bool, caller: Option<&str>) -> CallRecorder {
         let series = caller.map(|caller| self.service.series(path, caller));
-        CallRecorder::open(&self.facts().observer, origin, unary, series)
+        CallRecorder::open(&self.module_info().observer, origin, unary, series)
     }
 
-    /// Returns the admission request for an encoded call to this slot's shard.
+    /// Builds the admission request for an encoded call to this slot's shard.
     #[inline]
     pub(super) fn admission<'a, 'l>(
         &'a self,
         path: &'a str,
         context: CallContext,
-        origin: Origin,
-        claim: Claim,
+        origin: CallOrigin,
+        claim: QueueClaim,
         location: &'l CallLocation,
     ) -> AdmissionRequest<'a, 'l> {
         AdmissionRequest { shard: self.shard(), path, context, origin, claim, locality: Locality::Local, location }
     }
 
-    /// Admits a call as [`Local::admit`] does. A queued call gives up when the slot no longer leads to `local`.
+    /// Admits a call using [`Local::admit`]. A queued call stops waiting if the slot no longer targets `local`.
     #[inline]
     pub(super) fn admit<'a>(
         &self,
@@ -54,8 +57,10 @@ impl Slot {
         local.admit(call, request, move || self.leaves(local))
     }
 
-    /// Records a call whose first attempt has returned a message. `code` is the code that the caller gets, and `may_retry`
-    /// says whether this node would have retried the call. Only such calls refill the retry budget.
+    /// Records a call that received a response message on its first attempt.
+    ///
+    /// `code` is the status code that the caller receives. `may_retry` indicates whether this node would have retried
+    /// the call had it failed. Only such calls refill the retry budget.
     #[inline]
     pub(super) fn succeeded(&self, recorder: &mut CallRecorder, code: Code, may_retry: bool) {
         if may_retry {

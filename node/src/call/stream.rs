@@ -1,4 +1,4 @@
-//! The stream of responses that a handle's streaming methods return.
+//! The response stream returned by a handle's streaming methods.
 
 pub(crate) mod request_stream;
 pub(crate) mod resume;
@@ -18,22 +18,24 @@ use super::slot::Slot;
 use crate::{
     context::{
         CallContext,
-        direct_response::{BoxStream, as_from_wire},
+        direct_response::{BoxStream, normalize_status},
         error::CallError,
     },
-    host::{gate::Pass, panics},
+    host::{gate::GateGuard, panics},
     observe::{observation::Observation, stats},
 };
 use request_stream::CallGuard;
-use resume::{RestFuture, Resume};
+use resume::{Resume, ResumeFuture};
 
-/// The responses of a call, from a module in this process or on another node.
+/// A stream of response messages from a local or remote module.
 ///
-/// Dropping the stream ends the call. The call's deadline holds for the stream too; a stock tonic client does not
-/// enforce it there.
+/// Dropping the stream cancels the call. Unlike with a regular tonic client, the call's deadline is also enforced while
+/// the stream is being read.
 ///
-/// If the method has the option `(outpost.v1.resume)`, the stream continues after the last message when its module
-/// moves or its node fails.
+/// If the method has the `(outpost.v1.resume)` option, the stream automatically resumes after the last received message
+/// when the module moves or its node fails.
+///
+/// # Examples
 ///
 /// ```
 /// # use outpost_docs::v1::Count;
@@ -47,9 +49,9 @@ use resume::{RestFuture, Resume};
 pub struct Streaming<T> {
     source: StreamSource<T>,
     timer: Option<Pin<Box<Sleep>>>,
-    /// Ends the stream of requests with the call, if there is one.
+    /// Terminates the request stream, if there is one, when the call ends.
     ongoing: Option<CallGuard>,
-    /// Gets the rest of the stream after the module has moved, if the method allows that.
+    /// Reopens the stream after an interruption, if the method is resumable.
     resume: Option<Box<dyn Resume<T>>>,
     observation: Option<Arc<Observation>>,
 }
@@ -57,22 +59,22 @@ pub struct Streaming<T> {
 pub(crate) enum StreamSource<T> {
     Local(LocalStream<T>),
     Wire(Box<tonic::Streaming<T>>),
-    /// The stream has ended, and its rest was asked for.
-    Again(RestFuture<T>),
-    /// The end, or an error, was returned. The module's stream is gone.
+    /// The stream was interrupted and is being resumed.
+    Resuming(ResumeFuture<T>),
+    /// The stream has completed or failed, and the underlying stream has been dropped.
     Ended,
 }
 
-/// A module's stream. Panics are caught when it is polled or dropped.
+/// A response stream from a local module. Panics raised while polling or dropping it are caught.
 pub(crate) struct LocalStream<T> {
     slot: Arc<Slot>,
     path: &'static str,
-    from: stats::Source,
+    from: stats::CallSource,
     context: CallContext,
     stream: Option<BoxStream<T>>,
-    /// The call's place at the gate of its instance.
-    pass: Option<Pass>,
-    /// Whether the end, or an error, was returned.
+    /// Admission permit from the instance that is serving the call.
+    pass: Option<GateGuard>,
+    /// Whether the stream has completed or failed.
     ended: bool,
 }
 
@@ -80,10 +82,10 @@ impl<T> LocalStream<T> {
     pub(crate) fn new(
         slot: Arc<Slot>,
         path: &'static str,
-        from: stats::Source,
+        from: stats::CallSource,
         context: CallContext,
         stream: BoxStream<T>,
-        mut pass: Option<Pass>,
+        mut pass: Option<GateGuard>,
     ) -> Self {
         if let Some(pass) = &mut pass {
             pass.streams();
@@ -101,7 +103,7 @@ impl<T> LocalStream<T> {
         next
     }
 
-    /// Counts a stream that failed.
+    /// Records the stream as failed, unless it has already ended.
     fn end(&mut self, code: Code) {
         if !std::mem::replace(&mut self.ended, true) {
             self.slot.service.failed(self.path, self.from.as_str(), code);
@@ -110,23 +112,24 @@ impl<T> LocalStream<T> {
 
     fn poll_module(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
-        let epoch = self.pass.as_ref().map(Pass::epoch).unwrap_or_default();
-        if self.pass.as_ref().is_some_and(Pass::is_cut) {
-            return Poll::Ready(Some(Err(self.slot.shard().goes_on(epoch).into())));
+        let epoch = self.pass.as_ref().map(GateGuard::epoch).unwrap_or_default();
+        if self.pass.as_ref().is_some_and(GateGuard::is_cancelled) {
+            return Poll::Ready(Some(Err(self.slot.shard().moved_error(epoch).into())));
         }
         let next = match panics::run(self.slot.shard(), self.path, self.context, || stream.as_mut().poll_next(cx)) {
-            // An error of code OK ends the stream without an error, as it would on a wire.
+            // An error with code OK ends the stream normally, just as it would over the network.
             Ok(Poll::Ready(Some(Err(status)))) if status.code() == Code::Ok => Poll::Ready(None),
-            Ok(next) => next.map_err(as_from_wire),
+            Ok(next) => next.map_err(normalize_status),
             Err(panic) => Poll::Ready(Some(Err(panic.into()))),
         };
         let Some(pass) = &mut self.pass else { return next };
         match next {
             Poll::Pending => {
-                ready!(pass.poll_cut(cx));
-                Poll::Ready(Some(Err(self.slot.shard().goes_on(epoch).into())))
+                ready!(pass.poll_cancelled(cx));
+                Poll::Ready(Some(Err(self.slot.shard().moved_error(epoch).into())))
             }
             Poll::Ready(next) => {
+                // The owner may have lost its lease since the previous message, so check before yielding each one.
                 self.slot.shard().may_respond(pass)?;
                 Poll::Ready(next)
             }
@@ -152,17 +155,20 @@ impl<T> Streaming<T> {
         Self { source, timer, ongoing, resume: None, observation }
     }
 
-    /// Makes the stream continue by itself after a move.
+    /// Enables automatic resumption after an interruption such as a move.
     pub(crate) fn resumed_by(self, resume: Box<dyn Resume<T>>) -> Self {
         Self { resume: Some(resume), ..self }
     }
 
-    /// Returns the next message; `None` at the end.
+    /// Receives the next message, or returns `None` if the stream has ended.
     ///
     /// # Errors
-    /// The status that the call ended with. No message follows an error.
+    ///
+    /// Returns the call's status if the call fails. The stream yields no further messages after an error.
+    ///
     /// # Cancel safety
-    /// No message is lost when the future is dropped.
+    ///
+    /// This method is cancel safe. If the future is dropped before it completes, no message is lost.
     pub async fn message(&mut self) -> Result<Option<T>, Status> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await.transpose()
     }
@@ -180,6 +186,7 @@ impl<T> Stream for Streaming<T> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Self { source, timer, ongoing, resume, observation } = &mut *self;
         let next = loop {
+            // Check the timer first, so that a stream that is always ready still observes its deadline.
             let expired = timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready());
             let next = match source {
                 StreamSource::Ended => return Poll::Ready(None),
@@ -190,7 +197,7 @@ impl<T> Stream for Streaming<T> {
                 _ if expired => break Poll::Ready(Some(Err(CallError::DeadlineExceeded.into()))),
                 StreamSource::Local(stream) => stream.poll_next(cx),
                 StreamSource::Wire(stream) => Pin::new(&mut **stream).poll_next(cx),
-                StreamSource::Again(again) => match again.as_mut().poll(cx) {
+                StreamSource::Resuming(reopen) => match reopen.as_mut().poll(cx) {
                     Poll::Pending => Poll::Pending,
                     Poll::Ready(Ok(rest)) => {
                         *source = rest.source;
@@ -201,10 +208,10 @@ impl<T> Stream for Streaming<T> {
                 },
             };
             match (&next, resume.as_mut()) {
-                (Poll::Ready(Some(Ok(message))), Some(resume)) => resume.saw(message),
+                (Poll::Ready(Some(Ok(message))), Some(resume)) => resume.on_message(message),
                 (Poll::Ready(Some(Err(status))), Some(resume)) => {
-                    if let Some(again) = resume.again(status) {
-                        *source = StreamSource::Again(again);
+                    if let Some(reopen) = resume.reopen(status) {
+                        *source = StreamSource::Resuming(reopen);
                         end(observation, status.code());
                         continue;
                     }
@@ -214,6 +221,7 @@ impl<T> Stream for Streaming<T> {
             break next;
         };
         if let Poll::Ready(None | Some(Err(_))) = next {
+            // Release the call's resources now, since the caller may hold on to the finished stream.
             *source = StreamSource::Ended;
             *timer = None;
             *ongoing = None;
@@ -229,7 +237,7 @@ impl<T> fmt::Debug for Streaming<T> {
         let source = match self.source {
             StreamSource::Local(..) => "local",
             StreamSource::Wire(_) => "wire",
-            StreamSource::Again(_) => "again",
+            StreamSource::Resuming(_) => "resuming",
             StreamSource::Ended => "ended",
         };
         f.debug_struct("Streaming").field("source", &source).finish_non_exhaustive()

@@ -1,37 +1,38 @@
-//! Finds the slot of a service by the path of a request.
+//! Maps request paths to service slots.
 
 use std::{collections::HashMap, sync::Arc};
 
 use super::slot::Slot;
 use crate::context::error::CallError;
 
-/// The services of a node. The table does not change while the node runs, but its slots do.
+/// A node's service table. The set of services is fixed at startup, and only the slots' targets change afterward.
 #[derive(Debug, Default)]
-pub(crate) struct Table {
+pub(crate) struct ServiceTable {
     slots: HashMap<String, Arc<Slot>, foldhash::fast::FixedState>,
 }
 
-impl Table {
+impl ServiceTable {
     pub(crate) fn new(slots: impl IntoIterator<Item = Arc<Slot>>) -> Self {
         Self { slots: slots.into_iter().map(|slot| (slot.service().to_owned(), slot)).collect() }
     }
 
-    /// Returns the slot for a path `/package.Service/Method`.
+    /// Returns the slot for a path of the form `/package.Service/Method`.
     pub(crate) fn find(&self, path: &str) -> Result<&Arc<Slot>, CallError> {
-        // Each call comes here, and `rsplit_once` takes more instructions than this search.
+        // This runs on every call, and a byte search takes fewer instructions than `rsplit_once`.
         let slash = path.bytes().rposition(|byte| byte == b'/').unwrap_or_default();
         let (service, method) = path.split_at(slash);
         let service = match service.strip_prefix('/') {
             Some(service) if method != "/" => service,
             _ => return Err(CallError::InvalidPath(path.to_owned())),
         };
+        // Checking for extra path segments only after a failed lookup keeps the common case fast.
         self.service(service).map_err(|unknown| match service.contains('/') {
             true => CallError::InvalidPath(path.to_owned()),
             false => unknown,
         })
     }
 
-    /// Returns the slot of a service, by the service's full name.
+    /// Returns the slot for the service with the given fully qualified name.
     pub(crate) fn service(&self, name: &str) -> Result<&Arc<Slot>, CallError> {
         self.slots.get(name).ok_or_else(|| CallError::UnknownService(name.to_owned()))
     }

@@ -1,80 +1,82 @@
-//! The places that a slot can lead to.
+//! The targets that a slot can point to.
 
 use std::sync::Arc;
 
 use tower::util::BoxCloneSyncService;
 
-use super::{balance::Hosts, pool::Pool};
+use super::{balance::HostSet, pool::Pool};
 use crate::{
     BoxError,
     context::message::{Request, Response},
     host::{bulkhead::limiter::Limiter, local::Local},
     link::external::Upstream,
-    observe::observation::Callee,
+    observe::observation::CalleeLocation,
     util::Opaque,
 };
 
 pub(crate) type RemoteTransport = BoxCloneSyncService<Request, Response, BoxError>;
 
-/// The place where calls to a service go.
+/// The current destination of calls to a service.
 #[derive(Debug)]
-pub(crate) enum Target {
-    /// The module's factory has not returned yet. Calls wait.
+pub(crate) enum SlotTarget {
+    /// The module's factory has not returned yet. Calls wait until it does.
     Starting,
+    /// The service runs in this process.
     Local(Local),
-    /// The service is on other nodes.
-    Hosts(Arc<Hosts>),
-    /// Each call waits for a host with room.
+    /// The service runs on other nodes, and possibly on this one as well.
+    HostSet(Arc<HostSet>),
+    /// The service runs in a pool. Each call waits for a host with free capacity.
     Pool(Arc<PoolHosts>),
-    /// The service is outside the program.
+    /// The service is provided by servers outside the program.
     External(Opaque<External>),
-    /// The service is behind a transport that the program gave to [`Handle::over`](crate::Handle::over).
+    /// The service is reached through a transport passed to [`Handle::over`](crate::Handle::over).
     Remote(RemoteTransport),
-    /// The service is on no node now, for this reason. Calls wait for a while.
+    /// The service currently has no host, for the given reason. Calls wait for a limited time.
     Nowhere(Arc<str>),
-    /// The slot's shard is split. Calls go to the slots of the new shards.
+    /// The slot's shard has been split. Calls are routed to the slots of the new shards.
     Split,
+    /// The module has stopped. Calls fail immediately.
     Stopped,
 }
 
-impl Target {
-    /// Returns the service in this process, if it is one of the places.
+impl SlotTarget {
+    /// Returns the local instance, if the target has one.
     #[inline]
     pub(crate) fn here(&self) -> Option<&Local> {
         match self {
             Self::Local(local) => Some(local),
-            Self::Hosts(hosts) => hosts.here.as_ref(),
+            Self::HostSet(hosts) => hosts.here.as_ref(),
             Self::Pool(pooled) => pooled.hosts.here.as_ref(),
             _ => None,
         }
     }
 
-    /// Returns the place of the service, as the span of a call tells it.
-    pub(crate) fn callee(&self) -> Callee {
+    /// Returns the service's location as it is reported in trace spans.
+    pub(crate) fn callee(&self) -> CalleeLocation {
         match self {
-            Self::Remote(_) => Callee::Foreign,
-            _ if self.here().is_some() => Callee::Here,
-            _ => Callee::Elsewhere,
+            Self::Remote(_) => CalleeLocation::Foreign,
+            _ if self.here().is_some() => CalleeLocation::Here,
+            _ => CalleeLocation::Elsewhere,
         }
     }
 }
 
-/// An external module, with this node's budget for it.
+/// The upstream servers of an external module, along with this node's concurrency limit for it.
 #[derive(Debug)]
 pub(crate) struct External {
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) limiter: Option<Arc<Limiter>>,
 }
 
-/// A pool, and the hosts that serve it now. There may be none.
+/// A pool and its current hosts. The set of hosts may be empty.
 #[derive(Debug)]
 pub(crate) struct PoolHosts {
     pub(crate) pool: Arc<Pool>,
-    pub(crate) hosts: Hosts,
+    pub(crate) hosts: HostSet,
 }
 
 impl PoolHosts {
-    pub(crate) fn new(pool: Arc<Pool>, hosts: Hosts) -> Arc<Self> {
+    pub(crate) fn new(pool: Arc<Pool>, hosts: HostSet) -> Arc<Self> {
         pool.queue.set_capacity(hosts.count() * pool.concurrency);
         Arc::new(Self { pool, hosts })
     }

@@ -1,4 +1,4 @@
-//! The part of a request that has yet to come when its call begins.
+//! Tracks the part of a request that is still being received when its call starts.
 
 use std::{
     future::ready,
@@ -11,47 +11,49 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::{
-    activity::{Activity, RunningCall},
+    activity::{ConnectionActivity, RunningCall},
     memory::Reservation,
 };
 
-/// The messages of a request, as its listener receives them.
+/// The state of a request body as it is received by the listener.
 #[derive(Default)]
 pub(crate) enum Upload {
-    /// The body of the request has them, and its sender is trusted.
+    /// The messages are in the request body, and the sender is trusted.
     #[default]
     Trusted,
-    /// The only message, with its prefix and its room in memory. The call takes nothing scarce before it is there.
+    /// A future that resolves to the single length-prefixed request message and its memory reservation. The call does
+    /// not acquire any limited resources until the message has arrived.
     Message(BoxFuture<'static, Result<(Bytes, Reservation), Status>>),
-    /// The only message, once it has come. The body of the request has it too.
+    /// The single message has been received in full. It is also available as the request body.
     Whole(Bytes),
-    /// The body of the request has them, and may turn out to have a fault.
+    /// The messages are streamed through the request body, which may later turn out to be invalid.
     Stream(Arc<RequestStream>),
 }
 
 impl Upload {
-    /// Reads what has arrived. Returns whether the call would have to wait for its only message.
-    pub(crate) fn is_late(&mut self) -> bool {
+    /// Reads any available data, and returns `true` if the single request message is still incomplete.
+    pub(crate) fn is_incomplete(&mut self) -> bool {
         let Self::Message(message) = self else { return false };
         let Some(received) = message.now_or_never() else { return true };
+        // A completed future can't be polled again, so store its output in a new one.
         *message = ready(received).boxed();
         false
     }
 }
 
-/// The facts that a stream of requests shares with its call.
+/// State shared between a request stream and its call.
 #[derive(Debug, Default)]
 pub(crate) struct RequestStream {
     fault: OnceLock<Status>,
-    /// Cancelled when the node takes the stream's memory for other calls.
+    /// Cancelled when the node reclaims the stream's memory for other calls.
     pub(crate) evicted: CancellationToken,
-    /// The connection, if the call is to keep it busy from its first message on.
-    pub(crate) connection: OnceLock<Arc<Activity>>,
+    /// The connection, if any, to mark as busy once the first message is sent or received.
+    pub(crate) connection: OnceLock<Arc<ConnectionActivity>>,
     running: OnceLock<RunningCall>,
 }
 
 impl RequestStream {
-    /// Notes that a message has passed, in either direction.
+    /// Marks the connection as busy. Called whenever a message is sent or received.
     pub(crate) fn begin(&self) {
         if let Some(connection) = self.connection.get() {
             self.running.get_or_init(|| connection.run());
@@ -62,8 +64,10 @@ impl RequestStream {
         self.fault.get_or_init(|| status);
     }
 
-    /// Returns the fault in the stream, once there is one. It is the status of the call, whatever the module makes of it. A
-    /// module on another node sees only a stream that breaks off.
+    /// Returns the error that occurred in the request stream, if any.
+    ///
+    /// This error becomes the status of the call, regardless of what the module returns. A module on another node sees
+    /// only an interrupted stream.
     pub(crate) fn fault(&self) -> Option<Status> {
         self.fault.get().cloned()
     }

@@ -1,80 +1,85 @@
-//! Lets a call wait for a module that is on no node now, within the limits of the module's queue.
+//! Queues calls while their module has no host, subject to the module's queue limits.
 
 use std::{future::pending, sync::atomic::Ordering};
 
 use tokio::{sync::futures::Notified, time::Instant};
 
-use super::{retry::pending::RememberedRequest, slot::Slot, startup::Edge};
+use super::{retry::pending::ReplayableRequest, slot::Slot, startup::WaitEdge};
 use crate::{
     context::{CallContext, error::CallError},
-    host::queue::{QueueLimits, QueuePlace},
-    machine::probes::{self, Rule},
+    host::queue::{QueueLimits, QueuedCallGuard},
+    machine::probes::{self, SafetyRule},
 };
 
-/// A call that waits for a module.
+/// A call's entry in the queue of calls waiting for a module to become available.
 pub(crate) struct ModuleWait<'a> {
     slot: &'a Slot,
-    /// The call may wait until then. A call from within a factory may wait for as long as the factory runs.
+    /// Time at which the wait expires. `None` for calls made by a factory, which can wait as long as the factory runs.
     until: Option<Instant>,
     since: Instant,
-    counted: QueuePlace<'a>,
-    edge: Option<Edge<'a>>,
+    counted: QueuedCallGuard<'a>,
+    edge: Option<WaitEdge<'a>>,
 }
 
 impl<'a> ModuleWait<'a> {
-    /// Begins the wait of a call for a module that is not there. The call has looked for the module since `began`.
+    /// Adds a call to the module's wait queue. `started_at` is the time at which routing of the call began.
     ///
     /// # Errors
-    /// Too many calls wait. Or a factory makes the call, and factories would wait for each other in a circle.
+    ///
+    /// Returns an error if the queue is full, or if the call was made by a factory and waiting would cause a deadlock.
     #[cold]
-    pub(crate) fn begin(slot: &'a Slot, context: CallContext, began: Instant) -> Result<Self, CallError> {
-        // A wait within a factory is an edge between two modules. A circle of edges would never end.
-        let edge = slot.startup.wait(context.starting, &slot.facts().name)?;
-        slot.facts().observer.metrics.waited.fetch_add(1, Ordering::Relaxed);
-        // The start of a node has a limit of its own.
-        let QueueLimits { wait, max, .. } = slot.facts().queue_limits;
-        let is_limited = edge.is_none() && !probes::is_broken(Rule::WaitingEnds);
-        // The attempts so far count, since one at a node that is cut off takes seconds. But the call may have spent that
-        // time in a queue, and still needs time for a move. So half of the wait is always left.
-        let spent = began.elapsed().min(wait / 2);
+    pub(crate) fn begin(slot: &'a Slot, context: CallContext, started_at: Instant) -> Result<Self, CallError> {
+        // If a factory is making the call, add an edge to the wait-for graph so that deadlocks are detected.
+        let edge = slot.startup.wait(context.starting, &slot.module_info().name)?;
+        slot.module_info().observer.metrics.waited.fetch_add(1, Ordering::Relaxed);
+        // Calls made by a factory are exempt from these limits, because node startup has its own timeout.
+        let QueueLimits { wait, max, .. } = slot.module_info().queue_limits;
+        let is_limited = edge.is_none() && !probes::is_broken(SafetyRule::WaitTimeIsBounded);
+        // Earlier attempts count toward the timeout, since an attempt on a partitioned node can take seconds. However,
+        // the call may have spent that time in a queue and still needs to outlast a move, so we always leave at least
+        // half of the timeout.
+        let spent = started_at.elapsed().min(wait / 2);
         let until = is_limited.then(|| Instant::now() + wait - spent);
-        let max = if probes::is_broken(Rule::WaitingAreFew) { usize::MAX } else { max };
-        let (counted, waiting) = slot.facts().waiting.join();
+        let max = if probes::is_broken(SafetyRule::WaitQueueIsBounded) { usize::MAX } else { max };
+        let (counted, waiting) = slot.module_info().waiting.join();
         if edge.is_none() && waiting > max {
             return Err(CallError::QueueFull { module: slot.module().clone(), max });
         }
         Ok(Self { slot, until, since: Instant::now(), counted, edge })
     }
 
-    /// Records that the call has ended without reaching the module.
-    pub(crate) fn was_in_vain(&self, why: &str) {
-        tracing::debug!(module = %self.slot.module(), reason = why, "a call did not reach its module");
-        self.slot.facts().unreached.record(self.since, Instant::now(), why);
+    /// Records that the call ended without reaching the module.
+    pub(crate) fn record_unreached(&self, reason: &str) {
+        tracing::debug!(module = %self.slot.module(), reason, "call failed to reach module");
+        self.slot.module_info().unreached.record(self.since, Instant::now(), reason);
     }
 
-    /// Waits for a change, but only until `wakes`. Reads the request meanwhile, as far as it can be remembered.
+    /// Waits until `changed` completes or `wake_at` is reached, buffering the request body in the meantime.
     ///
-    /// `starts` says that the module starts on this node. Such a wait has no limit, since the start has one.
+    /// `is_starting` indicates that the module is starting on this node. In that case the wait does not time out,
+    /// because
+    /// startup has its own timeout.
     ///
     /// # Errors
-    /// The wait has taken too long, or the waiting requests have too many bytes.
+    ///
+    /// Returns an error if the wait has timed out or the total size of the queued requests exceeds the limit.
     pub(crate) async fn wait(
         &mut self,
         changed: Notified<'_>,
-        wakes: Option<Instant>,
-        starts: bool,
-        request: &RememberedRequest,
+        wake_at: Option<Instant>,
+        is_starting: bool,
+        request: &ReplayableRequest,
     ) -> Result<(), CallError> {
-        let until = if starts { None } else { self.until };
+        let until = if is_starting { None } else { self.until };
         if until.is_some_and(|until| until <= Instant::now()) {
             return Err(CallError::NoHost { module: self.slot.module().clone(), epoch: self.slot.epoch() });
         }
         #[cfg(outpost_simulation)]
-        let _noted = self.slot.facts().waits.note(self.since, starts);
+        let _noted = self.slot.module_info().waits.note(self.since, is_starting);
         let Self { slot, counted, edge, .. } = self;
-        let max = if edge.is_none() { slot.facts().queue_limits.max_bytes } else { usize::MAX };
-        let until = until.into_iter().chain(wakes).min();
-        let over = async {
+        let max = if edge.is_none() { slot.module_info().queue_limits.max_bytes } else { usize::MAX };
+        let until = until.into_iter().chain(wake_at).min();
+        let timer = async {
             match until {
                 Some(until) => tokio::time::sleep_until(until).await,
                 None => pending().await,
@@ -84,8 +89,8 @@ impl<'a> ModuleWait<'a> {
             biased;
             () = counted.overflows(|cx| request.read_ahead(cx), max) => Err(CallError::QueueBytesExceeded { module: slot.module().clone(), max }),
             () = changed => Ok(()),
-            // The caller looks again. If the wait was too long, the next wait fails.
-            () = over => Ok(()),
+            // Let the caller make one more attempt. If the timeout has expired, the next call to `wait` fails.
+            () = timer => Ok(()),
         }
     }
 }

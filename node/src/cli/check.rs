@@ -1,4 +1,5 @@
-//! Runs `APP check`: reads the files, and prints what [`architecture`](crate::architecture) finds.
+//! The `APP check` subcommand, which loads the rules and prints the findings from
+//! [`architecture`](crate::architecture).
 
 use std::{
     collections::BTreeMap,
@@ -14,114 +15,127 @@ use outpost_proto::{admin::v1::Subscriber, id::ModuleName};
 use super::{exit, json, print};
 use crate::{
     BoxError,
-    architecture::{Day, Finding, Rules, Structure, excuses},
+    architecture::{ArchitectureRules, CheckFinding, ProgramStructure, UtcDate, render_exceptions},
     config::{AuthMode, Settings},
     machine::clock,
     module::program::Program,
     node::{app::App, subscribers},
-    security::{caller_policy::Policy, callers::fits},
+    security::{caller_policy::AuthPolicy, callers::validate_policy},
 };
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  APP check --set auth.policy=callers.toml
-  APP check --baseline 2030-12-31 >> architecture.toml      excuses today's violations until that day
-  APP check --since <(git show main:architecture.toml)      fails if the exceptions have grown
+  APP check --set auth.policy=callers.toml              # Also check dependencies against an auth policy
+  APP check --baseline 2030-12-31 >> architecture.toml  # Allow existing violations until the given date
+  APP check --since <(git show main:architecture.toml)  # Fail if exceptions were added or extended
 
-Exit codes: 0 the program keeps the rules; 1 it does not; 2 a file or an argument is wrong; 3 the modules do not fit together.";
+Exit codes:
+  0  The check passed
+  1  The check failed
+  2  Invalid file or argument
+  3  Invalid module registrations";
 
 #[derive(Debug, Args)]
-pub(super) struct CheckArgs {
-    /// The file with the rules. An empty file forbids circles, and nothing else.
+pub(super) struct ArchitectureCheckArgs {
+    /// Path to the rules file. An empty file only forbids dependency cycles.
     #[arg(default_value = "architecture.toml")]
     rules: PathBuf,
-    /// An earlier version of that file. Exceptions that are new, wider or longer fail the check.
+    /// Fail if exceptions were added or extended since this earlier version of the rules file.
     #[arg(long, value_name = "FILE")]
     since: Option<PathBuf>,
-    /// Prints an exception until this day for each violation, to add to rules that have none yet.
-    #[arg(long, value_name = "DAY", conflicts_with_all = ["since", "output"])]
-    baseline: Option<Day>,
-    /// How to print the findings.
+    /// Print an exception for each violation, with this date as its expiry. The rules file must not already contain
+    /// exceptions.
+    #[arg(long, value_name = "DATE", conflicts_with_all = ["since", "output"])]
+    baseline: Option<UtcDate>,
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: CheckOutput,
 }
 
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
-enum Output {
+enum CheckOutput {
     #[default]
     Text,
     Json,
 }
 
-/// The reasons why a check can't run.
+/// An error that prevents the check from running.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CheckError {
-    #[error("there is no {}; name the file with the rules, or begin with an empty one", .0.display())]
-    NoRules(PathBuf),
-    #[error("can't read {}: {error}", path.display())]
+    #[error("rules file `{}` not found; pass the path to your rules file, or create an empty one to get started", .0.display())]
+    RulesNotFound(PathBuf),
+    #[error("failed to read `{}`: {error}", path.display())]
     Unreadable { path: PathBuf, error: io::Error },
     #[error("{}: {error}", path.display())]
     Invalid { path: PathBuf, error: BoxError },
-    #[error("{0} is over; choose the day by which the violations will be gone")]
-    DayIsOver(Day),
-    #[error("{} has a baseline already, which may only shrink; fix the new violations", .0.display())]
+    #[error("baseline date {0} is in the past; choose the date by which the violations should be fixed")]
+    DateInPast(UtcDate),
+    #[error("`{}` already has a baseline, which cannot be extended; fix the new violations instead", .0.display())]
     HasBaseline(PathBuf),
-    /// The date of the system clock can't be parsed.
+    /// The current system date could not be parsed.
     #[error(transparent)]
     Clock(BoxError),
 }
 
-/// Checks the program. The error describes a file that can't be used.
-pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, CheckError> {
+/// Checks the program against the rules, prints the findings and returns the exit code.
+pub(super) fn run(
+    args: &ArchitectureCheckArgs,
+    app: &App,
+    program: &Program,
+    settings: &Settings,
+) -> Result<ExitCode, CheckError> {
     let file = args.rules.display();
     if !args.rules.exists() {
-        return Err(CheckError::NoRules(args.rules.clone()));
+        return Err(CheckError::RulesNotFound(args.rules.clone()));
     }
-    let rules = read(&args.rules, Rules::parse)?;
+    let rules = read(&args.rules, ArchitectureRules::parse)?;
     let violations = rules
         .violations(&structure(app, program, settings)?)
         .map_err(|error| CheckError::Invalid { path: args.rules.clone(), error: error.into() })?;
     let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string();
-    let today = today.parse::<Day>().map_err(|error| CheckError::Clock(error.into()))?;
+    let today = today.parse::<UtcDate>().map_err(|error| CheckError::Clock(error.into()))?;
     match args.baseline {
-        Some(until) if until < today => return Err(CheckError::DayIsOver(until)),
-        Some(until) if rules.exceptions() == 0 => return Ok(print(&excuses(&violations, until))),
+        Some(until) if until < today => return Err(CheckError::DateInPast(until)),
+        Some(until) if rules.exception_count() == 0 => return Ok(print(&render_exceptions(&violations, until))),
         Some(_) => return Err(CheckError::HasBaseline(args.rules.clone())),
         None => {}
     }
-    let earlier = args.since.as_deref().map(|path| read(path, Rules::parse)).transpose()?;
+    let earlier = args.since.as_deref().map(|path| read(path, ArchitectureRules::parse)).transpose()?;
     let findings = rules.findings(&violations, today, earlier.as_ref());
     let policy = settings.auth.policy.as_ref().map(|path| path.display().to_string());
     let modules = program.calls.len();
-    let exceptions = rules.exceptions();
+    let exception_count = rules.exception_count();
     let events = events(app, program);
     let printed = print(&match args.output {
-        Output::Json => json(
-            &serde_json::json!({"findings": findings, "exceptions": exceptions, "policy": policy, "events": events}),
+        CheckOutput::Json => json(
+            &serde_json::json!({"findings": findings, "exceptions": exception_count, "policy": policy, "events": events}),
         ),
-        Output::Text => format!(
-            "{}{}{}: {modules} modules against {file}{}; findings: {}, exceptions: {exceptions}\n",
+        CheckOutput::Text => format!(
+            "{}{}{}: checked {modules} modules against {file}{}; findings: {}, exceptions: {exception_count}\n",
             events.iter().map(|event| format!("event: {event}\n")).collect::<String>(),
             findings.iter().map(text).collect::<String>(),
             if findings.is_empty() { "ok" } else { "failed" },
-            policy.map_or(", without an auth.policy".to_owned(), |policy| format!(" and {policy}")),
+            policy.map_or(" (no auth policy)".to_owned(), |policy| format!(" and {policy}")),
             findings.len(),
         ),
     });
     Ok(if findings.is_empty() { printed } else { ExitCode::from(exit::FAILED) })
 }
 
-/// Returns the way of each event. Only the policy is about it, since a publisher does not depend on its subscribers.
+/// Describes the route of each event from its publisher to its subscribers.
+///
+/// Events are only checked against the auth policy. The other rules don't apply, because a publisher does not depend on
+/// its subscribers.
 fn events(app: &App, program: &Program) -> Vec<String> {
     let mut events = Vec::new();
     for module in crate::node::modules::describe(app, program).modules {
         events.extend(module.subscribers.iter().map(|it| format!("{} -> {}: {}", module.name, it.module, it.event)));
     }
-    events.extend(subscribers::loose_ends(app));
+    events.extend(subscribers::unmatched_events(app));
     events
 }
 
-fn text(Finding { rule, at, problem, remedy, .. }: &Finding) -> String {
+fn text(CheckFinding { rule, at, problem, remedy, .. }: &CheckFinding) -> String {
     format!("error[{rule}]: {at}: {problem}\n  help: {remedy}\n\n")
 }
 
@@ -131,17 +145,18 @@ fn read<T, E: Into<BoxError>>(path: &Path, parse: impl FnOnce(&str) -> Result<T,
     parse(&text).map_err(|error| CheckError::Invalid { path: path.to_owned(), error: error.into() })
 }
 
-fn policy(app: &App, program: &Program, settings: &Settings) -> Result<Policy, CheckError> {
-    let Some(path) = &settings.auth.policy else { return Ok(Policy::default()) };
+fn policy(app: &App, program: &Program, settings: &Settings) -> Result<AuthPolicy, CheckError> {
+    let Some(path) = &settings.auth.policy else { return Ok(AuthPolicy::default()) };
     read(path, |text| {
-        let policy = Policy::parse(text)?;
-        // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
-        fits(&policy, &crate::node::modules::services(app, program), true, true)?;
+        let policy = AuthPolicy::parse(text)?;
+        // JWT keys and certificates are usually not available in CI, so assume they are configured and only validate
+        // the names in the policy.
+        validate_policy(&policy, &crate::node::modules::services(app, program), true, true)?;
         Ok::<_, BoxError>(policy)
     })
 }
 
-/// Returns the paths of the methods that some client may call, for each module that has any.
+/// Returns the paths of the methods that clients can call, grouped by module. Modules with no such methods are omitted.
 pub(super) fn client_methods(
     app: &App,
     program: &Program,
@@ -151,6 +166,7 @@ pub(super) fn client_methods(
     let mut methods = BTreeMap::new();
     for (module, name) in app.modules.iter().zip(&program.names) {
         let mut paths = module.exposed().paths();
+        // In audit mode, the policy only logs violations, so the methods that it denies are still reachable.
         if settings.auth.mode == AuthMode::Enforce {
             paths.retain(|path| !policy.is_closed(name, path));
         }
@@ -161,23 +177,23 @@ pub(super) fn client_methods(
     Ok(methods)
 }
 
-fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, CheckError> {
+fn structure(app: &App, program: &Program, settings: &Settings) -> Result<ProgramStructure, CheckError> {
     let policy = policy(app, program, settings)?;
     let edges = program.calls.iter().flat_map(|(from, callees)| callees.iter().map(|to| (from.clone(), to.clone())));
-    let mut refused_events = Vec::new();
+    let mut denied_events = Vec::new();
     for (module, from) in app.modules.iter().zip(&program.names) {
         for Subscriber { module: to, method, .. } in subscribers::of(module, app) {
             if let Ok(to) = ModuleName::parse(&to)
-                && !policy.admits(from, &to, &method)
+                && !policy.allows(from, &to, &method)
             {
-                refused_events.push((from.clone(), to, method));
+                denied_events.push((from.clone(), to, method));
             }
         }
     }
-    Ok(Structure {
-        refused_events,
+    Ok(ProgramStructure {
+        denied_events,
         calls: program.calls.clone(),
-        refused: edges.filter(|(from, to)| !policy.admits_to_some(from, to)).collect(),
+        denied_calls: edges.filter(|(from, to)| !policy.allows_any_method(from, to)).collect(),
         open: client_methods(app, program, settings)?.into_keys().collect(),
     })
 }

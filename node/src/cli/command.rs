@@ -1,4 +1,4 @@
-//! Runs a command that the application has added, such as `APP migrate`.
+//! Application-defined subcommands, such as `APP migrate`.
 
 use std::process::ExitCode;
 
@@ -7,25 +7,28 @@ use clap::{Arg, ArgMatches};
 use super::{exit, log, report, runtime};
 use crate::{
     config::Configuration,
-    module::{NodeSupply, StartError, build_resources},
+    module::{NodeFactoryInputs, StartError, build_resources},
     node::{
         app::App,
-        functions::{Command, needed_by},
+        functions::{CustomCommand, needed_by},
     },
-    observe::own_metrics::Metrics,
+    observe::app_metrics::Metrics,
 };
 
 const ARGUMENTS: &str = "ARGUMENTS";
 
-/// Describes a command for `--help`.
-pub(super) fn describe(command: &Command) -> clap::Command {
-    let arguments = Arg::new(ARGUMENTS).num_args(0..).help("Words for the command; those with a hyphen follow `--`");
+/// Builds the clap definition of an application-defined subcommand.
+pub(super) fn describe(command: &CustomCommand) -> clap::Command {
+    let arguments = Arg::new(ARGUMENTS)
+        .num_args(0..)
+        .help("Arguments for the command. Use `--` before any that start with a hyphen");
     clap::Command::new(command.function.name.clone()).about(command.about.clone()).arg(arguments)
 }
 
+/// Builds the resources that the command depends on, then runs it.
 pub(super) fn run(
     app: &App,
-    Command { function, .. }: &Command,
+    CustomCommand { function, .. }: &CustomCommand,
     matches: &ArgMatches,
     loaded: Configuration,
 ) -> Result<ExitCode, StartError> {
@@ -36,10 +39,10 @@ pub(super) fn run(
     let limit = loaded.settings.node.start_timeout.get();
     runtime.block_on(async {
         let resources = build_resources(needed_by(function, &app.providers), loaded.resources, &metrics, limit).await?;
-        let Err(error) = function.run(NodeSupply { config: None, resources, metrics, arguments }).await else {
+        let Err(error) = function.run(NodeFactoryInputs { config: None, resources, metrics, arguments }).await else {
             return Ok(ExitCode::SUCCESS);
         };
-        report(&app.name, &format!("`{}` has failed: {error}", function.name));
+        report(&app.name, &format!("command `{}` failed: {error}", function.name));
         Ok(ExitCode::from(exit::FAILED))
     })
 }

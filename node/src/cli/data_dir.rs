@@ -1,7 +1,7 @@
-//! Chooses a data directory for a node that has durable modules, and that nobody has given one.
+//! Picks a default data directory for nodes that have durable modules.
 //!
-//! A database belongs to a cluster, and a cluster's id is in the data directory. Without one, each start would found a new
-//! cluster, which the fence refuses.
+//! A database is bound to one cluster ID, and that ID is stored in the data directory. Without a data directory, every
+//! restart would create a new cluster, which the database's fence would then reject.
 
 use std::path::Path;
 
@@ -9,11 +9,14 @@ use outpost_placement::StateClass;
 
 use crate::{App, Module, config::Settings, membership::identity};
 
-/// The folder of such directories, in the working directory.
+/// Parent of the default data directories, relative to the working directory.
 const DEFAULT_DIR: &str = ".outpost-data";
 
-/// Sets `node.data_dir` for a node that founds its cluster alone. A second such node in one folder gets none, unless
-/// its store would be there. Its start then fails, and says that the directory is in use.
+/// Sets a default `node.data_dir` for a standalone node with durable modules.
+///
+/// If another node is already using the default directory, this node runs without a data directory. However, if this
+/// node's store is located in that directory, the directory is set anyway so that startup fails with a "directory in
+/// use" error.
 pub(super) fn choose(app: &App, settings: &mut Settings) {
     let is_durable = app.modules.iter().any(|module| module.class() == StateClass::Durable);
     if !is_durable || settings.node.data_dir.is_some() {
@@ -25,13 +28,14 @@ pub(super) fn choose(app: &App, settings: &mut Settings) {
     }
     let dir = Path::new(DEFAULT_DIR).join(format!("{}-{}", app.name, settings.node.name));
     let holds_store = settings.store.url.expose().is_empty() && app.modules.iter().any(Module::uses_store);
-    match identity::check_free(&dir) {
+    match identity::check_unused(&dir) {
         Err(error) if !holds_store => tracing::warn!(
             %error,
-            "the node has no data directory, and founds a new cluster: a database that another cluster has used refuses it"
+            "default data directory is unavailable, so this node will create a new cluster and cannot use another \
+             cluster's database; set `node.data_dir`"
         ),
         _ => {
-            tracing::info!(data_dir = %dir.display(), "the node keeps its data here, since it has durable modules");
+            tracing::info!(data_dir = %dir.display(), "using default data directory");
             settings.node.data_dir = Some(dir);
         }
     }

@@ -1,4 +1,4 @@
-//! Sets up the log of a process.
+//! Logging setup.
 
 use std::io::{self, IsTerminal as _};
 
@@ -9,32 +9,36 @@ use crate::{
     context::trace::Trace,
 };
 
-/// Log levels for crates whose details help only their own developers. `log.filter` can override them. While a node is
-/// down, openraft logs several errors a second; the node itself reports what matters.
+/// Default filter directives for noisy dependencies, which `log.filter` can override.
+///
+/// openraft is turned off entirely because it logs several errors per second while a peer is down. The node reports the
+/// relevant conditions itself.
 const QUIET_TARGETS: &str = "openraft=off,chitchat=warn,h2=warn,hyper=warn";
 
 pub(super) fn to_stderr(settings: &LogSettings, exports_spans: bool) {
     let filter = EnvFilter::new(format!("{QUIET_TARGETS},{}", settings.filter));
     let format = settings.format;
-    // `outpost dev` reads the log through a pipe and shows it on a terminal, so the variable can force colours:
+    // `outpost dev` reads the log through a pipe but displays it on a terminal, so it needs a way to force colors:
     // https://bixense.com/clicolors
     let forced = std::env::var_os("CLICOLOR_FORCE").is_some_and(|forced| forced != "0");
-    let colour = io::stderr().is_terminal() || forced;
-    // Otherwise, code that logs would panic once nobody reads stderr any more.
+    let color = io::stderr().is_terminal() || forced;
+    // Internal errors are reported with `eprintln!`, which would make every log call panic once stderr is closed.
     let log = tracing_subscriber::fmt::layer()
         .with_writer(move || Stderr(format))
-        .with_ansi(colour)
+        .with_ansi(color)
         .log_internal_errors(false);
     let log = match format {
         LogFormat::Text => log.boxed(),
         LogFormat::Json => log.json().boxed(),
     };
     let layers = [Some(log.with_filter(filter).boxed()), exports_spans.then(|| Trace::layer().boxed())];
-    // The application may have installed a subscriber of its own.
+    // This fails if the application has already installed a subscriber, in which case we keep that one.
     let _ = tracing_subscriber::registry().with(layers.into_iter().flatten().collect::<Vec<_>>()).try_init();
 }
 
-/// Stderr, with the id of the current trace at the end of each line. The subscriber writes each line in one piece.
+/// A stderr writer that appends the current trace ID to each log line.
+///
+/// This relies on the subscriber writing each line with a single `write` call.
 struct Stderr(LogFormat);
 
 impl io::Write for Stderr {

@@ -1,11 +1,11 @@
-//! `APP openapi`: prints the JSON API, without running a module.
+//! The `APP openapi` subcommand, which prints an OpenAPI document without running any modules.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     process::ExitCode,
 };
 
-use outpost_json::{Api, Comments, openapi};
+use outpost_json::{Comments, JsonApi, openapi};
 
 use super::{
     check::{self, CheckError},
@@ -21,11 +21,17 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
         for service in &module.services {
             match module.descriptors_of(service) {
                 Some(set) => drop(known.insert(service.clone(), set)),
-                None => warn(app, &format!("`{service}` is left out; give its module `.descriptors(..)`")),
+                None => warn(
+                    app,
+                    &format!(
+                        "skipping service `{service}` because it has no descriptors; register its module with \
+                     `.descriptors(..)`"
+                    ),
+                ),
             }
         }
     }
-    let api = Api::new(&known, outpost_proto::descriptors::decode);
+    let api = JsonApi::new(&known, outpost_proto::descriptors::decode);
     for problem in api.problems.iter() {
         warn(app, problem);
     }
@@ -34,7 +40,7 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
         comments.add(descriptors::comments(service).unwrap_or(set));
     }
     if open.is_empty() {
-        warn(app, "no method is public; register a module with `.public()` or `.public_methods([..])`");
+        warn(app, "the program has no public methods; register a module with `.public()` or `.public_methods([..])`");
     }
     let paths: BTreeSet<String> = open.into_values().flatten().collect();
     Ok(print(&json(&openapi(&api, |path| paths.contains(path), &comments, &app.name, &app.version))))

@@ -1,4 +1,6 @@
-//! Defines the settings of external modules and of pools. The placement says which modules are such.
+//! Settings for external modules and pools.
+//!
+//! These settings only take effect while the module is placed as an external module or a pool.
 
 use std::path::PathBuf;
 
@@ -7,64 +9,67 @@ use serde::{Deserialize, Serialize};
 
 use super::{ByteSize, Settings};
 
-/// Settings for a module while it is outside the program. The node reads the files again when they change.
+/// Settings for connecting to an external module. The files are reloaded when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ExternalSettings {
-    /// The address of the service, if the placement names none.
+    /// Address of the external service, used if the placement does not specify one.
     pub(crate) address: Option<String>,
-    /// Certificates of the authorities that may sign the service's certificate, in PEM. Without it, those of the system.
+    /// Path to the PEM-encoded CA certificates used to verify the service. Defaults to the system's root certificates.
     pub(crate) ca: Option<PathBuf>,
-    /// The certificate chain that the node shows to the service, in PEM.
+    /// Path to the PEM-encoded client certificate chain that the node presents to the service.
     pub(crate) certificate: Option<PathBuf>,
-    /// The private key of that certificate, in PEM.
+    /// Path to the client certificate's PEM-encoded private key.
     pub(crate) key: Option<PathBuf>,
-    /// A file with a bearer token. It replaces the `authorization` of each call.
+    /// Path to a file containing a bearer token, which replaces the `authorization` header of every call.
     pub(crate) token_file: Option<PathBuf>,
-    /// The name in the service's certificate, if it is not that of the address.
+    /// Name to expect in the service's certificate. Defaults to the host in the address.
     pub(crate) server_name: Option<String>,
-    /// The largest message that the service may answer with. Without it, `ingress.max_message_size`.
+    /// Maximum size of a response message from the service. Defaults to `ingress.max_message_size`.
     pub(crate) max_message_size: Option<ByteSize>,
-    /// Whether the node leaves out the comparison by server reflection.
+    /// Whether to skip checking the service's interface through server reflection.
     pub(crate) skip_reflection: bool,
 }
 
-/// The hooks that learn how many hosts a pool wants. The node that leads the cluster calls them.
+/// Autoscaling hooks for a pool. The cluster leader calls them with the desired number of hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PoolSettings {
-    /// A program and its arguments, in which `{hosts}` stands for the number.
+    /// Command to run, followed by its arguments. `{hosts}` in an argument is replaced with the desired number of
+    /// hosts.
     pub(crate) command: Vec<String>,
-    /// The name of a Deployment in the node's namespace, whose replicas follow the number.
+    /// Name of a Kubernetes Deployment in the node's namespace to scale to the desired number of hosts.
     pub(crate) deployment: Option<String>,
 }
 
 impl Settings {
-    /// Returns the key and the problem of each wrong setting of this file. `modules` names the program's modules.
-    pub(super) fn faults_by_module(&self, modules: &[&str]) -> Vec<(String, String)> {
-        let mut faults = Vec::new();
+    /// Validates the `[external]` and `[pools]` tables against the program's `modules`, returning a `(key, message)`
+    /// pair for each error.
+    pub(super) fn validate_module_tables(&self, modules: &[&str]) -> Vec<(String, String)> {
+        let mut errors = Vec::new();
         let named =
             self.external.keys().map(|name| ("external", name)).chain(self.pools.keys().map(|name| ("pools", name)));
         for (table, name) in named.filter(|(_, name)| !modules.contains(&name.as_str())) {
-            faults.push((
+            errors.push((
                 format!("{table}.{name}"),
-                format!("there is no such module; the modules are: {}", modules.join(", ")),
+                format!("module not found (available modules: {})", modules.join(", ")),
             ));
         }
         for (name, external) in &self.external {
             if let Some(Err(error)) = external.address.as_deref().map(str::parse::<Address>) {
-                faults.push((format!("external.{name}.address"), error.to_string()));
+                errors.push((format!("external.{name}.address"), error.to_string()));
             }
             if external.certificate.is_some() != external.key.is_some() {
-                faults.push((format!("external.{name}"), "set both `certificate` and `key`, or neither".to_owned()));
+                errors.push((format!("external.{name}"), "`certificate` and `key` must be set together".to_owned()));
             }
         }
         for (name, _) in
             self.pools.iter().filter(|(_, pool)| pool.deployment.is_some() && !cfg!(feature = "kubernetes-client"))
         {
-            let problem = "build the program with the feature `kubernetes` of `outpost-rs`, or use `command`";
-            faults.push((format!("pools.{name}.deployment"), problem.to_owned()));
+            let problem = "scaling a Deployment requires the `kubernetes` feature of `outpost-rs`; enable it or use `command` \
+                 instead";
+            errors.push((format!("pools.{name}.deployment"), problem.to_owned()));
         }
-        faults
+        errors
     }
 }

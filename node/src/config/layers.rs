@@ -1,4 +1,5 @@
-//! Merges a file, the environment and flags into one tree, and keeps the origin of each value.
+//! Merges the configuration file, environment variables and flags into a single tree, tracking the origin of each
+//! value.
 
 use std::{
     collections::BTreeMap,
@@ -12,13 +13,16 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-use super::{ConfigError, Fault};
+use super::{ConfigError, DeserializeError};
 
 const PREFIX: &str = "OUTPOST_";
-/// Variables that are no settings. `OUTPOST_CONFIG` names the file, and the others belong to the operator's tool.
-const ELSEWHERE: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FILE"];
+/// `OUTPOST_*` variables that are not settings. `OUTPOST_CONFIG` selects the configuration file, and the rest are read
+/// by the `outpost` CLI.
+const RESERVED_VARIABLES: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FILE"];
 
-/// The sources of settings. The caller passes them in, so nothing here reads the process's environment.
+/// The sources from which a node reads its settings.
+///
+/// Only the sources listed here are used. In particular, the process environment is not read implicitly.
 ///
 /// ```
 /// let sources = outpost::ConfigSources::on_free_ports().set("node.name", "node-2");
@@ -28,25 +32,28 @@ const ELSEWHERE: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FI
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct ConfigSources {
-    /// The TOML file.
+    /// Path to a TOML configuration file.
     pub file: Option<PathBuf>,
-    /// Environment variables. Those without the prefix `OUTPOST_` or `OTEL_` are ignored.
+    /// Environment variables as `(name, value)` pairs. Names that do not start with `OUTPOST_` or `OTEL_` are ignored.
     pub environment: Vec<(String, String)>,
-    /// Flags: each as it was written (`--listen`), its key, and its value.
+    /// Command-line overrides as `(flag, key, value)`, where `flag` is the spelling to use in error messages, such as
+    /// `--listen`.
     pub flags: Vec<(String, String, String)>,
-    /// Keys and values that apply only if no other source sets the key, as with `--default KEY=VALUE`.
+    /// Fallback `(key, value)` pairs that apply only if no other source sets the key, like `--default KEY=VALUE`.
     pub defaults: Vec<(String, String)>,
 }
 
 impl ConfigSources {
-    /// Returns the defaults, but with any free ports, so that tests do not collide.
+    /// Creates sources that bind the ingress, cluster and admin listeners to ephemeral loopback ports.
+    ///
+    /// This is useful for running several nodes or tests in parallel. All other settings keep their defaults.
     #[must_use]
     pub fn on_free_ports() -> Self {
         let listeners = ["ingress.listen", "cluster.listen", "admin.listen"];
         listeners.into_iter().fold(Self::default(), |sources, listener| sources.set(listener, "127.0.0.1:0"))
     }
 
-    /// Adds a setting, as `--set KEY=VALUE` does.
+    /// Overrides a setting, like `--set KEY=VALUE` on the command line.
     #[must_use]
     pub fn set(mut self, key: &str, value: &str) -> Self {
         self.flags.push((format!("--set {key}"), key.to_owned(), value.to_owned()));
@@ -54,21 +61,21 @@ impl ConfigSources {
     }
 }
 
-/// The place where a value was set.
+/// The source of a setting's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set the value.
+    /// The value was not set explicitly.
     Default,
-    /// A line of a file, from 1.
+    /// The value came from this file and line. Line numbers start at 1.
     File(Arc<Path>, usize),
-    /// An environment variable.
+    /// The value came from this environment variable.
     Environment(String),
-    /// A flag.
+    /// The value came from this command-line flag.
     Flag(String),
 }
 
 impl Origin {
-    /// Returns the rank of the source. A higher one overrides a lower one.
+    /// Returns the precedence of this source. Higher values override lower ones.
     fn precedence(&self) -> u8 {
         match self {
             Self::Default => 0,
@@ -90,15 +97,16 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The origins of the values in a merged tree, by key.
+/// Tracks where each value in the merged tree came from.
 #[derive(Debug, Default)]
 pub(crate) struct Layers {
     origins: BTreeMap<String, Origin>,
-    /// The original text of values from the environment or a flag, in case they were meant as text.
+    /// Unparsed values from the environment and flags, kept in case they turn out to be strings.
     texts: BTreeMap<String, String>,
 }
 
 impl Layers {
+    /// Merges all sources into one table. `modules` is used to map environment variable names to keys.
     pub(crate) fn merge(sources: &ConfigSources, modules: &[&str]) -> Result<(Table, Self), Vec<ConfigError>> {
         let mut tree = Table::new();
         let mut layers = Self::default();
@@ -107,12 +115,13 @@ impl Layers {
         }
         let mut errors = Vec::new();
         for (name, text) in &sources.environment {
-            let Some(key) =
-                name.strip_prefix(PREFIX).filter(|rest| !is_from_kubernetes(rest) && !ELSEWHERE.contains(rest))
+            let Some(key) = name
+                .strip_prefix(PREFIX)
+                .filter(|rest| !is_from_kubernetes(rest) && !RESERVED_VARIABLES.contains(rest))
             else {
                 continue;
             };
-            let key = key_of_variable(key, modules);
+            let key = variable_to_key(key, modules);
             if let Err(error) = layers.set(&mut tree, &key, text, Origin::Environment(name.clone())) {
                 errors.push(error);
             }
@@ -122,6 +131,7 @@ impl Layers {
                 errors.push(error);
             }
         }
+        // Defaults are applied last, because only now do we know which keys the other sources left unset.
         for (key, text) in &sources.defaults {
             if layers.origin(key) == Origin::Default
                 && let Err(error) = layers.set(&mut tree, key, text, Origin::Flag(format!("--default {key}")))
@@ -136,18 +146,19 @@ impl Layers {
         let text = std::fs::read_to_string(path)
             .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), error: error.to_string() })?;
         *tree = text.parse::<Table>().map_err(|error| syntax_error(path, &text, &error))?;
+        // `Table` does not retain spans, so parse the file a second time to get line numbers.
         let spans = DeTable::parse(&text).map_err(|error| syntax_error(path, &text, &error))?;
-        self.note_lines("", spans.get_ref(), &text, &Arc::from(path));
+        self.record_lines("", spans.get_ref(), &text, &Arc::from(path));
         Ok(())
     }
 
-    fn note_lines(&mut self, prefix: &str, table: &DeTable<'_>, text: &str, path: &Arc<Path>) {
+    fn record_lines(&mut self, prefix: &str, table: &DeTable<'_>, text: &str, path: &Arc<Path>) {
         for (name, value) in table {
             let key = join(prefix, name.get_ref());
-            let (line, _) = place(text, name.span().start);
+            let (line, _) = line_and_column(text, name.span().start);
             self.origins.insert(key.clone(), Origin::File(Arc::clone(path), line));
             if let DeValue::Table(table) = value.get_ref() {
-                self.note_lines(&key, table, text, path);
+                self.record_lines(&key, table, text, path);
             }
         }
     }
@@ -167,7 +178,7 @@ impl Layers {
             };
         }
         let value = parse(text);
-        // Lower layers may have set keys below this one. Their origins no longer hold.
+        // This value replaces anything that lower layers set under the same key, so forget those origins.
         let below = format!("{key}.");
         self.origins.retain(|known, _| !known.starts_with(&below));
         if let Value::Table(table) = &value {
@@ -179,16 +190,17 @@ impl Layers {
         Ok(())
     }
 
-    /// Returns the place where a value was set.
+    /// Returns where `key` was set.
     pub(crate) fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
-    /// Returns the likeliest origin of a fault at a key: the key itself, a key inside it, or the table around it.
+    /// Returns the source that most likely caused an error at `key`. The key itself is checked first, then its
+    /// children, and finally its parents.
     fn nearest_origin(&self, key: &str) -> Origin {
-        // An element of an array has the origin of the array.
+        // Origins are tracked for whole arrays, not for individual elements.
         let key = key.split('[').next().unwrap_or_default();
-        // Among the keys of a table, the one that was set last is the likeliest to be at fault.
+        // Within a table, blame the key from the source with the highest precedence.
         let below = format!("{key}.");
         let set = self.origins.iter().filter(|(known, _)| *known == key || known.starts_with(&below));
         if let Some((_, origin)) = set.max_by_key(|(known, origin)| (origin.precedence(), *known == key)) {
@@ -204,8 +216,10 @@ impl Layers {
         Origin::Default
     }
 
-    /// Replaces a value with its original text, if it came from the environment or a flag and was read as another type:
-    /// `12345678` may be a password. Returns whether it did.
+    /// Replaces a non-string value from the environment or a flag with its original text. Returns `true` if the value
+    /// was replaced.
+    ///
+    /// This handles strings that happen to be valid TOML of another type, such as the password `12345678`.
     pub(crate) fn as_text(&self, prefix: &str, key: &str, table: &mut Table) -> bool {
         let Some(text) = self.texts.get(&join(prefix, key)) else { return false };
         let mut parts: Vec<&str> = key.split('.').collect();
@@ -229,11 +243,11 @@ impl Layers {
         ConfigError::Value { origin: self.nearest_origin(key), key: key.to_owned(), value, problem }
     }
 
-    pub(crate) fn fault(&self, prefix: &str, fault: Fault) -> ConfigError {
+    pub(crate) fn fault(&self, prefix: &str, fault: DeserializeError) -> ConfigError {
         self.value_error(&join(prefix, &fault.key), fault.value.as_ref(), fault.problem)
     }
 
-    /// Returns the error for a key that nothing reads, with the known key that is most similar.
+    /// Creates the error for an unknown key, suggesting the most similar key in `known`.
     pub(crate) fn unknown(&self, prefix: &str, key: &str, known: &Table) -> ConfigError {
         let candidates = flatten(known).into_iter().map(|(key, _)| key).chain(known.keys().cloned());
         let suggestion = candidates
@@ -246,9 +260,10 @@ impl Layers {
     }
 }
 
-/// Returns the key of a variable: `INGRESS__MAX_MESSAGE_SIZE` is `ingress.max_message_size`. Two underscores are a dot.
-/// A dash in a module's name is an underscore in the variable.
-fn key_of_variable(name: &str, modules: &[&str]) -> String {
+/// Converts an environment variable name to a key, such as `INGRESS__MAX_MESSAGE_SIZE` to `ingress.max_message_size`.
+///
+/// A double underscore separates path segments. Hyphens in module names are written as single underscores.
+fn variable_to_key(name: &str, modules: &[&str]) -> String {
     let mut parts: Vec<String> = name.split("__").map(str::to_ascii_lowercase).collect();
     if let [first, module, ..] = parts.as_mut_slice()
         && ["modules", "resources", "external", "pools"].contains(&first.as_str())
@@ -259,9 +274,11 @@ fn key_of_variable(name: &str, modules: &[&str]) -> String {
     parts.join(".")
 }
 
-/// Whether Kubernetes sets the variable. In a namespace with a Service named `outpost`, it gives every pod
-/// `OUTPOST_SERVICE_HOST`, `OUTPOST_PORT`, `OUTPOST_PORT_7000_TCP_ADDR` and the like. A Service named `outpost-x` makes
-/// `OUTPOST_X_PORT`.
+/// Returns `true` if the variable looks like one that Kubernetes injects for a Service.
+///
+/// If the namespace has a Service named `outpost`, every pod gets `OUTPOST_SERVICE_HOST`, `OUTPOST_PORT`,
+/// `OUTPOST_PORT_7000_TCP_ADDR` and so on. A Service named `outpost-x` likewise results in `OUTPOST_X_PORT`. These must
+/// not be reported as unknown settings.
 fn is_from_kubernetes(rest: &str) -> bool {
     let plain = !rest.contains("__");
     let service = rest.contains("SERVICE_HOST") || rest.contains("SERVICE_PORT");
@@ -269,9 +286,10 @@ fn is_from_kubernetes(rest: &str) -> bool {
     plain && (service || port)
 }
 
-/// Parses a value from the environment or a flag as TOML. Anything else is a string.
+/// Parses an environment or flag value as TOML, falling back to a plain string.
 fn parse(text: &str) -> Value {
     let document = format!("value = {text}");
+    // Require exactly one key, so that a value containing a newline is not mistaken for several settings.
     match document.parse::<Table>() {
         Ok(mut table) if table.len() == 1 => table.remove("value").unwrap_or_else(|| Value::String(text.to_owned())),
         _ => Value::String(text.to_owned()),
@@ -279,12 +297,12 @@ fn parse(text: &str) -> Value {
 }
 
 fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
-    let (line, column) = place(text, error.span().map_or(0, |span| span.start));
+    let (line, column) = line_and_column(text, error.span().map_or(0, |span| span.start));
     ConfigError::Syntax { path: path.to_owned(), line, column, problem: error.message().to_owned() }
 }
 
-/// Returns the line and the column of a byte, both from 1.
-fn place(text: &str, byte: usize) -> (usize, usize) {
+/// Converts a byte offset to a 1-based line and column.
+fn line_and_column(text: &str, byte: usize) -> (usize, usize) {
     let before = &text[..text.floor_char_boundary(byte)];
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
@@ -299,7 +317,7 @@ pub(crate) fn join(prefix: &str, key: &str) -> String {
     }
 }
 
-/// Returns every value that is not a table, with its key.
+/// Returns all leaf values in `table` with their dotted keys.
 pub(crate) fn flatten(table: &Table) -> Vec<(String, Value)> {
     let mut flat = Vec::new();
     for (name, value) in table {
@@ -321,8 +339,8 @@ mod tests {
     #[test]
     fn environment_variables_map_to_config_keys() {
         let modules = ["front-desk", "cart"];
-        assert_eq!(key_of_variable("INGRESS__LISTEN", &modules), "ingress.listen");
-        assert_eq!(key_of_variable("MODULES__FRONT_DESK__OPENS_AT", &modules), "modules.front-desk.opens_at");
+        assert_eq!(variable_to_key("INGRESS__LISTEN", &modules), "ingress.listen");
+        assert_eq!(variable_to_key("MODULES__FRONT_DESK__OPENS_AT", &modules), "modules.front-desk.opens_at");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Defines `Secret`, a value that is never shown.
+//! A wrapper for sensitive configuration values.
 
 use std::fmt;
 
@@ -7,7 +7,10 @@ use serde::{
     de::{Error, Visitor},
 };
 
-/// A password, key or token from the configuration. It is never printed, logged or serialized.
+/// A sensitive configuration value, such as a password, key or token.
+///
+/// The value is redacted in `Debug` output and when serialized, which keeps it out of logs and `APP config`. Use
+/// [`Secret::expose`] to access it.
 ///
 /// ```
 /// let password = outpost::Secret::new("open sesame");
@@ -17,15 +20,15 @@ use serde::{
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
-const HIDDEN: &str = "***";
+const REDACTED: &str = "***";
 
 impl Secret {
-    /// Wraps a value.
+    /// Creates a new secret.
     pub fn new(value: impl Into<String>) -> Self {
         Self(value.into())
     }
 
-    /// Returns the value itself. Keep it out of logs and errors.
+    /// Returns the underlying value. Take care not to include it in logs or error messages.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
@@ -34,13 +37,13 @@ impl Secret {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HIDDEN)
+        f.write_str(REDACTED)
     }
 }
 
 impl Serialize for Secret {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(if self.0.is_empty() { "" } else { HIDDEN })
+        serializer.serialize_str(if self.0.is_empty() { "" } else { REDACTED })
     }
 }
 
@@ -50,13 +53,13 @@ impl<'de> Deserialize<'de> for Secret {
     }
 }
 
-/// Reads a string. serde's own message for another type would show the value.
+/// A string visitor whose type errors omit the value, unlike serde's default messages.
 struct SecretVisitor;
 
-macro_rules! refuse {
+macro_rules! reject_types {
     ($($method:ident($value:ty)),*) => {
         $(fn $method<E: Error>(self, _: $value) -> Result<Secret, E> {
-            Err(E::custom("a secret is a string"))
+            Err(E::custom("secret must be a string"))
         })*
     };
 }
@@ -65,14 +68,14 @@ impl Visitor<'_> for SecretVisitor {
     type Value = Secret;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a secret, which is a string")
+        f.write_str("a secret string")
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Secret, E> {
         Ok(Secret::new(value))
     }
 
-    refuse!(visit_bool(bool), visit_i64(i64), visit_i128(i128), visit_u64(u64), visit_u128(u128), visit_f64(f64));
+    reject_types!(visit_bool(bool), visit_i64(i64), visit_i128(i128), visit_u64(u64), visit_u128(u128), visit_f64(f64));
 }
 
 #[cfg(test)]
@@ -85,12 +88,12 @@ mod tests {
     }
 
     #[test]
-    fn error_names_a_missing_key_and_hides_a_wrong_value() {
+    fn errors_do_not_reveal_the_value() {
         let read = |text: &str| toml::from_str::<Bank>(text).map_err(|error| error.message().to_owned());
         assert_eq!(read("password = 'open'").unwrap().password.expose(), "open");
         assert_eq!(read("").unwrap_err(), "missing field `password`");
         for value in ["1234", "12.34", "true"] {
-            assert_eq!(read(&format!("password = {value}")).unwrap_err(), "a secret is a string");
+            assert_eq!(read(&format!("password = {value}")).unwrap_err(), "secret must be a string");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Parses and prints values with units: durations, sizes and addresses.
+//! Human-readable durations, sizes and addresses for use in configuration.
 
 use std::{
     fmt,
@@ -9,25 +9,25 @@ use std::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use toml::Value;
 
-/// A duration, written `"10s"`, `"1m 30s"` or `"250ms"`.
+/// A duration that is serialized as a human-readable string, such as `"10s"`, `"1m 30s"` or `"250ms"`.
 ///
 /// ```
 /// # use outpost::config::HumanDuration;
-/// let pause: HumanDuration = serde_json::from_str(r#""1m 30s""#)?;
-/// assert_eq!(pause.get().as_secs(), 90);
+/// let delay: HumanDuration = serde_json::from_str(r#""1m 30s""#)?;
+/// assert_eq!(delay.get().as_secs(), 90);
 /// # Ok::<_, serde_json::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HumanDuration(Duration);
 
 impl HumanDuration {
-    /// Makes a duration of whole seconds.
+    /// Creates a duration from a number of seconds.
     #[must_use]
     pub const fn seconds(seconds: u64) -> Self {
         Self(Duration::from_secs(seconds))
     }
 
-    /// Makes a duration of milliseconds.
+    /// Creates a duration from a number of milliseconds.
     #[must_use]
     pub const fn milliseconds(milliseconds: u64) -> Self {
         Self(Duration::from_millis(milliseconds))
@@ -37,7 +37,7 @@ impl HumanDuration {
         Self(Duration::from_micros(microseconds))
     }
 
-    /// Returns the duration.
+    /// Returns the value as a [`Duration`].
     #[must_use]
     pub const fn get(self) -> Duration {
         self.0
@@ -50,7 +50,8 @@ impl fmt::Display for HumanDuration {
     }
 }
 
-/// A number of bytes, written `"4MiB"`, `"64KiB"` or `4096`.
+/// A size in bytes that can be deserialized from an integer or from a string with a unit, such as `"4MiB"` or
+/// `"64KiB"`.
 ///
 /// ```
 /// # use outpost::config::ByteSize;
@@ -62,32 +63,33 @@ impl fmt::Display for HumanDuration {
 pub struct ByteSize(u64);
 
 impl ByteSize {
-    /// Makes a size from units of 1,024 bytes.
+    /// Creates a size from a number of kibibytes (1,024 bytes each).
     #[must_use]
     pub const fn kibibytes(count: u64) -> Self {
         Self(count << 10)
     }
 
-    /// Makes a size from units of 1,048,576 bytes.
+    /// Creates a size from a number of mebibytes (1,048,576 bytes each).
     #[must_use]
     pub const fn mebibytes(count: u64) -> Self {
         Self(count << 20)
     }
 
-    /// Returns the number of bytes.
+    /// Returns the size in bytes.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         self.0
     }
 
-    /// Returns the number of bytes, or the most that memory can have.
-    pub(crate) fn in_memory(self) -> usize {
+    /// Returns the size in bytes, saturating at `usize::MAX`.
+    pub(crate) fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Use the largest unit that divides the size exactly, so that the output parses back to the same value.
         for (shift, unit) in [(30, "GiB"), (20, "MiB"), (10, "KiB")] {
             if self.0 != 0 && self.0.trailing_zeros() >= shift {
                 return write!(f, "{}{unit}", self.0 >> shift);
@@ -97,18 +99,18 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// An address to listen on, written `"127.0.0.1:7000"` or `"[::]:7000"`. Port 0 is any free port.
+/// An address to listen on, such as `"127.0.0.1:7000"` or `"[::]:7000"`. Port 0 requests an ephemeral port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Listen(SocketAddr);
+pub(crate) struct ListenAddr(SocketAddr);
 
-impl Listen {
-    /// Returns an address that other machines can't reach.
+impl ListenAddr {
+    /// Creates an IPv4 loopback address with the given port.
     #[must_use]
     pub(crate) fn loopback(port: u16) -> Self {
         Self((Ipv4Addr::LOCALHOST, port).into())
     }
 
-    /// Returns the address.
+    /// Returns the underlying socket address.
     #[must_use]
     pub(crate) const fn address(self) -> SocketAddr {
         self.0
@@ -119,13 +121,14 @@ impl Listen {
     }
 }
 
-impl fmt::Display for Listen {
+impl fmt::Display for ListenAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-/// Implements serde for a type as text. Every error says what to write.
+/// Implements `Serialize` and `Deserialize` for a type that is written as a string. `$expected` is the parse error
+/// message.
 macro_rules! as_text {
     ($type:ty, $parse:expr, $expected:literal) => {
         impl Serialize for $type {
@@ -147,7 +150,7 @@ macro_rules! as_text {
 as_text!(
     HumanDuration,
     |value| humantime::parse_duration(value.as_str()?).ok().map(HumanDuration),
-    "expected a length of time: a number and a unit in quotes, such as \"10s\", \"1m 30s\" or \"250ms\""
+    "expected a duration string, such as \"10s\", \"1m 30s\" or \"250ms\""
 );
 as_text!(
     ByteSize,
@@ -155,12 +158,12 @@ as_text!(
         Value::Integer(bytes) => u64::try_from(*bytes).ok().map(ByteSize),
         other => other.as_str()?.parse::<bytesize::ByteSize>().ok().map(|size| ByteSize(size.as_u64())),
     },
-    "expected a number of bytes: a number, or a number and a unit in quotes, such as \"4MiB\" or \"64KiB\""
+    "expected a number of bytes or a size string, such as \"4MiB\" or \"64KiB\""
 );
 as_text!(
-    Listen,
-    |value| value.as_str()?.parse().ok().map(Listen),
-    "expected an IP address and a port in quotes, such as \"127.0.0.1:7000\" or \"[::]:7000\""
+    ListenAddr,
+    |value| value.as_str()?.parse().ok().map(ListenAddr),
+    "expected a string with an IP address and port, such as \"127.0.0.1:7000\" or \"[::]:7000\""
 );
 
 #[cfg(test)]
@@ -174,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn printed_values_with_units_parse_back() {
+    fn values_with_units_round_trip() {
         for text in ["10s", "1m 30s", "250ms", "1h"] {
             assert_eq!(round_trip::<HumanDuration>(text), text);
         }
         for (text, printed) in [("4MiB", "4MiB"), ("1024", "1KiB"), ("1500B", "1500B"), ("1GB", "1000000000B")] {
             assert_eq!(round_trip::<ByteSize>(text), printed);
         }
-        assert_eq!(round_trip::<Listen>("[::1]:0"), "[::1]:0");
+        assert_eq!(round_trip::<ListenAddr>("[::1]:0"), "[::1]:0");
     }
 
     #[test]
@@ -190,7 +193,7 @@ mod tests {
         assert!(error.to_string().contains("\"10s\""), "{error}");
         let error = Value::String("lots".into()).try_into::<ByteSize>().unwrap_err();
         assert!(error.to_string().contains("\"4MiB\""), "{error}");
-        let error = Value::String("localhost:80".into()).try_into::<Listen>().unwrap_err();
+        let error = Value::String("localhost:80".into()).try_into::<ListenAddr>().unwrap_err();
         assert!(error.to_string().contains("127.0.0.1:7000"), "{error}");
     }
 }

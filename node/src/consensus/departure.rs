@@ -1,4 +1,4 @@
-//! Decides whether the log can go on without a node that stops.
+//! Determines when a node that is shutting down can exit without making the placement log unavailable.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,83 +9,91 @@ use tokio::sync::watch;
 use super::log::{Log, leadership::Leadership};
 use crate::membership::{Lifecycle, Member, Members};
 
-/// The stop of this node, as the consensus sees it.
+/// Tracks whether the remaining voters still depend on this node during its shutdown.
 #[derive(Debug)]
 pub(crate) struct Departure {
     me: NodeId,
-    /// The nodes that could take this node's vote, at any time since the stop began. A pause of either node makes them
-    /// seem dead, and must not end the wait.
-    heirs: BTreeSet<NodeId>,
+    /// Nodes that were eligible to replace this node as a voter at any point since the shutdown started.
+    ///
+    /// Entries are never removed, because a process pause on either side can make a node appear dead temporarily, and
+    /// that must not end the wait early.
+    successors: BTreeSet<NodeId>,
 }
 
-/// Returns whether a node can vote, or will soon. A node gets modules while gossip still says that it joins.
-fn may_inherit(member: &Member) -> bool {
+/// Returns `true` if `member` is eligible to vote now or will be soon.
+///
+/// This includes nodes that gossip still reports as joining, since those can already be assigned modules.
+fn is_potential_successor(member: &Member) -> bool {
     member.persistent && member.is_available()
 }
 
-fn may_vote(member: &Member) -> bool {
-    may_inherit(member) && member.lifecycle == Lifecycle::Ready
+fn can_vote(member: &Member) -> bool {
+    is_potential_successor(member) && member.lifecycle == Lifecycle::Ready
 }
 
 impl Departure {
     pub(crate) fn begin(me: NodeId, members: &Members) -> Self {
-        let mut departure = Self { me, heirs: BTreeSet::new() };
-        departure.note(members);
+        let mut departure = Self { me, successors: BTreeSet::new() };
+        departure.record_successors(members);
         departure
     }
 
-    fn note(&mut self, members: &Members) {
-        let others = members.iter().filter(|(node, member)| **node != self.me && may_inherit(member));
-        self.heirs.extend(others.map(|(node, _)| node.clone()));
+    fn record_successors(&mut self, members: &Members) {
+        let others = members.iter().filter(|(node, member)| **node != self.me && is_potential_successor(member));
+        self.successors.extend(others.map(|(node, _)| node.clone()));
     }
 
-    /// Returns whether a node is an heir that is not stopping too.
-    fn stays(&self, node: &NodeId, state: &State, members: &Members) -> bool {
-        // Two voters that stop together may not have heard of each other by gossip. The log orders their leaves.
-        self.heirs.contains(node)
+    /// Returns `true` if `node` is a potential successor that is not itself shutting down.
+    fn is_staying(&self, node: &NodeId, state: &State, members: &Members) -> bool {
+        // Two voters that shut down at the same time may not have learned about each other's shutdown through gossip
+        // yet. We also check the log, which puts their `Leave` commands in a definite order.
+        self.successors.contains(node)
             && state.incarnation(node).is_some()
-            && members.get(node).is_some_and(|member| !member.ends)
+            && members.get(node).is_some_and(|member| !member.shutting_down)
     }
 
-    /// Returns whether a node that stays would lose its majority or its leader if this node ended now.
+    /// Returns `true` if exiting now would leave the remaining nodes without a quorum or without a leader.
     fn is_needed(&self, state: &State, members: &Members, leadership: &Leadership) -> bool {
-        if !self.heirs.iter().any(|heir| self.stays(heir, state, members)) {
+        // If no node is left that could take over, waiting would only delay the shutdown.
+        if !self.successors.iter().any(|successor| self.is_staying(successor, state, members)) {
             return false;
         }
+        // Count the voters that will still be able to vote after this node has exited.
         let voters = &leadership.voters;
         let mut remaining = 0;
         for (raft_id, node) in voters {
-            // A node whose disk was wiped has its old name, but not the vote of its old id.
-            if self.stays(node, state, members) && may_vote(&members[node]) && members[node].raft_id == *raft_id {
+            // A node whose disk was wiped keeps its name but has a new Raft ID, so it cannot vote as the old member.
+            if self.is_staying(node, state, members) && can_vote(&members[node]) && members[node].raft_id == *raft_id {
                 remaining += 1;
             }
         }
-        let votes = voters.values().any(|voter| *voter == self.me);
-        let leads = leadership.leader.as_ref().is_some_and(|(_, leader)| *leader == self.me);
-        leadership.is_in_change || (votes && (leads || remaining <= voters.len() / 2))
+        let is_voter = voters.values().any(|voter| *voter == self.me);
+        let is_leader = leadership.leader.as_ref().is_some_and(|(_, leader)| *leader == self.me);
+        leadership.is_reconfiguring || (is_voter && (is_leader || remaining <= voters.len() / 2))
     }
 
-    /// Waits until the other voters are a majority and this node does not lead. Returns at once if no node stays that could
-    /// vote, or if the log is lost.
+    /// Waits until the other voters form a quorum and this node is no longer the leader.
+    ///
+    /// Returns immediately if none of the remaining nodes is eligible to vote, or if the log has been lost.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     pub(crate) async fn released(&mut self, log: &Log, mut members: watch::Receiver<Arc<Members>>) {
         let mut states = log.state();
         let mut leadership = log.leadership();
         while log.lost().borrow().is_none() {
             let state = Arc::clone(&states.borrow_and_update());
-            let there = Arc::clone(&members.borrow_and_update());
-            let leads = leadership.borrow_and_update().clone();
-            self.note(&there);
-            if !self.is_needed(&state, &there, &leads) {
+            let current_members = Arc::clone(&members.borrow_and_update());
+            let current = leadership.borrow_and_update().clone();
+            self.record_successors(&current_members);
+            if !self.is_needed(&state, &current_members, &current) {
                 return;
             }
             tokio::select! {
                 Ok(()) = states.changed() => {}
                 Ok(()) = members.changed() => {}
                 Ok(()) = leadership.changed() => {}
-                // All channels end with the node.
+                // All senders have been dropped, so there is nothing left to wait for.
                 else => return,
             }
         }
@@ -97,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_that_joins_is_an_heir_and_one_that_drains_is_none() {
+    fn joining_node_is_a_successor_but_draining_node_is_not() {
         let member = |lifecycle| Member {
             alive: true,
             persistent: true,
@@ -105,7 +113,7 @@ mod tests {
             ..Member::new(1, "127.0.0.1:1".parse().unwrap())
         };
         let members = [Lifecycle::Joining, Lifecycle::Ready, Lifecycle::Draining].map(member);
-        assert_eq!(members.each_ref().map(may_inherit), [true, true, false]);
-        assert_eq!(members.each_ref().map(may_vote), [false, true, false]);
+        assert_eq!(members.each_ref().map(is_potential_successor), [true, true, false]);
+        assert_eq!(members.each_ref().map(can_vote), [false, true, false]);
     }
 }

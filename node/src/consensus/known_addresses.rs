@@ -1,5 +1,7 @@
-//! Keeps the addresses of the other nodes in the data directory. So a majority that is back after a power failure finds
-//! itself, whatever has become of its seeds.
+//! Persists the addresses of other nodes in the data directory.
+//!
+//! This allows a majority of the nodes to find each other again after a power failure, even if their seeds are no
+//! longer reachable.
 
 use std::{
     collections::BTreeMap,
@@ -18,15 +20,16 @@ use crate::{
     membership::{Members, identity},
 };
 
-/// `outpost dev` removes this file, since its seeds are always right.
+/// Name of the address file. `outpost dev` deletes this file because the seeds it provides are always up to date.
 const FILE: &str = "members.json";
-/// The shortest time between two writes of the file.
+/// Minimum interval between writes to the address file.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 type Addresses = BTreeMap<NodeId, SocketAddr>;
 
-/// Reads the addresses that were written last. Returns none if the file is missing or damaged, since the addresses are only
-/// a hint.
+/// Reads the most recently saved addresses.
+///
+/// The addresses are only a hint, so a missing or corrupt file yields an empty map instead of an error.
 pub(crate) fn read(data_dir: &Path) -> Addresses {
     let text = std::fs::read(data_dir.join(FILE)).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()
@@ -51,10 +54,11 @@ pub(crate) async fn keep(
             });
             match written.await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "the addresses of other nodes are not kept"),
-                Err(error) => tracing::warn!(%error, "the addresses of other nodes are not kept"),
+                Ok(Err(error)) => tracing::warn!(%error, "failed to save peer addresses to the data directory"),
+                Err(error) => tracing::warn!(%error, "failed to save peer addresses to the data directory"),
             }
         }
+        // Changes that arrive during this delay are combined into a single write.
         sleep(MIN_INTERVAL).await;
         tokio::select! {
             Ok(()) = state.changed() => {}
@@ -64,8 +68,9 @@ pub(crate) async fn keep(
     }
 }
 
-/// Returns the address of each other node, or its last known one. Nodes that were forgotten are left out.
+/// Returns the current or last known address of every other node, excluding nodes that were removed from the cluster.
 fn addresses(me: &NodeId, known: &Addresses, state: &State, members: &Members) -> Addresses {
+    // The state is empty until the log has been loaded or received. Keep the saved addresses until then.
     if state.nodes.is_empty() {
         return known.clone();
     }
@@ -83,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_or_damaged_address_file_reads_as_empty() {
+    fn missing_or_corrupt_address_file_reads_as_empty() {
         let dir = tempfile::TempDir::new().unwrap();
         assert_eq!(read(dir.path()), Addresses::new());
         std::fs::write(dir.path().join(FILE), "{\"node-2\": ").unwrap();

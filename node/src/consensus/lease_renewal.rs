@@ -1,8 +1,9 @@
-//! Renews the lease under which this node may serve exclusive modules.
+//! Renews the lease that allows this node to serve exclusive modules.
 //!
-//! The leader grants a whole lease, counted from the request. This node uses five eighths of it, counted from before the
-//! request. So it has stopped before another node takes over, even if its clock runs up to 1.6 times slower than the
-//! leader's (after the ratio of `LeaseDuration` to `RenewDeadline` in Kubernetes' client-go).
+//! The leader honors a lease for its full duration, measured from when it receives the request. This node only uses 5/8
+//! of that duration, measured from before it sends the request. It therefore stops serving before a failover can occur,
+//! even if its clock runs up to 1.6 times slower than the leader's. The margin is modeled on the ratio of
+//! `LeaseDuration` to `RenewDeadline` in Kubernetes' client-go.
 
 use std::{
     sync::{
@@ -18,35 +19,38 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use super::log::{Log, leadership::Leadership, requests::Renewal};
-use crate::machine::{CoarseInstant, LeaseEnd};
+use super::log::{Log, leadership::Leadership, requests::LeaseResponse};
+use crate::machine::{CoarseInstant, LeaseExpiry};
 
-/// How often a node without a lease logs what it waits for.
+/// Interval between warnings while this node has no lease.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The result of a renewal.
+/// The result of a single renewal attempt.
 enum RenewalOutcome {
     Granted,
     Superseded(u64),
-    /// The leader granted no lease, or nobody answered.
-    None,
-    /// The leadership has changed since the request.
-    Elsewhere,
+    /// The leader denied the request or did not respond.
+    Failed,
+    /// Leadership changed while the request was in flight.
+    LeaderChanged,
 }
 
-/// Renews the lease for ever. `held` has the term of the lease while the lease holds, and a new term each time that it
-/// holds again. `end` has the end of the lease, for those that can't wait for a message. Returns only when another process
-/// has taken this node's place: the generation of that process.
+/// Keeps renewing the lease until another process replaces this node, then returns that process's generation.
 ///
-/// `obeyed` is the last entry of the log that the gates reflect. It falls behind while the workers are blocked.
+/// While the lease is valid, `held` contains its term, which changes each time the lease is reacquired. `lease_expiry` is
+/// updated with the expiry time, for callers that need to check the lease synchronously.
+///
+/// `enforced_index` is the index of the last log entry that has been applied to the modules' admission gates. It lags
+/// behind the log while the worker threads are blocked.
 pub(crate) async fn keep(
     log: Log,
     lease: Duration,
     held: watch::Sender<Option<u64>>,
-    end: Arc<LeaseEnd>,
-    obeyed: Arc<AtomicU64>,
+    lease_expiry: Arc<LeaseExpiry>,
+    enforced_index: Arc<AtomicU64>,
 ) -> u64 {
-    let every = lease / 8;
+    // The usable part of the lease spans five renewal intervals, so a few failed renewals do not interrupt service.
+    let interval = lease / 8;
     let usable = lease * 5 / 8;
     let mut state = log.state();
     let mut leadership = log.leadership();
@@ -57,33 +61,35 @@ pub(crate) async fn keep(
             reported = Instant::now();
         } else if reported.elapsed() >= REPORT_INTERVAL {
             reported = Instant::now();
-            tracing::warn!(status = log.status(), "this node still has no lease");
+            tracing::warn!(status = log.status(), "still waiting to acquire a lease");
         }
-        if until.is_some_and(|over| over <= Instant::now()) {
-            lost(&held);
+        if until.is_some_and(|expiry| expiry <= Instant::now()) {
+            mark_expired(&held);
             until = None;
         }
-        // A new leader is asked at once, whatever became of the last request.
+        // Any leadership change after this point interrupts the request or the delay that follows it, so that we
+        // contact a new leader immediately.
         leadership.mark_unchanged();
-        let asked = Instant::now();
-        let asked_at = CoarseInstant::now();
-        let revocations = end.revocations();
-        // The previous lease may end during this renewal.
+        // Take these readings before sending the request, since the lease is measured from this point.
+        let requested = Instant::now();
+        let requested_coarse = CoarseInstant::now();
+        let revocations = lease_expiry.revocations();
+        // Keep watching the current lease, which may expire while this renewal is in flight.
         let response = {
             let renewal = async {
                 tokio::select! {
                     biased;
-                    response = renew(&log, &mut state, obeyed.load(Ordering::SeqCst)) => response,
-                    Ok(()) = leadership.changed() => RenewalOutcome::Elsewhere,
+                    response = renew(&log, &mut state, enforced_index.load(Ordering::SeqCst)) => response,
+                    Ok(()) = leadership.changed() => RenewalOutcome::LeaderChanged,
                 }
             };
             let mut renewal = std::pin::pin!(renewal);
             match until {
                 None => renewal.await,
-                Some(over) => match timeout_at(over, renewal.as_mut()).await {
+                Some(expiry) => match timeout_at(expiry, renewal.as_mut()).await {
                     Ok(response) => response,
                     Err(_) => {
-                        lost(&held);
+                        mark_expired(&held);
                         until = None;
                         renewal.await
                     }
@@ -91,10 +97,10 @@ pub(crate) async fn keep(
             }
         };
         let granted = match response {
-            // The lease counts from the request, and the answer may have taken longer than the lease lasts.
-            RenewalOutcome::Granted if asked.elapsed() < usable => {
-                if let Some(term) = end.grant(asked_at + usable, revocations) {
-                    until = Some(asked + usable);
+            // The lease is measured from the request, so a slow response may grant a lease that has already expired.
+            RenewalOutcome::Granted if requested.elapsed() < usable => {
+                if let Some(term) = lease_expiry.grant(requested_coarse + usable, revocations) {
+                    until = Some(requested + usable);
                     held.send_if_modified(|held| held.replace(term) != Some(term));
                 }
                 true
@@ -103,50 +109,52 @@ pub(crate) async fn keep(
                 held.send_replace(None);
                 return generation;
             }
-            RenewalOutcome::Elsewhere => continue,
-            RenewalOutcome::Granted | RenewalOutcome::None => false,
+            RenewalOutcome::LeaderChanged => continue,
+            RenewalOutcome::Granted | RenewalOutcome::Failed => false,
         };
-        let left = until.map(|over| over.saturating_duration_since(Instant::now()));
-        pause(&end, &mut leadership, until_next(granted, every, left)).await;
+        let left = until.map(|expiry| expiry.saturating_duration_since(Instant::now()));
+        pause(&lease_expiry, &mut leadership, next_delay(granted, interval, left)).await;
     }
 }
 
-/// Returns the pause after a renewal. The pause is shorter after a failure, so that the next renewal may come in time. It
-/// never outlasts the lease, since the next round handles its end.
-fn until_next(granted: bool, every: Duration, left: Option<Duration>) -> Duration {
-    let pause = if granted { every } else { every / 4 };
+/// Returns the delay before the next renewal attempt.
+///
+/// The delay is shorter after a failure, to leave time for retries. It never extends past the end of the lease, because
+/// expiry is handled by the next loop iteration.
+fn next_delay(granted: bool, interval: Duration, left: Option<Duration>) -> Duration {
+    let pause = if granted { interval } else { interval / 4 };
     left.map_or(pause, |left| left.min(pause))
 }
 
-/// Waits for `pause`. Returns at once if the lease is revoked, or if the leadership changes.
-async fn pause(end: &LeaseEnd, leadership: &mut watch::Receiver<Leadership>, pause: Duration) {
-    // In each case, a renewal comes next.
+/// Sleeps for the given duration, waking early if the lease is revoked or leadership changes.
+async fn pause(lease_expiry: &LeaseExpiry, leadership: &mut watch::Receiver<Leadership>, pause: Duration) {
     tokio::select! {
         () = sleep(pause) => {}
-        () = end.revoked() => {}
+        () = lease_expiry.revoked() => {}
         Ok(()) = leadership.changed() => {}
     }
 }
 
-fn lost(held: &watch::Sender<Option<u64>>) {
+fn mark_expired(held: &watch::Sender<Option<u64>>) {
     if held.send_replace(None).is_some() {
-        tracing::warn!("lost the lease: this node does not serve exclusive modules until it has a new one");
+        tracing::warn!("lease expired; this node will not serve exclusive modules until the lease is renewed");
     }
 }
 
-async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>, obeyed: u64) -> RenewalOutcome {
-    let applied = state.borrow().index.min(obeyed);
+async fn renew(log: &Log, state: &mut watch::Receiver<Arc<State>>, enforced_index: u64) -> RenewalOutcome {
+    // Only report an entry as applied once the gates enforce it, because the leader acts on this index.
+    let applied = state.borrow().index.min(enforced_index);
     match log.renew(applied).await {
-        // Before this node goes on, it must know what was decided while it was cut off.
-        Ok(Renewal::Granted { must_apply }) => match state.wait_for(|state| state.index >= must_apply).await {
+        // Before using the lease, apply any failovers that were committed while this node was unreachable.
+        Ok(LeaseResponse::Granted { must_apply }) => match state.wait_for(|state| state.index >= must_apply).await {
             Ok(_) => RenewalOutcome::Granted,
-            Err(_) => RenewalOutcome::None,
+            Err(_) => RenewalOutcome::Failed,
         },
-        Ok(Renewal::Superseded { by }) => RenewalOutcome::Superseded(by),
-        Ok(Renewal::Unknown | Renewal::Held) => RenewalOutcome::None,
+        Ok(LeaseResponse::Superseded { by }) => RenewalOutcome::Superseded(by),
+        Ok(LeaseResponse::Unknown | LeaseResponse::Held) => RenewalOutcome::Failed,
         Err(error) => {
-            tracing::debug!(%error, "the lease was not renewed");
-            RenewalOutcome::None
+            tracing::debug!(%error, "failed to renew lease; retrying");
+            RenewalOutcome::Failed
         }
     }
 }
@@ -156,10 +164,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_renewal_is_retried_before_the_lease_ends() {
-        let [every, left] = [250, 210].map(Duration::from_millis);
-        assert_eq!(until_next(true, every, Some(Duration::from_secs(1))), every);
-        assert!(until_next(false, every, Some(left)) * 3 < left, "it may be tried three times");
-        assert_eq!(until_next(false, every, Some(Duration::ZERO)), Duration::ZERO, "the end is seen to at once");
+    fn failed_renewal_is_retried_before_the_lease_expires() {
+        let [interval, left] = [250, 210].map(Duration::from_millis);
+        assert_eq!(next_delay(true, interval, Some(Duration::from_secs(1))), interval);
+        assert!(next_delay(false, interval, Some(left)) * 3 < left, "there should be time for three attempts");
+        assert_eq!(
+            next_delay(false, interval, Some(Duration::ZERO)),
+            Duration::ZERO,
+            "expiry should be handled immediately"
+        );
     }
 }

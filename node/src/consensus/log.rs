@@ -1,23 +1,24 @@
-//! The placement log: the decisions of the cluster, agreed by a majority of its voters and known to every node.
+//! The placement log, a Raft log of cluster decisions that is committed by a majority of the voters and replicated to
+//! every node.
 //!
 //! ```text
 //!            propose                        ┌─ voters ─ Raft ──────────────────┐
-//! any node ─────────▶ the leader, wherever ─┤ store: redb, one fsync an entry  ├─▶ State, in the same order
+//! any node ─────────▶ the current leader ───┤ store: redb, one fsync per entry ├─▶ State, in the same order
 //!                                           └──────────────────────────────────┘     │ watch
 //!                                                        every other node ◀──────────┘
-//! bootstrap: finds or founds a cluster   election: tells who leads   follow: watches a voter
-//! on the leader:   autopilot: chooses the voters   lease_table: knows who was heard of
+//! bootstrap: joins or creates a cluster   election: tracks the leader   follow: watches a voter
+//! on the leader:   autopilot: selects the voters   lease_table: tracks lease renewals
 //! ```
 //!
-//! A node is a voter, or it watches one. [`Log`] is the same on both: the newest state that the node knows, the leader, and
-//! a way to propose changes.
+//! Every node is either a voter or streams the log from one. In both cases, [`Log`] provides the latest locally known
+//! state, the current leader, and a way to propose changes.
 //!
-//! **Invariant:** Raft does not rely on gossip, names or addresses. Members are random numbers that are made with a data
-//! directory and never used again. Gossip only says where to dial, and the node that answers checks that the message is for
-//! it.
+//! **Invariant:** Raft does not rely on gossip, node names or addresses for safety. Members are identified by random
+//! IDs that are generated when a data directory is created and are never reused. Gossip only supplies the address to
+//! connect to, and the receiving node verifies that it is the intended recipient.
 //!
-//! **Invariant:** a cluster begins once. A node that has seeds, and is not one of the initial voters, never founds a
-//! cluster, however long it waits.
+//! **Invariant:** a cluster is created only once. A node that has seeds and is not an initial voter never creates a
+//! cluster, no matter how long it has to wait.
 
 pub(crate) mod autopilot;
 mod bootstrap;
@@ -56,7 +57,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use openraft::Raft;
-use outpost_placement::{AssignmentChange, Command, Outcome, Proposal, State};
+use outpost_placement::{AssignmentChange, Command, Proposal, ProposalResult, State};
 use outpost_proto::{cluster::v1 as wire, id::NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
@@ -70,61 +71,63 @@ use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer}
 
 use crate::{
     machine::{ClusterClock, disk},
-    membership::{Identity, Members},
-    security::{Datagrams, NodeTls},
+    membership::{Members, NodeIdentity},
+    security::{DatagramStats, NodeTls},
     util::{Opaque, first_value},
 };
 use contact::LeaderContact;
 use leadership::Leadership;
-use lease_table::Leases;
-use machine::Machine;
-use network::Network;
-use peers::Peers;
+use lease_table::LeaseTable;
+use machine::PlacementStateMachine;
+use network::RaftTransport;
+use peers::PeerConnections;
 use raft_service::RaftService;
 use recent::RecentEntries;
-use requests::{ProposeError, RenewError, Renewal, WriteOutcome};
+use requests::{LeaseResponse, ProposeError, RenewError, WriteOutcome};
 use shared::{LogLoss, SharedState};
-use store::{Owner, Store, StoreError};
+use store::{LogOwner, LogStoreError, RaftLogStore};
 use timing::Timing;
-use types::Request;
+use types::LogWrite;
 
-/// The options of a log.
+/// Options for [`Log::open`].
 #[derive(Debug)]
-pub(crate) struct Options {
-    pub(crate) identity: Identity,
+pub(crate) struct LogOptions {
+    pub(crate) identity: NodeIdentity,
     pub(crate) node: NodeId,
-    /// The name of the cluster. Nodes join only clusters of the same name.
+    /// Name of the cluster. A node only joins a cluster with a matching name.
     pub(crate) cluster_name: String,
-    /// The directory of the log; without one, the log is in memory.
+    /// Directory in which the log is stored. If `None`, the log is kept in memory.
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) members: watch::Receiver<Arc<Members>>,
     pub(crate) trust: NodeTls,
-    /// The addresses at which this node looks for others; `None` if it was given none.
+    /// Seed addresses used to discover other nodes, or `None` if no seeds are configured.
     pub(crate) seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
-    /// The nodes that a new cluster begins with.
+    /// Initial voters of a new cluster.
     pub(crate) initial_voters: Vec<NodeId>,
-    /// The most nodes that vote: 1, 3 or 5.
+    /// Maximum number of voters (1, 3 or 5).
     pub(crate) max_voters: u32,
-    /// The label that names the zone of a node. Voters are spread over zones.
+    /// Name of the label that identifies a node's zone. Voters are spread across zones.
     pub(crate) zone_label: String,
-    /// The count of encrypted gossip, which knows whether nodes' clocks differ; `None` for plain gossip.
-    pub(crate) datagrams: Option<Arc<Datagrams>>,
-    /// The clock that the log compares with those of other nodes.
+    /// Statistics for encrypted gossip, used to detect clock skew between nodes. `None` if gossip is not encrypted.
+    pub(crate) datagrams: Option<Arc<DatagramStats>>,
+    /// Local clock, which is periodically checked against the clocks of other nodes.
     pub(crate) clock: ClusterClock,
     pub(crate) timing: Timing,
 }
 
-/// The reasons why a log can't be opened.
+/// Error returned by [`Log::open`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
     #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error("can't start the placement log: {0}")]
+    RaftLogStore(#[from] LogStoreError),
+    #[error("failed to start the placement log: {0}")]
     Raft(String),
 }
 
-/// The log as this node knows it. Cheap to clone. End the log with [`Log::shutdown`]: a log that is only dropped stops
-/// answering, but keeps its file for as long as another node keeps a connection.
+/// A handle to this node's copy of the placement log.
+///
+/// The handle is cheap to clone. Call [`Log::shutdown`] to close the log. If it is only dropped, it stops responding to
+/// requests, but its file stays open for as long as another node remains connected.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
     inner: Opaque<Inner>,
@@ -134,7 +137,7 @@ pub(crate) struct Log {
 struct Inner {
     shared: Arc<SharedState>,
     tasks: AsyncMutex<JoinSet<()>>,
-    /// The number of changes that this node has proposed and that were made, for each of [`AssignmentChange::KINDS`].
+    /// Number of committed changes proposed by this node, indexed like [`AssignmentChange::KINDS`].
     changed: [AtomicU64; AssignmentChange::KINDS.len()],
 }
 
@@ -145,8 +148,8 @@ impl Drop for Inner {
 }
 
 impl Log {
-    /// Warns in this node's own log if an entry has lost the state of a module.
-    pub(crate) fn tell_loss(&self, index: u64) {
+    /// Logs a warning if the entry at `index` caused any module to lose its state.
+    pub(crate) fn log_state_loss(&self, index: u64) {
         let state = self.current_state();
         let mut losses: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (module, assignment) in &state.assignments {
@@ -159,52 +162,59 @@ impl Log {
         }
     }
 
-    /// Opens the log of this node, and begins to look for a cluster, or founds one. Returns before there is a cluster: see
-    /// [`Log::status`].
+    /// Opens this node's log and starts joining or creating a cluster in the background.
     ///
-    /// Other nodes must reach [`Log::services`] at the address that gossip has of this node, or none can join.
+    /// This returns without waiting for a cluster. Use [`Log::status`] to check on progress.
+    ///
+    /// [`Log::services`] must be served at the address this node advertises through gossip. Otherwise, other nodes
+    /// cannot join.
     ///
     /// # Errors
-    /// Returns a [`LogError`] if the data directory can't be used, or if Raft does not start.
-    pub(crate) async fn open(mut options: Options) -> Result<Self, LogError> {
+    /// Returns a [`LogError`] if the data directory is unusable or Raft fails to start.
+    pub(crate) async fn open(mut options: LogOptions) -> Result<Self, LogError> {
+        // Bootstrap relies on the order: the lists of different nodes are compared element by element, and the node
+        // with the lowest name creates the cluster.
         options.initial_voters.sort();
-        let Options { identity, data_dir, timing, .. } = options;
+        let LogOptions { identity, data_dir, timing, .. } = options;
 
-        let owner = Owner { raft_id: identity.raft_id, marker: identity.marker.clone() };
+        let owner = LogOwner { raft_id: identity.raft_id, marker: identity.marker.clone() };
         let states = watch::Sender::new(Arc::new(State::default()));
         let recent = Arc::new(RecentEntries::default());
         let opening = {
             let states = states.clone();
             let recent = recent.clone();
-            disk::blocking(move || -> Result<_, StoreError> {
-                let store = Store::open(data_dir.as_deref(), &owner)?;
+            disk::blocking(move || -> Result<_, LogStoreError> {
+                let store = RaftLogStore::open(data_dir.as_deref(), &owner)?;
                 let bound = store.cluster()?;
-                let machine = Machine::load(store.clone(), states, recent)?;
+                let machine = PlacementStateMachine::load(store.clone(), states, recent)?;
                 Ok((store, bound, machine))
             })
         };
         let (store, bound, machine) = opening.await.map_err(|error| LogError::Raft(error.to_string()))??;
         let cluster = watch::Sender::new(bound.clone().unwrap_or_default());
 
-        let peers = Arc::new(Peers::new(options.members, timing.election_min, options.trust));
+        let peers = Arc::new(PeerConnections::new(options.members, timing.election_min, options.trust));
         let me = identity.raft_id;
+        // Startup counts as a leader contact, because the previous process may have acknowledged a leader just before
+        // it exited.
         let contact = Arc::new(LeaderContact::new(Instant::now()));
-        let network = Network { peers: peers.clone(), me, cluster: cluster.subscribe(), contact: contact.clone() };
+        let network =
+            RaftTransport { peers: peers.clone(), me, cluster: cluster.subscribe(), contact: contact.clone() };
         let config = timing.raft_config(&options.cluster_name).map_err(|error| LogError::Raft(error.to_string()))?;
         let raft = Raft::new(me, config, network, store.clone(), machine).await;
         let raft = raft.map_err(|error| LogError::Raft(error.to_string()))?;
 
         let shared = Arc::new(SharedState {
-            leases: Mutex::new(Leases::new(timing.lease)),
+            leases: Mutex::new(LeaseTable::new(timing.lease)),
             bound: AsyncMutex::new(bound),
             leadership: watch::Sender::default(),
-            heard: watch::Sender::new(None),
-            decided: watch::Sender::new(0),
+            reported: watch::Sender::new(None),
+            leader_index: watch::Sender::new(0),
             own_term: AtomicU64::new(0),
-            search: watch::Sender::new("looking for a cluster".to_owned()),
+            bootstrap_status: watch::Sender::new("searching for a cluster".to_owned()),
             autopilot: watch::Sender::default(),
             lost: watch::Sender::default(),
-            doubtful: AtomicBool::new(false),
+            maybe_lost: AtomicBool::new(false),
             confirmed: AsyncMutex::new(None),
             stop: CancellationToken::new(),
             ended: watch::Sender::new(None),
@@ -239,98 +249,108 @@ impl Log {
         Ok(Self { inner: Opaque::new(Inner { shared, tasks: AsyncMutex::new(tasks), changed: Default::default() }) })
     }
 
-    /// Returns the two services that other nodes call, for the cluster listener.
-    pub(crate) fn services(&self) -> (ConsensusServer<RaftService>, PlacementServer<service::Service>) {
+    /// Returns the consensus and placement gRPC services, to be served on the cluster listener.
+    pub(crate) fn services(&self) -> (ConsensusServer<RaftService>, PlacementServer<service::PlacementService>) {
         let shared = &self.inner.shared;
         let consensus = ConsensusServer::new(RaftService { shared: shared.clone() })
-            .max_decoding_message_size(peers::MAX_SIZE)
-            .max_encoding_message_size(peers::MAX_SIZE);
-        let placement = PlacementServer::new(service::Service { shared: shared.clone() })
-            .max_decoding_message_size(peers::MAX_SIZE)
-            .max_encoding_message_size(peers::MAX_SIZE);
+            .max_decoding_message_size(peers::MAX_MESSAGE_SIZE)
+            .max_encoding_message_size(peers::MAX_MESSAGE_SIZE);
+        let placement = PlacementServer::new(service::PlacementService { shared: shared.clone() })
+            .max_decoding_message_size(peers::MAX_MESSAGE_SIZE)
+            .max_encoding_message_size(peers::MAX_MESSAGE_SIZE);
         (consensus, placement)
     }
 
-    /// Returns the connection to another node's control threads.
+    /// Returns a channel to the services that run on another node's control threads.
     pub(crate) fn channel(&self, address: std::net::SocketAddr, node: &NodeId) -> tonic::transport::Channel {
         self.inner.shared.peers.channel(address, Some(node))
     }
 
-    /// Returns the newest state that this node knows. The state only becomes newer, but may lag behind the leader's.
+    /// Subscribes to the latest state known to this node.
+    ///
+    /// The state never goes backwards, but it may lag behind the leader's.
     pub(crate) fn state(&self) -> watch::Receiver<Arc<State>> {
         self.inner.shared.states.subscribe()
     }
 
-    /// Returns the present value of [`Log::state`].
+    /// Returns the current value of [`Log::state`].
     pub(crate) fn current_state(&self) -> Arc<State> {
         Arc::clone(&self.inner.shared.states.borrow())
     }
 
-    /// Returns the leader and the voters, as this node knows them.
+    /// Subscribes to this node's view of the leader and the voters.
     pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.shared.leadership.subscribe()
     }
 
-    /// Returns the report on the log's loss, if the log is gone for good. Then nobody will ever lead again, and this node
-    /// has to start anew.
+    /// Subscribes to reports that the log has been permanently lost.
+    ///
+    /// Once the log is lost, no leader can be elected again and this node has to be restarted.
     pub(crate) fn lost(&self) -> watch::Receiver<Option<LogLoss>> {
         self.inner.shared.lost.subscribe()
     }
 
-    /// Returns the clock for all that acts on a time.
+    /// Returns the cluster clock, which should be used for anything that depends on wall-clock time.
     pub(crate) fn clock(&self) -> &ClusterClock {
         &self.inner.shared.clock
     }
 
-    /// Returns the reason why this node's clock is not trusted, if other nodes have another time.
+    /// Returns a receiver that reports why this node's clock is not trusted. The value is `None` unless the clock
+    /// disagrees with those of other nodes.
     pub(crate) fn clock_problem(&self) -> watch::Receiver<Option<String>> {
         self.inner.shared.clock_problem.subscribe()
     }
 
-    /// Returns the id of the cluster, for messages and for gossip. It is empty until this node has found a cluster, or has
-    /// agreed to be one of the first members of one.
+    /// Subscribes to the cluster ID, which is included in messages and gossip.
+    ///
+    /// The ID is empty until this node has discovered a cluster or agreed to be an initial voter of a new one.
     pub(crate) fn cluster(&self) -> watch::Receiver<String> {
         self.inner.shared.cluster.subscribe()
     }
 
-    /// Returns what this node does in the consensus, or what it waits for: one line for people.
+    /// Returns a human-readable, one-line summary of this node's consensus role or of what it is waiting for.
     pub(crate) fn status(&self) -> String {
         self.inner.shared.status()
     }
 
-    /// Returns what keeps this node from having a leader, if that is more than an election in progress.
+    /// Explains why this node has no leader. No reason is returned if an election is simply in progress.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.inner.shared.obstacle()
     }
 
-    /// Proposes a change to the leader, wherever that is. Returns the outcome once this node's own [`Log::state`] has the
-    /// change. Tries for `timing.propose`.
+    /// Proposes a change, forwarding it to the leader if necessary.
     ///
-    /// If an answer is lost, the change is proposed again, and so may be in the log twice. The second entry changes
-    /// nothing: each change of an assignment or of the spec names the version that it replaces, and registering or leaving
-    /// twice is the same as once. But the caller gets the outcome of the second entry. So `Rejection::AssignmentChanged` or
-    /// `SpecChanged` may mean that the caller's own first attempt was applied. A caller that is refused has to look at the
-    /// state again before it decides anything. That does not hold for an operator's request, which has an id: its caller
-    /// gets the outcome of the entry that was applied.
+    /// Returns the outcome once the change is visible in this node's [`Log::state`]. Failed attempts are retried for up
+    /// to `timing.propose`.
+    ///
+    /// If a response is lost, the change is proposed again and may appear in the log twice. The duplicate has no
+    /// effect, because assignment and spec changes specify the version they replace, and registering and leaving are
+    /// idempotent. However, the caller receives the outcome of the duplicate, so `Rejection::AssignmentChanged` or
+    /// `SpecChanged` can mean that its own first attempt succeeded. After a rejection, callers must re-read the state
+    /// before deciding what to do.
+    ///
+    /// Operator requests are an exception. They carry a request ID, so the caller always receives the outcome of the
+    /// entry that was applied.
     ///
     /// # Errors
-    /// Returns a [`ProposeError`]. Only `NoLeader`, `LostLead` and `TooLarge` say that nothing was changed.
+    /// Returns a [`ProposeError`]. Only `NoLeader`, `NotLeader` and `TooLarge` guarantee that the change was not
+    /// applied.
     ///
     /// # Cancel safety
-    /// The change may be made although nobody waits for it any more.
-    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Outcome, ProposeError> {
+    /// The change may still be applied after the future is dropped.
+    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<ProposalResult, ProposeError> {
         let kinds = kinds(&proposal);
         let proposed = self.inner.shared.propose(proposal).await;
         self.count(&kinds, &proposed);
         proposed
     }
 
-    /// Proposes a command in this node's name: see [`Log::propose`].
-    pub(crate) async fn propose_own(&self, command: Command) -> Result<Outcome, ProposeError> {
+    /// Proposes a command with this node as the author. See [`Log::propose`] for details.
+    pub(crate) async fn propose_own(&self, command: Command) -> Result<ProposalResult, ProposeError> {
         self.propose(self.inner.shared.proposal(command)).await
     }
 
-    fn count(&self, kinds: &[usize], proposed: &Result<Outcome, ProposeError>) {
+    fn count(&self, kinds: &[usize], proposed: &Result<ProposalResult, ProposeError>) {
         if let Ok(Ok(_)) = proposed {
             for kind in kinds {
                 self.inner.changed[*kind].fetch_add(1, Ordering::Relaxed);
@@ -338,31 +358,34 @@ impl Log {
         }
     }
 
-    /// Returns how many changes this node has proposed that were made, for each of [`AssignmentChange::KINDS`].
+    /// Returns how many of this node's proposed changes have been committed, with one count per entry in
+    /// [`AssignmentChange::KINDS`].
     pub(crate) fn changes(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.inner.changed.iter().map(|changed| changed.load(Ordering::Relaxed));
         AssignmentChange::KINDS.into_iter().zip(counts)
     }
 
-    /// Proposes a command as the leader of one term. The change is applied in this term, or never. Does not wait for an
-    /// election and does not forward the change. Waits for `timing.propose` at the most.
+    /// Proposes a command as the leader of `term`. The change is either applied in that term or not at all.
+    ///
+    /// Unlike [`Log::propose`], this does not wait for an election or forward the change to another node. It times out
+    /// after `timing.propose`.
     ///
     /// # Errors
-    /// Returns a [`ProposeError`]: `LostLead` if this node does not lead in this term.
+    /// Returns a [`ProposeError`], which is `NotLeader` if this node is not the leader of `term`.
     ///
     /// # Cancel safety
-    /// The change may be made although nobody waits for it any more.
-    pub(crate) async fn propose_in_term(&self, term: u64, command: Command) -> Result<Outcome, ProposeError> {
+    /// The change may still be applied after the future is dropped.
+    pub(crate) async fn propose_in_term(&self, term: u64, command: Command) -> Result<ProposalResult, ProposeError> {
         let shared = &self.inner.shared;
-        if !shared.leadership.borrow().leads_in(term) {
-            return Err(ProposeError::LostLead);
+        if !shared.leadership.borrow().is_leader_in(term) {
+            return Err(ProposeError::NotLeader);
         }
         let waited = shared.timing.propose;
         let proposal = shared.proposal(command);
         let kinds = kinds(&proposal);
-        let proposed = match shared.write(Request { proposal: Some(proposal), term: Some(term) }, waited).await {
+        let proposed = match shared.write(LogWrite { proposal: Some(proposal), term: Some(term) }, waited).await {
             WriteOutcome::Applied(_, outcome) => Ok(outcome),
-            WriteOutcome::NotLeader(_) => Err(ProposeError::LostLead),
+            WriteOutcome::NotLeader(_) => Err(ProposeError::NotLeader),
             WriteOutcome::Unknown(last) => Err(ProposeError::Unknown { waited, last }),
             WriteOutcome::Ended(reason) => Err(ProposeError::Ended(reason)),
         };
@@ -370,48 +393,54 @@ impl Log {
         proposed
     }
 
-    /// Asks the leader, which may be this node, for a lease. `applied` is the index that this node has applied. Makes one
-    /// attempt, which takes no longer than half a lease.
+    /// Requests a lease from the leader, which may be this node.
     ///
-    /// A grant counts from the time of this call, and only once this node has applied the index in the grant.
+    /// `applied` is the index of the last entry this node has applied. This makes a single attempt, which times out
+    /// after half the lease duration.
+    ///
+    /// A granted lease is measured from the time of this call, and must not be used until this node has applied the
+    /// index returned with the grant.
     ///
     /// # Errors
-    /// Returns a [`RenewError`] if no leader answers.
+    /// Returns a [`RenewError`] if no leader responds.
     ///
     /// # Cancel safety
-    /// Safe: a grant that is lost only makes others wait for longer.
-    pub(crate) async fn renew(&self, applied: u64) -> Result<Renewal, RenewError> {
+    /// This method is cancel safe. An unused grant only delays a failover.
+    pub(crate) async fn renew(&self, applied: u64) -> Result<LeaseResponse, RenewError> {
         self.inner.shared.renew(applied).await
     }
 
-    /// Returns the leases that this node has granted as the leader. Do not hold the lock across an await.
-    pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
+    /// Locks the table of leases granted by this node as leader. The guard must not be held across an `.await`.
+    pub(crate) fn leases(&self) -> MutexGuard<'_, LeaseTable> {
         self.inner.shared.leases.lock()
     }
 
-    /// Ends the log's tasks and closes its file. The node takes no part in the consensus any more.
+    /// Stops the log's background tasks and closes its file. The node no longer participates in consensus afterwards.
     ///
     /// # Cancel safety
-    /// Tasks that have ended stay ended. Another call ends the rest.
+    /// If the future is dropped, calling this method again completes the shutdown.
     pub(crate) async fn shutdown(&self) {
         let shared = &self.inner.shared;
         shared.stop.cancel();
+        // Stop the background tasks first, then Raft, and finally the store, since each depends on the next.
         let mut tasks = self.inner.tasks.lock().await;
         while tasks.join_next().await.is_some() {}
         if let Err(error) = shared.raft.shutdown().await {
-            warn!(%error, "the placement log did not end well");
+            warn!(%error, "failed to shut down the placement log cleanly");
         }
         shared.store.close().await;
     }
 
-    /// Waits until the log fails, and returns the reason. The process has to end then: a disk that failed once is not tried
-    /// again. Never returns after [`Log::shutdown`].
+    /// Waits for a fatal log error and returns its description.
+    ///
+    /// Disk errors are never retried, so the process must exit when this completes. It never completes after
+    /// [`Log::shutdown`] has been called.
     pub(crate) async fn ended(&self) -> String {
         first_value(self.inner.shared.ended.subscribe()).await
     }
 }
 
-/// Returns the kind of each change of an assignment that a proposal has.
+/// Returns the kind of each assignment change in `proposal`.
 fn kinds(proposal: &Proposal) -> Vec<usize> {
     let mut kinds = Vec::new();
     for command in proposal.command.members() {
@@ -422,7 +451,7 @@ fn kinds(proposal: &Proposal) -> Vec<usize> {
     kinds
 }
 
-/// Runs a task for as long as the log does.
+/// Runs `task` until it completes or `stop` is cancelled.
 async fn until(stop: CancellationToken, task: impl Future<Output = ()>) {
     stop.run_until_cancelled(task).await;
 }

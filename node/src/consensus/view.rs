@@ -1,38 +1,40 @@
-//! Puts together what one node knows, for the scheduler and for people. Pure.
+//! Combines the placement state, gossip and leases into a single view for the scheduler and for status output. This
+//! module performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_placement::{
-    Assignment, AssignmentChange, Command, Facts, Hosting, Kind, Limits, Node as Record, NodeReport, Proposal,
-    ShardLoad, Spec, Standing, State, Versions,
-    scheduler::{self, Reports},
+    Assignment, AssignmentChange, Command, CompatChecker, Hosting, HostingKind, MoveLimits, Node as Record,
+    NodeCondition, NodeReport, Proposal, SchedulingInfo, ShardLoad, Spec, State,
+    scheduler::{self, RuntimeReports},
 };
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
 
-use crate::membership::{Lifecycle, Member, Members, Stage};
+use crate::membership::{InstanceStage, Lifecycle, Member, Members};
 
-/// The most rounds of changes that are foreseen. Each round changes at least one assignment, and no plan takes nearly as
-/// many.
+/// Maximum number of scheduler rounds to simulate for a forecast. Each round changes at least one assignment, and real
+/// plans need far fewer rounds.
 const MAX_ROUNDS: usize = 1_000;
 
-/// The state of the leases, as the leader sees it.
+/// A snapshot of the leader's lease table.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LeaseView {
-    /// The incarnations that may still serve: they asked within the last lease.
+    /// Incarnations that have requested a renewal within the last lease duration and may still be serving.
     pub(crate) renewing: BTreeSet<Incarnation>,
-    /// The incarnations that may not serve any more, and never will.
+    /// Incarnations whose leases have expired and that are no longer allowed to serve.
     pub(crate) ended: BTreeSet<Incarnation>,
-    /// The index that every node has applied, as far as the leader knows.
+    /// Highest log index that all nodes are known to have applied.
     pub(crate) applied_by_all: u64,
-    /// The index that every node has applied whose lease has not ended.
+    /// Highest log index that all nodes with an unexpired lease are known to have applied.
     pub(crate) applied_by_leased: u64,
 }
 
 impl LeaseView {
-    /// Returns the view from which `me` explains the cluster to operators: gossip decides which nodes run.
+    /// Adjusts the view for status output on node `me`, using gossip to determine which nodes are running.
     ///
-    /// The leader plans as if a crashed node ran until its lease expires, and would name no reason for failing calls meanwhile.
-    /// A process that gossip has had no time to judge is presumed to run.
+    /// The planner treats a crashed node as running until its lease expires, so the unadjusted view would give
+    /// operators no explanation for calls that fail in the meantime. A process that gossip has not observed for long
+    /// enough is assumed to be running.
     pub(crate) fn for_operators(mut self, state: &State, members: &Members, me: &NodeId) -> Self {
         let has_just_started = members.get(me).is_none_or(|own| own.is_new);
         for process in state.incarnations() {
@@ -50,19 +52,21 @@ impl LeaseView {
     }
 }
 
-/// Returns the owner of each exclusive module, and the source of each handover.
+/// Returns the owners of all exclusive modules, including the source nodes of handovers in progress.
 pub(crate) fn owners(state: &State) -> BTreeSet<Incarnation> {
     let owners = state.assignments.values().flat_map(|assignment| match &assignment.hosting {
         Hosting::Exclusive { owner, from, .. } => {
-            std::iter::once(owner.clone()).chain(from.as_ref().map(|from| from.who.clone())).collect()
+            std::iter::once(owner.clone()).chain(from.as_ref().map(|from| from.process.clone())).collect()
         }
         _ => Vec::new(),
     });
     owners.collect()
 }
 
-/// Returns whether the log alone shows that an incarnation serves nothing any more. Its node has left, or has started again
-/// on the same data directory, whose lock only one process can have.
+/// Returns `true` if the placement log shows that an incarnation has stopped serving, regardless of its lease.
+///
+/// This is the case if the node has left the cluster or has restarted with the same data directory. A restart is
+/// sufficient because only one process can lock the directory at a time.
 pub(crate) fn has_gone(state: &State, incarnation: &Incarnation) -> bool {
     state.nodes.get(&incarnation.node).is_some_and(|node| {
         (node.left && incarnation.generation == node.generation)
@@ -70,25 +74,27 @@ pub(crate) fn has_gone(state: &State, incarnation: &Incarnation) -> bool {
     })
 }
 
-/// Returns the facts that a plan is made from.
-pub(crate) fn facts<'a>(
+/// Assembles the input for the scheduler.
+pub(crate) fn scheduling_info<'a>(
     state: &'a State,
     spec: &'a Spec,
     members: &Members,
-    heard: &LeaseView,
-    versions: &Versions,
+    lease_view: &LeaseView,
+    versions: &CompatChecker,
     now: Timestamp,
-    limits: Limits,
-) -> Facts<'a> {
+    limits: MoveLimits,
+) -> SchedulingInfo<'a> {
     let mut observed: BTreeMap<NodeId, NodeReport> = BTreeMap::new();
     for (node, record) in &*state.nodes {
         let incarnation = Incarnation { node: node.clone(), generation: record.generation };
+        // Ignore gossip from any process other than the one that is registered in the log.
         let member = members.get(node).map(AsRef::as_ref).filter(|it: &&Member| it.generation == record.generation);
-        observed.insert(node.clone(), node_report(record, member, standing(&incarnation, member, heard)));
+        observed.insert(node.clone(), node_report(record, member, condition(&incarnation, member, lease_view)));
     }
-    // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.
+    // Only check version compatibility against ready nodes. A departing or unresponsive node is unlikely to call the
+    // modules being moved, and its own modules need somewhere to go.
     let unfit = versions.unfit(state, |node| {
-        observed.get(node).is_some_and(|seen| seen.standing == Standing::Ready) && !state.nodes[node].draining
+        observed.get(node).is_some_and(|seen| seen.condition == NodeCondition::Ready) && !state.nodes[node].draining
     });
     for (node, unfit) in unfit {
         if let Some(observed) = observed.get_mut(&node) {
@@ -96,8 +102,8 @@ pub(crate) fn facts<'a>(
         }
     }
     let gone = owners(state).into_iter().filter(|owner| has_gone(state, owner));
-    let ended = gone.chain(heard.ended.iter().cloned()).collect();
-    // The load of a shard that has moved fades at its source as it rises at its target. So the sum stays the same.
+    let ended = gone.chain(lease_view.ended.iter().cloned()).collect();
+    // After a shard moves, its reported load decays on the source as it rises on the target, so the sum stays stable.
     let mut loads: BTreeMap<ModuleName, ShardLoad> = BTreeMap::new();
     for (shard, &(calls, kibibytes)) in
         members.values().filter(|member| member.alive).flat_map(|member| &member.shard_loads)
@@ -105,15 +111,20 @@ pub(crate) fn facts<'a>(
         let load = loads.entry(shard.clone()).or_default();
         *load = [*load, ShardLoad { calls, kibibytes }].into_iter().sum();
     }
-    let reports = Reports { applied_by_leased: heard.applied_by_leased, ..reports(state, spec, members, &observed) };
-    Facts { loads, reports, ..Facts::new(state, spec, now, &observed, ended, heard.applied_by_all, limits) }
+    let reports =
+        RuntimeReports { applied_by_leased: lease_view.applied_by_leased, ..reports(state, spec, members, &observed) };
+    SchedulingInfo {
+        loads,
+        reports,
+        ..SchedulingInfo::new(state, spec, now, &observed, ended, lease_view.applied_by_all, limits)
+    }
 }
 
-/// Returns what the scheduler knows of a node. `member` is its gossip, if that has arrived.
-fn node_report(record: &Record, member: Option<&Member>, standing: Standing) -> NodeReport {
+/// Builds the scheduler's report for a node. `member` is the node's gossip state, if it has been received.
+fn node_report(record: &Record, member: Option<&Member>, condition: NodeCondition) -> NodeReport {
     let mut report = NodeReport {
-        standing,
-        ends: member.is_some_and(|member| member.ends),
+        condition,
+        ends: member.is_some_and(|member| member.shutting_down),
         is_known: member.is_some(),
         serves: BTreeSet::new(),
         failed: BTreeMap::new(),
@@ -123,31 +134,31 @@ fn node_report(record: &Record, member: Option<&Member>, standing: Standing) -> 
     };
     let Some(member) = member else { return report };
     for (module, hosted) in &member.hosting {
-        if hosted.state == Stage::Serving {
+        if hosted.state == InstanceStage::Serving {
             report.serves.insert(module.clone());
-        } else if hosted.state == Stage::Failed {
+        } else if hosted.state == InstanceStage::Failed {
             report.failed.insert(module.clone(), hosted.error.clone().unwrap_or_default());
         }
     }
-    for (module, trouble) in &member.troubles {
-        if trouble.cannot_start {
+    for (module, health) in &member.module_health {
+        if health.cannot_start {
             report.cannot_start.insert(module.clone());
         }
-        if let Some(reason) = &trouble.avoid {
+        if let Some(reason) = &health.avoid {
             report.avoids.insert(module.clone(), reason.clone());
         }
     }
-    // Only the owner of a module acts on its times, so the owner needs the right clock.
+    // Only a module's owner acts on its scheduled times, so keep exclusive modules off nodes with a skewed clock.
     if !member.clock_problem.is_empty() {
-        for (module, _) in record.modules.iter().filter(|(_, declared)| declared.kind == Kind::Exclusive) {
-            report.avoids.insert(module.clone(), "the clock is wrong there".to_owned());
+        for (module, _) in record.modules.iter().filter(|(_, declared)| declared.kind == HostingKind::Exclusive) {
+            report.avoids.insert(module.clone(), "the node's clock is out of sync".to_owned());
         }
     }
     report
 }
 
-/// Returns the number of hosts that a pool wants: the most that any node has seen it need.
-pub(crate) fn hosts_wanted(members: &Members, pool: &ModuleName) -> u16 {
+/// Returns the desired number of hosts for a pool, which is the highest demand reported by any live node.
+pub(crate) fn desired_host_count(members: &Members, pool: &ModuleName) -> u16 {
     members
         .values()
         .filter(|member| member.alive)
@@ -156,55 +167,60 @@ pub(crate) fn hosts_wanted(members: &Members, pool: &ModuleName) -> u16 {
         .unwrap_or_default()
 }
 
-fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<NodeId, NodeReport>) -> Reports {
-    let mut reports = Reports::default();
+fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<NodeId, NodeReport>) -> RuntimeReports {
+    let mut reports = RuntimeReports::default();
     for (module, _) in spec.pools() {
         let busy =
             members.iter().filter(|(_, member)| member.alive && member.pools.get(module).is_some_and(|load| load.busy));
         reports.busy.insert(module.clone(), busy.map(|(node, _)| node.clone()).collect());
-        reports.wanted.insert(module.clone(), hosts_wanted(members, module));
+        reports.wanted.insert(module.clone(), desired_host_count(members, module));
     }
     for (module, address) in spec.externals() {
+        // Reachability only needs to be checked before the module is switched to a new address.
         if state.assignments.get(module).and_then(Assignment::address) == Some(address) {
             continue;
         }
         let callers = state.nodes.iter().filter(|(node, record)| {
-            !record.left && observed[*node].standing != Standing::Silent && record.modules.contains_key(module)
+            !record.left
+                && observed[*node].condition != NodeCondition::Unresponsive
+                && record.modules.contains_key(module)
         });
         for (node, _) in callers {
             let reach =
                 members.get(node).and_then(|member| member.externals.get(module)).filter(|it| it.address == *address);
             if !reach.is_some_and(|reach| reach.is_ready) {
-                let problem = reach.and_then(|reach| reach.problem.as_deref()).unwrap_or("it is connecting");
+                let problem = reach.and_then(|reach| reach.problem.as_deref()).unwrap_or("still connecting");
                 reports
                     .unreached
                     .entry(module.clone())
                     .or_default()
-                    .push(format!("{node} can't use {address} yet: {problem}"));
+                    .push(format!("{node} cannot use {address} yet: {problem}"));
             }
         }
     }
     reports
 }
 
-/// Returns the standing of a node. Gossip is only a hint: a node that renews its lease is there, and a node that has not
-/// renewed it for a whole lease is not. Perhaps only gossip reaches such a node, and then it serves no exclusive module.
-fn standing(incarnation: &Incarnation, member: Option<&Member>, heard: &LeaseView) -> Standing {
-    let renews = heard.renewing.contains(incarnation);
+/// Determines a node's condition from its lease, using gossip only as a hint.
+///
+/// A node that renews its lease is considered up, and a node whose lease has expired is considered down. The latter may
+/// still be reachable through gossip, but it does not serve any exclusive modules.
+fn condition(incarnation: &Incarnation, member: Option<&Member>, lease_view: &LeaseView) -> NodeCondition {
+    let renews = lease_view.renewing.contains(incarnation);
     match member {
-        _ if heard.ended.contains(incarnation) => Standing::Silent,
-        Some(member) if !member.alive && !renews => Standing::Silent,
+        _ if lease_view.ended.contains(incarnation) => NodeCondition::Unresponsive,
+        Some(member) if !member.alive && !renews => NodeCondition::Unresponsive,
         Some(member) => match member.lifecycle {
-            Lifecycle::Joining | Lifecycle::Ready => Standing::Ready,
-            Lifecycle::Draining | Lifecycle::Leaving => Standing::Draining,
+            Lifecycle::Joining | Lifecycle::Ready => NodeCondition::Ready,
+            Lifecycle::Draining | Lifecycle::Leaving => NodeCondition::Draining,
         },
-        // The node has joined, and gossip has yet to spread.
-        None if renews => Standing::Ready,
-        None => Standing::Silent,
+        // The node has joined, but its gossip has not reached us yet.
+        None if renews => NodeCondition::Ready,
+        None => NodeCondition::Unresponsive,
     }
 }
 
-/// The present and the future places of a module: nodes, or an address.
+/// The current and predicted locations of a module, given as node names or an external address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Forecast {
     pub(crate) module: ModuleName,
@@ -213,51 +229,52 @@ pub(crate) struct Forecast {
     pub(crate) reason: String,
 }
 
-/// Plays the scheduler forward, to show what a spec leads to: as if every change were made at once and every module
-/// started.
-pub(crate) fn foresee(
+/// Simulates the scheduler to predict the placement that `spec` would lead to.
+///
+/// The simulation assumes that every change takes effect immediately and every module starts successfully.
+pub(crate) fn forecast(
     state: &State,
     spec: &Spec,
     members: &Members,
-    versions: &Versions,
+    versions: &CompatChecker,
     now: Timestamp,
-    limits: Limits,
+    limits: MoveLimits,
 ) -> (Vec<Forecast>, scheduler::Plan) {
     let mut future = state.clone();
-    let command = Command::SetSpec { expect: state.spec().0, spec: spec.clone(), why: String::new() };
-    // The state refuses only a spec of another version.
+    let command = Command::SetSpec { expect: state.spec().0, spec: spec.clone(), reason: String::new() };
+    // `SetSpec` is only rejected on a version mismatch, and we pass the current version.
     let _ = future.apply(state.index + 1, &Proposal::new(Timestamp(0), String::new(), command));
     let mut reasons: BTreeMap<ModuleName, String> = BTreeMap::new();
     let mut rounds = 0;
     let rest = loop {
-        let heard = LeaseView { applied_by_all: future.index, ..LeaseView::default() };
-        let mut facts = facts(&future, spec, members, &heard, versions, now, limits);
-        // Nodes connect only to the addresses in force. A new address is taken to work.
-        facts.reports.unreached.retain(|module, _| state.spec().1.external(module) == spec.external(module));
-        let plan = scheduler::plan(&facts);
+        let lease_view = LeaseView { applied_by_all: future.index, ..LeaseView::default() };
+        let mut info = scheduling_info(&future, spec, members, &lease_view, versions, now, limits);
+        // Nodes only connect to the addresses in the current spec, so assume that a new address is reachable.
+        info.reports.unreached.retain(|module, _| state.spec().1.external(module) == spec.external(module));
+        let plan = scheduler::plan(&info);
         if plan.changes.is_empty() || rounds == MAX_ROUNDS {
             break plan;
         }
         rounds += 1;
         for planned in plan.changes {
             reasons.entry(planned.module.clone()).or_insert(planned.reason);
-            play(&mut future, planned.module, planned.change);
+            simulate_change(&mut future, planned.module, planned.change);
         }
     };
-    let mut foreseen = Vec::new();
+    let mut forecasts = Vec::new();
     for module in state.assignments.keys().chain(future.assignments.keys()).collect::<BTreeSet<_>>() {
-        let from = places(state, module);
-        let to = places(&future, module);
+        let from = locations(state, module);
+        let to = locations(&future, module);
         if from != to {
             let reason = reasons.remove(module).unwrap_or_default();
-            foreseen.push(Forecast { module: module.clone(), from, to, reason });
+            forecasts.push(Forecast { module: module.clone(), from, to, reason });
         }
     }
-    (foreseen, rest)
+    (forecasts, rest)
 }
 
-/// Returns the address of an external module, or the hosts of any other.
-fn places(state: &State, module: &ModuleName) -> Vec<String> {
+/// Returns the address of `module` if it is external, or the names of its hosts otherwise.
+fn locations(state: &State, module: &ModuleName) -> Vec<String> {
     let Some(assignment) = state.assignments.get(module) else { return Vec::new() };
     match assignment.address() {
         Some(address) => vec![address.clone()],
@@ -265,20 +282,20 @@ fn places(state: &State, module: &ModuleName) -> Vec<String> {
     }
 }
 
-/// Makes a change, and the changes that follow from it.
-fn play(state: &mut State, module: ModuleName, change: AssignmentChange) {
+/// Applies a change to the simulated state, along with the follow-up changes that would complete it.
+fn simulate_change(state: &mut State, module: ModuleName, change: AssignmentChange) {
     let follow: &[AssignmentChange] = match &change {
         AssignmentChange::Assign(_) => &[AssignmentChange::Activated],
-        AssignmentChange::BeginMove { .. } => {
+        AssignmentChange::StartMove { .. } => {
             &[AssignmentChange::Handover, AssignmentChange::Moved { bytes: 0, waited_us: 0 }]
         }
         _ => &[],
     };
     for change in std::iter::once(change).chain(follow.iter().cloned()) {
         let expect = state.assignments.get(&module).map_or(0, |assignment| assignment.version);
-        let command = Command::Assignment { module: module.clone(), expect, change, why: String::new() };
+        let command = Command::Assignment { module: module.clone(), expect, change, reason: String::new() };
         let index = state.index + 1;
-        // A change that is refused is planned anew in the next round.
+        // If the change is rejected, the next round will plan it again.
         let _ = state.apply(index, &Proposal::new(Timestamp(0), String::new(), command));
     }
 }
@@ -288,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_decides_liveness_and_gossip_only_without_lease() {
+    fn lease_takes_precedence_over_gossip_for_liveness() {
         let a = Incarnation { node: NodeId::parse("a").unwrap(), generation: 1 };
         let member = |alive| Member { alive, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
         let alive = member(true);
@@ -297,15 +314,15 @@ mod tests {
         let nothing = LeaseView::default();
         let renews = LeaseView { renewing: these.clone(), ..LeaseView::default() };
         let ended = LeaseView { ended: these, ..LeaseView::default() };
-        for (member, heard, expected) in [
-            (Some(&alive), &nothing, Standing::Ready),
-            (Some(&dead), &nothing, Standing::Silent),
-            (None, &nothing, Standing::Silent),
-            (Some(&dead), &renews, Standing::Ready),
-            (None, &renews, Standing::Ready),
-            (Some(&alive), &ended, Standing::Silent),
+        for (member, lease_view, expected) in [
+            (Some(&alive), &nothing, NodeCondition::Ready),
+            (Some(&dead), &nothing, NodeCondition::Unresponsive),
+            (None, &nothing, NodeCondition::Unresponsive),
+            (Some(&dead), &renews, NodeCondition::Ready),
+            (None, &renews, NodeCondition::Ready),
+            (Some(&alive), &ended, NodeCondition::Unresponsive),
         ] {
-            assert_eq!(standing(&a, member, heard), expected, "{member:?}, {heard:?}");
+            assert_eq!(condition(&a, member, lease_view), expected, "{member:?}, {lease_view:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Carries the context of a call from node to node, in the headers of its request.
+//! Propagates the call context between nodes using request headers.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -12,34 +12,37 @@ use super::{
     headers::{CHAIN, CLIENT, DEPTH, EPOCH, HOPS, strip_request},
     requester::Requester,
 };
-use crate::machine::probes::Leg;
+use crate::machine::probes::HopInfo;
 
 const RANGE: HeaderName = HeaderName::from_static(keys::RANGE);
 const REQUESTER: HeaderName = HeaderName::from_static(keys::REQUESTER);
 const ENTITIES: HeaderName = HeaderName::from_static(keys::ENTITIES);
 
-/// The context that a call brings from another node. The default is that of a call which begins here.
+/// The context received with a call from another node.
+///
+/// The default value describes a call that originated on this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Arrival {
+pub(crate) struct ForwardedContext {
     pub(crate) hops: u8,
-    /// The epoch by which the sender routed the call.
+    /// Epoch of the assignment that the sender used to route the call.
     pub(crate) epoch: Epoch,
-    /// The number of calls that this call is nested in.
+    /// Number of enclosing calls.
     pub(crate) depth: u8,
-    /// The modules that the call has come through.
+    /// Modules that the call has passed through.
     pub(crate) call_path: CallPath,
     pub(crate) baggage: Option<BaggageId>,
-    /// The hashes that a call without a key is for.
+    /// Hash range targeted by a call that has no shard key.
     pub(crate) range: Option<HashRange>,
     pub(crate) requester: Requester,
 }
 
-impl Arrival {
-    /// Returns the context for the next node, when this node sends a call by an assignment of epoch `epoch`.
+impl ForwardedContext {
+    /// Returns the context to send to the next node when routing a call using the assignment at `epoch`.
     pub(crate) fn next(&self, epoch: Epoch, context: &CallContext) -> Self {
         Self {
             hops: self.hops.saturating_add(1),
             epoch,
+            // The receiver creates a nested context for this same call, which adds the level back.
             depth: context.depth().saturating_sub(1),
             call_path: context.call_path,
             baggage: context.baggage,
@@ -48,16 +51,19 @@ impl Arrival {
         }
     }
 
-    /// Returns hops and epoch, for the simulation.
-    pub(crate) fn leg(&self) -> Leg {
-        Leg { hops: self.hops, epoch: self.epoch.0 }
+    /// Returns the hop count and epoch, for use by the simulator.
+    pub(crate) fn leg(&self) -> HopInfo {
+        HopInfo { hops: self.hops, epoch: self.epoch.0 }
     }
 
-    /// Removes what another node wrote into a request, and returns it. The client has to be held for as long as the call
-    /// lasts.
+    /// Extracts the context from a request and removes the internal headers.
+    ///
+    /// The returned guard must be kept alive for the duration of the call.
     pub(crate) fn take(headers: &mut HeaderMap) -> (Self, Option<BaggageGuard>) {
         let held = BaggageGuard::decode(&binary(headers, &CLIENT), &binary(headers, &ENTITIES));
         let arrival = Self {
+            // The request came from another node, so it has made at least one hop whatever the header says. A count of
+            // zero would identify a call that originated here.
             hops: number(headers, HOPS).unwrap_or(1).clamp(1, u64::from(u8::MAX)) as u8,
             epoch: Epoch(number(headers, EPOCH).unwrap_or_default()),
             depth: number(headers, DEPTH).unwrap_or_default().min(u64::from(u8::MAX)) as u8,
@@ -75,10 +81,10 @@ impl Arrival {
     }
 }
 
-/// Writes the headers that [`Arrival::take`] removes.
-pub(crate) fn write_arrival(
+/// Encodes the context into request headers. This is the inverse of [`ForwardedContext::take`].
+pub(crate) fn write_forwarded_context(
     headers: &mut HeaderMap,
-    Arrival { hops, epoch, depth, call_path, baggage, range, requester }: Arrival,
+    ForwardedContext { hops, epoch, depth, call_path, baggage, range, requester }: ForwardedContext,
 ) {
     headers.insert(HOPS, u16::from(hops).into());
     headers.insert(EPOCH, epoch.0.into());
@@ -99,7 +105,7 @@ pub(crate) fn write_arrival(
     }
 }
 
-/// Writes the client that began a call, and the entities that the call is inside, if there are any.
+/// Writes the encoded client identity and entity chain to the headers, skipping empty values.
 pub(crate) fn write_baggage(headers: &mut HeaderMap, client: &[u8], entities: &[u8]) {
     for (name, encoded) in [(CLIENT, client), (ENTITIES, entities)] {
         if !encoded.is_empty()
@@ -110,12 +116,12 @@ pub(crate) fn write_baggage(headers: &mut HeaderMap, client: &[u8], entities: &[
     }
 }
 
-/// Reads a number that another node wrote.
+/// Parses a header value as an integer.
 fn number(headers: &HeaderMap, name: HeaderName) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
-/// Reads a binary value that another node wrote. A missing or malformed value is empty.
+/// Decodes a binary header. Returns an empty buffer if the header is missing or malformed.
 fn binary(headers: &HeaderMap, name: &HeaderName) -> Bytes {
     let Some(value) = headers.get(name) else { return Bytes::new() };
     let metadata = MetadataMap::from_headers(HeaderMap::from_iter([(name.clone(), value.clone())]));

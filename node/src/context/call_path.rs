@@ -1,9 +1,10 @@
-//! The set of modules that a call has come through, small enough for the call to carry along.
+//! A compact set of the modules that a call has passed through.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A set of modules, each of which stands for one of 128 bits. Two modules may share a bit, so the set may seem to hold
-/// a module that it does not. Users of the set must be safe with that.
+/// A set of modules, stored as a 128-bit Bloom filter with a single hash function.
+///
+/// Two modules can hash to the same bit, so users of this type must tolerate false positives.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CallPath(u128);
 
@@ -11,7 +12,9 @@ impl CallPath {
     /// The empty set.
     pub(crate) const NONE: Self = Self(0);
 
-    /// Returns the set of one module. All nodes compute the same set, whatever their versions.
+    /// Creates a set containing a single module.
+    ///
+    /// The bits are sent to other nodes, so the hash function must be stable across versions.
     pub(crate) fn of(module: &str) -> Self {
         // FNV-1a (Fowler, Noll and Vo).
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
@@ -27,8 +30,8 @@ impl CallPath {
         Self(self.0 | other.0)
     }
 
-    /// Returns whether the set seems to hold all modules of another one.
-    pub(crate) fn may_have(self, other: Self) -> bool {
+    /// Returns `true` if this set may contain every module in `other`. False positives are possible.
+    pub(crate) fn may_contain(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
@@ -36,31 +39,32 @@ impl CallPath {
         self.0 == 0
     }
 
-    /// Returns the lower and the upper half of the set's bits.
+    /// Returns the low and high 64 bits of the set.
     pub(crate) fn to_bits(self) -> (u64, u64) {
         (self.0 as u64, (self.0 >> 64) as u64)
     }
 
-    /// Returns the set with these halves: the inverse of [`CallPath::to_bits`].
+    /// Creates a set from its low and high 64 bits. This is the inverse of [`CallPath::to_bits`].
     pub(crate) fn from_bits(low: u64, high: u64) -> Self {
         Self(u128::from(low) | u128::from(high) << 64)
     }
 
-    /// Returns the set as text for metadata, in hexadecimal.
+    /// Encodes the set as a hexadecimal string for use in metadata.
     pub(crate) fn to_text(self) -> String {
         format!("{:x}", self.0)
     }
 
-    /// Reads a set from metadata. Text that is no set gives the empty set.
+    /// Parses a set from a hexadecimal string. Returns the empty set if the string is invalid.
     pub(crate) fn from_text(text: &str) -> Self {
         u128::from_str_radix(text, 16).map(Self).unwrap_or_default()
     }
 }
 
-/// The modules that are being sealed, on any node, as far as this node knows.
+/// This node's view of the modules that are being sealed anywhere in the cluster.
 ///
-/// A call inside such a module must end before the module can move. So the modules that this call needs must admit it,
-/// even if they are being sealed too. They admit no other calls, or they would never be empty.
+/// A module that is being sealed cannot move until its in-flight calls complete. Those calls may make nested calls to
+/// other modules that are also being sealed, which must admit them to avoid a deadlock. All other calls are held back,
+/// because the modules would otherwise never drain.
 #[derive(Debug, Default)]
 pub(crate) struct SealingModules([AtomicU64; 2]);
 
@@ -71,8 +75,8 @@ impl SealingModules {
         self.0[1].store(high, Ordering::SeqCst);
     }
 
-    /// Returns whether a call has come through a module that is being sealed.
-    pub(crate) fn concerns(&self, call: CallPath) -> bool {
+    /// Returns `true` if the call may have passed through a module that is being sealed.
+    pub(crate) fn intersects(&self, call: CallPath) -> bool {
         let [low, high] = self.0.each_ref().map(|half| half.load(Ordering::SeqCst));
         CallPath::from_bits(low, high).0 & call.0 != 0
     }
@@ -94,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn sealing_concerns_only_calls_through_sealed_modules() {
+    fn sealing_only_matches_calls_through_sealing_modules() {
         let sealing = SealingModules::default();
-        assert!(!sealing.concerns(CallPath::of("cart")));
+        assert!(!sealing.intersects(CallPath::of("cart")));
         sealing.set(CallPath::of("cart").with(CallPath::of("pricing")));
-        assert!(sealing.concerns(CallPath::of("pricing").with(CallPath::of("catalog"))));
-        assert!(!sealing.concerns(CallPath::of("catalog")));
-        assert!(!sealing.concerns(CallPath::default()));
+        assert!(sealing.intersects(CallPath::of("pricing").with(CallPath::of("catalog"))));
+        assert!(!sealing.intersects(CallPath::of("catalog")));
+        assert!(!sealing.intersects(CallPath::default()));
     }
 }

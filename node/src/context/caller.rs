@@ -1,14 +1,13 @@
-//! Identifies the client that began a call.
+//! Tracks the client that originated a call.
 //!
-//! The node that a client calls identifies the client ([`security::callers`](crate::security::callers)). From there on
-//! the client is part of the call's [`CallContext`], and of the context of all calls that follow from it, on any node.
+//! The node that receives a request authenticates the client (see [`security::callers`](crate::security::callers)). The
+//! identity then becomes part of the [`CallContext`] of that call and of every call nested in it, on any node.
 //!
-//! A context is copied many times in a call. So it has a number for its baggage: the client, the trace, and the
-//! [entities](super::chain) that the call is inside. The call itself [holds](BaggageGuard) the baggage. A call without any pays
-//! nothing for that.
+//! Because the context is copied many times per call, it only stores an ID that refers to the call's *baggage*: the
+//! client identity, the trace and the enclosing [entities](super::chain). The baggage lives in a global table and is
+//! kept alive by a [`BaggageGuard`] that the call owns. Calls without baggage never touch the table.
 //!
-//! **Invariant:** a number never stands for two clients. Code that outlives its call finds no client by the number, and
-//! never another one.
+//! **Invariant:** IDs are never reused. Code that outlives its call sees no client, rather than the wrong one.
 
 use std::{
     collections::HashMap,
@@ -27,14 +26,14 @@ use prost::Message as _;
 use super::{CallContext, call_path::CallPath, trace::Trace};
 use crate::security::ClientIdentity;
 
-/// The caller of a module's method.
+/// Information about the caller of the current method.
 ///
 /// ```
 /// # use tonic::Status;
 /// # fn check() -> Result<(), Status> {
 /// let caller = outpost::Caller::current();
 /// let subject = caller.client().and_then(|client| client.token()).map(|token| token.subject());
-/// let subject = subject.ok_or_else(|| Status::unauthenticated("show a token"))?;
+/// let subject = subject.ok_or_else(|| Status::unauthenticated("missing bearer token"))?;
 /// # let _ = subject; Ok(()) }
 /// # assert!(check().is_err());
 /// ```
@@ -45,33 +44,37 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Returns the caller of the call that is being served. Tasks that the method spawns do not know the caller: read
-    /// it before, and hand it on to them.
+    /// Returns the caller of the call that is currently being served.
+    ///
+    /// Spawned tasks do not inherit the caller. To use it in a task, call this function first and move the result into
+    /// the task.
     #[must_use]
     pub fn current() -> Self {
         let CallContext { baggage, call_path, .. } = CallContext::current();
         Self { client: baggage.and_then(BaggageId::client), call_path }
     }
 
-    /// Returns the outside client that began the call, however many modules the call has come through since.
+    /// Returns the external client that originated the call, even if the call has since passed through other modules.
     ///
-    /// `None` has two causes: the client has shown neither a certificate nor a token that the node asks for, or a
-    /// module began the call by itself. So `None` does not prove that the call comes from within. To keep clients out,
-    /// leave the method out of [`public_methods`](crate::Module::public_methods).
+    /// Returns `None` if the call was initiated by a module, or if the client did not present a certificate or token
+    /// that the node is configured to verify. `None` therefore does not mean that the call is internal. To prevent
+    /// clients from calling a method, omit it from [`public_methods`](crate::Module::public_methods).
     #[must_use]
     pub fn client(&self) -> Option<&ClientIdentity> {
         self.client.as_deref()
     }
 
-    /// Returns whether the call has come through a module, the one that serves it included. `false` is certain. `true`
-    /// may stand for another module, whose name shares the same one of 128 bits: never admit a caller because of it.
+    /// Returns `true` if the call may have passed through `module`. The module serving the call is included.
+    ///
+    /// Module names are hashed into a 128-bit set, so this method can return false positives, but never false
+    /// negatives. Do not use it to grant access.
     #[must_use]
     pub fn may_have_passed_through(&self, module: &str) -> bool {
-        self.call_path.may_have(CallPath::of(module))
+        self.call_path.may_contain(CallPath::of(module))
     }
 }
 
-/// The facts about a call that are too large for its context.
+/// Per-call data that is too large to be stored in the [`CallContext`] itself.
 #[derive(Debug, Clone, Default)]
 struct Baggage {
     client: Option<Arc<ClientIdentity>>,
@@ -79,8 +82,9 @@ struct Baggage {
     trace: Option<Trace>,
 }
 
-/// The number of the baggage that a call holds. Its two lowest bits say what the baggage has, so that most
-/// questions need no lock.
+/// Key of a call's entry in the baggage table.
+///
+/// The two low bits record whether the baggage contains entities and a trace, so most lookups can skip the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct BaggageId(pub(crate) NonZeroU64);
 
@@ -92,47 +96,48 @@ impl BaggageId {
         if self.0.get() & Self::HAS_TRACE == 0 {
             return None;
         }
-        held().get(&self)?.trace.clone()
+        baggage_table().get(&self)?.trace.clone()
     }
 
-    /// Returns the client, while a call holds it.
+    /// Returns the client identity, or `None` if the call has no client or has already completed.
     pub(crate) fn client(self) -> Option<Arc<ClientIdentity>> {
-        held().get(&self)?.client.clone()
+        baggage_table().get(&self)?.client.clone()
     }
 
-    /// Returns the entities that the call is inside, the outermost first.
+    /// Returns the chain of entities whose methods led to this call, outermost first.
     pub(crate) fn entities(self) -> Vec<Entity> {
         if self.0.get() & Self::HAS_ENTITIES == 0 {
             return Vec::new();
         }
-        held().get(&self).map(|baggage| baggage.entities.clone()).unwrap_or_default()
+        baggage_table().get(&self).map(|baggage| baggage.entities.clone()).unwrap_or_default()
     }
 
-    /// Returns the client and the entities, as other nodes receive them.
+    /// Encodes the client identity and the entity chain for sending to another node.
     pub(crate) fn encode(self) -> (Bytes, Bytes) {
         let client = self.client().map(|client| client.encoded().clone()).unwrap_or_default();
         (client, EntityChain { entities: self.entities() }.encode_to_vec().into())
     }
 }
 
-/// Returns the baggage of all calls in progress in this process, locked.
-fn held() -> MutexGuard<'static, HashMap<BaggageId, Baggage>> {
-    static HELD: LazyLock<Mutex<HashMap<BaggageId, Baggage>>> = LazyLock::new(Mutex::default);
-    HELD.lock()
+/// Locks and returns the process-wide table of baggage for in-flight calls.
+fn baggage_table() -> MutexGuard<'static, HashMap<BaggageId, Baggage>> {
+    static TABLE: LazyLock<Mutex<HashMap<BaggageId, Baggage>>> = LazyLock::new(Mutex::default);
+    TABLE.lock()
 }
 
-/// Holds the baggage of a call, for as long as the call and its answer last.
+/// RAII guard that keeps a call's baggage alive until the call and its response have completed.
 #[derive(Debug)]
 pub(crate) struct BaggageGuard(BaggageId);
 
 impl BaggageGuard {
     fn new(baggage: Baggage) -> Self {
+        // IDs advance in steps of 4 to leave the two low bits free for flags.
         static NEXT: AtomicU64 = AtomicU64::new(4);
-        let has = u64::from(!baggage.entities.is_empty()) * BaggageId::HAS_ENTITIES
+        let flags = u64::from(!baggage.entities.is_empty()) * BaggageId::HAS_ENTITIES
             + u64::from(baggage.trace.is_some()) * BaggageId::HAS_TRACE;
-        let number = NonZeroU64::new(NEXT.fetch_add(4, Ordering::Relaxed) + has);
-        let id = BaggageId(number.expect("a process makes fewer calls"));
-        held().insert(id, baggage);
+        let number = NonZeroU64::new(NEXT.fetch_add(4, Ordering::Relaxed) + flags);
+        let id = BaggageId(number.expect("the 64-bit counter never wraps around"));
+        baggage_table().insert(id, baggage);
         Self(id)
     }
 
@@ -140,7 +145,7 @@ impl BaggageGuard {
         Self::new(Baggage { client: Some(client), ..Baggage::default() })
     }
 
-    /// Holds what another node has sent: the inverse of [`BaggageId::encode`].
+    /// Decodes baggage received from another node. This is the inverse of [`BaggageId::encode`].
     #[inline]
     pub(crate) fn decode(client: &Bytes, entities: &Bytes) -> Option<Self> {
         if client.is_empty() && entities.is_empty() {
@@ -150,21 +155,24 @@ impl BaggageGuard {
         Some(Self::new(Baggage { client: ClientIdentity::decode(client.clone()).map(Arc::new), entities, trace: None }))
     }
 
-    /// Holds baggage for longer than the call that it came with.
+    /// Copies the baggage into a new entry so that it can outlive the original call.
     pub(crate) fn again(id: Option<BaggageId>) -> Option<Self> {
-        id.and_then(|id| held().get(&id).cloned()).map(Self::new)
+        id.and_then(|id| baggage_table().get(&id).cloned()).map(Self::new)
     }
 
-    /// Holds the baggage of a call with one more entity.
+    /// Copies the baggage into a new entry and appends `entity` to its entity chain.
     pub(super) fn inside(id: Option<BaggageId>, entity: Entity) -> Self {
-        let mut baggage = id.and_then(|id| held().get(&id).cloned()).unwrap_or_default();
+        let mut baggage = id.and_then(|id| baggage_table().get(&id).cloned()).unwrap_or_default();
         baggage.entities.push(entity);
         Self::new(baggage)
     }
 
-    /// Holds the baggage of a call with another trace.
+    /// Copies the baggage into a new entry and replaces its trace.
     pub(crate) fn traced(id: Option<BaggageId>, trace: Trace) -> Self {
-        Self::new(Baggage { trace: Some(trace), ..id.and_then(|id| held().get(&id).cloned()).unwrap_or_default() })
+        Self::new(Baggage {
+            trace: Some(trace),
+            ..id.and_then(|id| baggage_table().get(&id).cloned()).unwrap_or_default()
+        })
     }
 
     pub(crate) fn id(&self) -> BaggageId {
@@ -174,7 +182,8 @@ impl BaggageGuard {
 
 impl Drop for BaggageGuard {
     fn drop(&mut self) {
-        let baggage = held().remove(&self.0);
+        // Bind the entry to a variable so that it is dropped after the lock is released.
+        let baggage = baggage_table().remove(&self.0);
         drop(baggage);
     }
 }
@@ -183,7 +192,7 @@ impl Drop for BaggageGuard {
 mod tests {
     use super::*;
 
-    fn held(name: &str) -> BaggageGuard {
+    fn guard_for(name: &str) -> BaggageGuard {
         BaggageGuard::of(Arc::new(ClientIdentity::new(Some(name.to_owned()), None)))
     }
 
@@ -196,7 +205,7 @@ mod tests {
 
     #[test]
     fn serving_module_sees_original_client_and_call_path() {
-        let client = held("web");
+        let client = guard_for("web");
         let context = CallContext::arrived(0, CallPath::of("cart"), Some(client.id()));
         let caller = context.within(CallPath::of("orders")).enter(Caller::current);
         assert_eq!(caller.client().and_then(ClientIdentity::certificate), Some("web"));
@@ -207,12 +216,12 @@ mod tests {
     #[test]
     fn client_id_resolves_only_while_a_call_holds_it() {
         let (first, id) = {
-            let client = held("web");
+            let client = guard_for("web");
             (BaggageGuard::again(Some(client.id())).unwrap(), client.id())
         };
-        let others: Vec<BaggageGuard> = ["a", "b", "c"].map(held).into();
+        let others: Vec<BaggageGuard> = ["a", "b", "c"].map(guard_for).into();
         assert_eq!(id.client(), None);
         assert!(others.iter().all(|other| other.id() != id));
-        assert_eq!(first.id().client().unwrap().certificate(), Some("web"), "it is held for longer");
+        assert_eq!(first.id().client().unwrap().certificate(), Some("web"), "the copy should outlive the original");
     }
 }

@@ -1,7 +1,8 @@
-//! Tells nested calls which entities they are inside, by their exact keys.
+//! Tracks the chain of entities, and their keys, whose methods led to a nested call.
 //!
-//! Most methods of entities call nobody. So a method only leaves a frame in its thread while it is polled. Its first
-//! nested call turns the frame into baggage, which follows the call to other threads and nodes.
+//! Most entity methods make no calls, so tracking is lazy. While a method is being polled, it only stores a frame in a
+//! thread-local. The first nested call converts that frame into baggage, which follows the call to other threads and
+//! nodes.
 
 use std::cell::RefCell;
 
@@ -9,41 +10,41 @@ use outpost_proto::{cluster::v1::entity_chain::Entity, shard::Key};
 
 use super::{CURRENT, CallContext, caller::BaggageGuard};
 
-/// The outcome of an entity's commit.
+/// The outcome of committing an entity transaction.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Commit {
+pub(crate) enum CommitOutcome {
     Succeeded,
-    /// The store may or may not have the change.
+    /// The commit was not confirmed, so the change may or may not have been persisted.
     Unknown,
 }
 
-/// Work that waits for the commit of an entity's change. It is dropped if the change is rolled back.
-pub(crate) type AfterCommit = Box<dyn FnOnce(Commit) + Send + Sync>;
+/// A callback that runs after an entity transaction commits. It is dropped without being called on rollback.
+pub(crate) type AfterCommit = Box<dyn FnOnce(CommitOutcome) + Send + Sync>;
 
-/// The entity whose method runs.
-pub(crate) struct Frame {
+/// Identifies the entity whose method is currently running.
+pub(crate) struct EntityFrame {
     service: &'static str,
     key: Key,
-    held: Option<BaggageGuard>,
+    guard: Option<BaggageGuard>,
     pub(crate) after_commit: Vec<AfterCommit>,
 }
 
-debug_fields!(Frame { service, key });
+debug_fields!(EntityFrame { service, key });
 
 thread_local! {
-    static FRAME: RefCell<Option<Frame>> = const { RefCell::new(None) };
+    static FRAME: RefCell<Option<EntityFrame>> = const { RefCell::new(None) };
 }
 
-impl Frame {
+impl EntityFrame {
     #[inline]
     pub(crate) fn new(service: &'static str, key: Key) -> Option<Self> {
-        Some(Self { service, key, held: None, after_commit: Vec::new() })
+        Some(Self { service, key, guard: None, after_commit: Vec::new() })
     }
 
-    /// Runs `body` inside the entity of a frame.
+    /// Runs `body` with `frame` installed as the current entity.
     #[inline]
     pub(crate) fn enter<T>(frame: &mut Option<Self>, body: impl FnOnce() -> T) -> T {
-        struct Restore<'a>(&'a mut Option<Frame>, bool);
+        struct Restore<'a>(&'a mut Option<EntityFrame>, bool);
         impl Drop for Restore<'_> {
             #[inline]
             fn drop(&mut self) {
@@ -56,12 +57,12 @@ impl Frame {
     }
 }
 
-/// Returns whether the code that runs is that of an entity's method, and not that of a call which the method makes.
+/// Returns `true` if called directly from an entity method, as opposed to from a call nested in one.
 pub(crate) fn is_in_entity() -> bool {
     CURRENT.get().in_entity
 }
 
-/// Leaves work for the commit of the current entity's change.
+/// Registers a callback to run after the current entity's transaction commits.
 pub(crate) fn after_commit(work: AfterCommit) {
     FRAME.with_borrow_mut(|frame| {
         if let Some(frame) = frame {
@@ -70,24 +71,25 @@ pub(crate) fn after_commit(work: AfterCommit) {
     });
 }
 
-/// Swaps the thread's frame, and the context's mark that there is one.
+/// Swaps the thread-local frame with `frame` and sets the context's `in_entity` flag, returning its previous value.
 #[inline]
-fn swap(frame: &mut Option<Frame>, in_entity: bool) -> bool {
+fn swap(frame: &mut Option<EntityFrame>, in_entity: bool) -> bool {
     FRAME.with_borrow_mut(|current| std::mem::swap(current, frame));
     CURRENT.with(|context| context.replace(CallContext { in_entity, ..context.get() }).in_entity)
 }
 
 impl CallContext {
-    /// Returns this context with the thread's frame in its baggage.
+    /// Returns a copy of this context with the thread-local frame added to its baggage.
     #[cold]
     pub(super) fn with_frame(self) -> Self {
         let baggage = FRAME.with_borrow_mut(|frame| {
-            let Frame { service, key, held, .. } = frame.as_mut()?;
-            let held = held.get_or_insert_with(|| {
+            let EntityFrame { service, key, guard, .. } = frame.as_mut()?;
+            // Only the first nested call creates the baggage. The frame then keeps it alive for any later calls.
+            let guard = guard.get_or_insert_with(|| {
                 let entity = Entity { service: (*service).to_owned(), key: key.as_bytes().to_vec() };
                 BaggageGuard::inside(self.baggage, entity)
             });
-            Some(held.id())
+            Some(guard.id())
         });
         Self { baggage: baggage.or(self.baggage), in_entity: false, ..self }
     }

@@ -1,4 +1,4 @@
-//! Decompresses a message that a node has to read itself.
+//! Decompression of gRPC messages that the node needs to inspect.
 
 use std::io::Read;
 
@@ -6,12 +6,14 @@ use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 use super::error::CallError;
 
-/// The header that names the encoding of a request or an answer. A name that is a constant is not parsed for each call.
+/// The header that specifies how a request or response is compressed.
+///
+/// Using a `HeaderName` constant avoids parsing the name on every call.
 pub(crate) const ENCODING: http::HeaderName = http::HeaderName::from_static("grpc-encoding");
-/// The names of the encodings, for the header `grpc-accept-encoding`.
+/// The supported encodings, formatted as a `grpc-accept-encoding` header value.
 pub(crate) const ENCODINGS: &str = "gzip,deflate,zstd,identity";
 
-/// A way to compress messages.
+/// A supported compression algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Gzip,
@@ -20,7 +22,7 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    /// Returns the encoding that a header names; `None` if messages are not compressed.
+    /// Parses a `grpc-encoding` header value. Returns `None` if messages are uncompressed.
     pub(crate) fn parse(name: &[u8]) -> Result<Option<Self>, CallError> {
         match name.to_ascii_lowercase().as_slice() {
             b"" | b"identity" => Ok(None),
@@ -31,28 +33,33 @@ impl Encoding {
         }
     }
 
-    /// Returns the plain message, if it has at most `max` bytes. No bytes stand for an empty message.
+    /// Decompresses a message, failing if the output exceeds `max` bytes. Empty input yields an empty message.
     pub(crate) fn decompress(self, mut message: &[u8], max: usize) -> Result<Vec<u8>, CallError> {
-        let mut plain = Vec::new();
+        let mut decompressed = Vec::new();
         if message.is_empty() {
-            return Ok(plain);
+            return Ok(decompressed);
         }
         let decoder: Box<dyn Read> = match self {
             Self::Gzip => Box::new(MultiGzDecoder::new(&mut message)),
             Self::Deflate => Box::new(ZlibDecoder::new(&mut message)),
-            Self::Zstd => Box::new(zstd::Decoder::with_buffer(&mut message).map_err(damaged)?),
+            Self::Zstd => Box::new(zstd::Decoder::with_buffer(&mut message).map_err(invalid_compression)?),
         };
-        decoder.take((max as u64).saturating_add(1)).read_to_end(&mut plain).map_err(damaged)?;
-        if plain.len() > max {
+        // Read at most one byte past the limit. That is enough to detect an oversized message without inflating all of
+        // a decompression bomb.
+        decoder.take((max as u64).saturating_add(1)).read_to_end(&mut decompressed).map_err(invalid_compression)?;
+        if decompressed.len() > max {
             return Err(CallError::RequestTooLarge { max });
         }
         if !message.is_empty() {
-            return Err(CallError::InvalidCompression(format!("{} bytes follow its end", message.len())));
+            return Err(CallError::InvalidCompression(format!(
+                "{} trailing bytes after the compressed data",
+                message.len()
+            )));
         }
-        Ok(plain)
+        Ok(decompressed)
     }
 }
 
-fn damaged(error: std::io::Error) -> CallError {
+fn invalid_compression(error: std::io::Error) -> CallError {
     CallError::InvalidCompression(error.to_string())
 }

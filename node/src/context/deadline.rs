@@ -1,4 +1,4 @@
-//! Deadlines: `grpc-timeout` on the wire, an instant in the process.
+//! Call deadlines, represented as `grpc-timeout` on the wire and as an `Instant` in process.
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
@@ -11,13 +11,15 @@ use tokio::{
 use super::{CallContext, error::CallError};
 
 pub(crate) const HEADER: &str = "grpc-timeout";
-/// A lookup by this name does not parse [`HEADER`] again.
+/// Pre-parsed form of [`HEADER`], which makes header lookups cheaper.
 pub(crate) const NAME: HeaderName = HeaderName::from_static(HEADER);
 
-/// Returns how long the call that is being served may still take, or `None` if it has no deadline.
+/// Returns the time remaining until the current call's deadline, or `None` if it has no deadline.
 ///
-/// Handles pass the deadline on: a call that a module makes ends, at the latest, with the call that the module serves.
-/// Returns zero once the deadline has passed. A task that the module spawned serves no call, and so has no deadline.
+/// Returns zero if the deadline has already passed.
+///
+/// Handles propagate the deadline automatically, so a nested call never outlasts the deadline of the call that made it.
+/// Spawned tasks are not part of a call and have no deadline.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -28,28 +30,30 @@ pub fn remaining() -> Option<Duration> {
     CallContext::current().deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
 }
 
-/// Returns the earlier of the outer call's deadline and the one that the request asks for.
+/// Returns the earlier of the inherited deadline and the deadline implied by the request's timeout.
 #[inline]
 pub(crate) fn of(timeout: Option<&[u8]>, inherited: Option<Instant>) -> Option<Instant> {
-    // tonic's servers ignore a timeout that does not parse, and so must every path.
+    // tonic ignores a malformed timeout. We do the same so that all call paths behave identically.
     let Some(timeout) = timeout.and_then(parse) else { return inherited };
     let own = Instant::now() + timeout;
     Some(inherited.map_or(own, |inherited| inherited.min(own)))
 }
 
-/// Writes the time until a deadline into the headers of a request that leaves this process or enters a tonic server.
+/// Sets `grpc-timeout` to the time remaining, for a request that is sent to another process or to a tonic server.
 pub(crate) fn write(deadline: Instant, headers: &mut HeaderMap) {
     let left = deadline.saturating_duration_since(Instant::now());
     headers.insert(HEADER, format(left));
 }
 
-/// Waits for an answer until the deadline, if there is one. Does not start the future if the deadline has passed. Takes
-/// the future by reference, since it is too large to move.
+/// Waits for `response`, failing if the deadline expires first.
+///
+/// The future is never polled if the deadline has already passed. It is taken by reference because it is expensive to
+/// move.
 pub(crate) fn within<T, E: From<CallError>>(
     deadline: Option<Instant>,
     mut response: Pin<&mut impl Future<Output = Result<T, E>>>,
 ) -> impl Future<Output = Result<T, E>> {
-    // Many calls end at their first poll, so only a call that waits gets a timer.
+    // Many calls complete on the first poll, so the timer is created lazily.
     let mut timer = None;
     poll_fn(move |cx| {
         let Some(deadline) = deadline else { return response.as_mut().poll(cx) };
@@ -60,13 +64,13 @@ pub(crate) fn within<T, E: From<CallError>>(
         if polled.is_ready() {
             return polled;
         }
-        // A call that uses up its task's budget at each poll must still meet its timer.
+        // Use `unconstrained` so that the timer fires even if the call exhausts the task's coop budget on every poll.
         let timer = timer.get_or_insert_with(|| Box::pin(unconstrained(sleep_until(deadline))));
         timer.as_mut().poll(cx).map(|()| Err(CallError::DeadlineExceeded.into()))
     })
 }
 
-/// Parses the `TimeoutValue TimeoutUnit` of the [gRPC over HTTP/2 specification][1]: at most eight digits and a unit.
+/// Parses a `grpc-timeout` value, which the [gRPC specification][1] defines as up to eight digits followed by a unit.
 ///
 /// [1]: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md#requests
 fn parse(text: &[u8]) -> Option<Duration> {
@@ -86,14 +90,15 @@ fn parse(text: &[u8]) -> Option<Duration> {
     }
 }
 
-/// Formats a timeout in the finest unit that fits in eight digits. Rounds down, so that a deadline never grows on its
-/// way.
+/// Formats a timeout using the most precise unit that fits in eight digits.
+///
+/// The value is rounded down so that forwarding a call never extends its deadline.
 pub(crate) fn format(left: Duration) -> HeaderValue {
     const MAX_VALUE: u128 = 99_999_999;
     let units = [(left.as_nanos(), 'n'), (left.as_micros(), 'u'), (left.as_millis(), 'm')];
     let seconds = (u128::from(left.as_secs()).min(MAX_VALUE), 'S');
     let (value, unit) = units.into_iter().find(|(value, _)| *value <= MAX_VALUE).unwrap_or(seconds);
-    HeaderValue::try_from(format!("{value}{unit}")).expect("digits and a letter are a header value")
+    HeaderValue::try_from(format!("{value}{unit}")).expect("ASCII digits and letters are valid in a header value")
 }
 
 #[cfg(test)]
@@ -116,7 +121,7 @@ mod tests {
             let left = Duration::from_nanos(left);
             let read = parse(format(left).as_bytes()).unwrap();
             assert!(read <= left, "{left:?} became {read:?}");
-            // The value has at least six digits after a change of unit.
+            // Switching to a coarser unit still leaves at least six significant digits.
             assert!(left - read <= left / 100_000, "{left:?} became {read:?}");
         }
     }

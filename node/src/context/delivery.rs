@@ -1,4 +1,6 @@
-//! Finds the delivery of a method, which says what happens to a call whose answer was lost. Checks the ids of calls.
+//! Per-method delivery modes and call ID validation.
+//!
+//! A method's delivery mode determines whether a call is retried when its response is lost.
 
 use std::collections::HashMap;
 
@@ -13,100 +15,102 @@ use super::{
     descriptors,
     error::CallError,
     headers::CALL_ID,
-    web::{self, Exchange},
+    web::{self, WebMethod},
 };
 
-/// The most bytes of an id.
-const MAX_ID: usize = 64;
+/// Maximum length of a call ID, in bytes.
+const MAX_CALL_ID_LEN: usize = 64;
 
-/// The delivery of the methods of one service. A method that is not known here may be a stream, and is delivered once.
+/// The delivery modes of a service's methods.
 ///
-/// If a module's registration gives descriptors, they are read before the first call.
+/// An unknown method might be streaming, so it defaults to at-most-once delivery. Descriptors supplied when the module
+/// is registered are loaded before the first call.
 #[derive(Default)]
-pub(crate) struct Deliveries(ArcSwapOption<HashMap<String, MethodDelivery, foldhash::fast::FixedState>>);
+pub(crate) struct DeliveryModes(ArcSwapOption<HashMap<String, MethodDelivery, foldhash::fast::FixedState>>);
 
-impl Deliveries {
-    /// Returns the deliveries of a service, as far as the program itself knows them.
+impl DeliveryModes {
+    /// Builds the table for a service from the descriptors compiled into the program.
     pub(crate) fn known(service: &str) -> Self {
         let deliveries = Self::default();
         if web::is_service(service) {
-            let methods = Exchange::ALL.map(|exchange| {
-                let single_request = exchange == Exchange::Request;
-                (exchange.path(service), MethodDelivery { single_request, ..MethodDelivery::default() })
+            let methods = WebMethod::ALL.map(|method| {
+                let single_request = method == WebMethod::Request;
+                (method.path(service), MethodDelivery { single_request, ..MethodDelivery::default() })
             });
             deliveries.0.store(Some(std::sync::Arc::new(methods.into_iter().collect())));
         } else if let Some(descriptors) = descriptors::of(service) {
-            deliveries.learn(service, descriptors);
+            deliveries.load_descriptors(service, descriptors);
         }
         deliveries
     }
 
-    /// Returns the delivery of a method, by its path.
+    /// Returns the delivery mode of the method at `path`.
     #[inline]
     pub(crate) fn of(&self, path: &str) -> MethodDelivery {
         self.0.load().as_ref().and_then(|methods| methods.get(path).copied()).unwrap_or_default()
     }
 
-    pub(crate) fn knows(&self, path: &str) -> bool {
+    pub(crate) fn contains(&self, path: &str) -> bool {
         self.0.load().as_ref().is_some_and(|methods| methods.contains_key(path))
     }
 
-    /// Returns the paths of the known methods.
+    /// Returns the paths of all known methods.
     pub(crate) fn paths(&self) -> Vec<String> {
         self.0.load().iter().flat_map(|methods| methods.keys().cloned()).collect()
     }
 
-    /// Returns whether instances keep the answers of some method.
+    /// Returns `true` if any method uses `DEDUPE`, in which case instances must cache responses.
     pub(crate) fn needs_dedupe_cache(&self) -> bool {
         self.0.load().iter().flat_map(|methods| methods.values()).any(|method| method.delivery == Delivery::Dedupe)
     }
 
-    /// Makes one method the only one that is known.
+    /// Replaces the table with a single method.
     #[cfg(test)]
     pub(crate) fn declare(&self, path: &str, method: MethodDelivery) {
         self.0.store(Some(std::sync::Arc::new(HashMap::from_iter([(path.to_owned(), method)]))));
     }
 
-    /// Reads the deliveries from the encoded descriptors of the service.
-    pub(crate) fn learn(&self, service: &str, descriptors: &[u8]) {
+    /// Loads the delivery modes from the service's encoded descriptors.
+    pub(crate) fn load_descriptors(&self, service: &str, descriptors: &[u8]) {
         match options::deliveries(descriptors, service) {
             Ok(methods) => {
                 self.0.store((!methods.is_empty()).then(|| std::sync::Arc::new(methods.into_iter().collect())))
             }
             Err(error) => {
-                tracing::warn!(service, %error, "the service's descriptors can't be read: no call is retried")
+                tracing::warn!(service, %error, "failed to decode service descriptors; calls to this service will not be retried")
             }
         }
     }
 }
 
-debug_fields!(Deliveries {});
+debug_fields!(DeliveryModes {});
 
-/// Checks the id of a request. Adds an id if the request has none and one is `needed`.
+/// Validates the request's call ID, or generates one if it is missing and `needed` is `true`.
 ///
 /// # Errors
-/// The id is not valid. It is not replaced, since the caller's own retry would then be another call.
-pub(crate) fn identify(headers: &mut HeaderMap, needed: bool) -> Result<(), CallError> {
+/// Returns an error if the ID is invalid. Replacing it with a generated ID would be unsafe, because a retry by the
+/// caller would then be treated as a new call.
+pub(crate) fn ensure_call_id(headers: &mut HeaderMap, needed: bool) -> Result<(), CallError> {
     let mut given = headers.get_all(CALL_ID).iter().map(HeaderValue::as_bytes);
     match (given.next(), given.next()) {
         (None, _) if needed => {
             let id = format!("{:032x}", rand::random::<u128>());
-            headers.insert(CALL_ID, HeaderValue::try_from(id).expect("hexadecimal digits are a header's value"));
+            headers.insert(CALL_ID, HeaderValue::try_from(id).expect("hex digits are valid in a header value"));
             Ok(())
         }
         (None, _) => Ok(()),
         (Some(id), None) if is_valid(id) => Ok(()),
-        (Some(_), _) => Err(CallError::InvalidCallId { max: MAX_ID }),
+        (Some(_), _) => Err(CallError::InvalidCallId { max: MAX_CALL_ID_LEN }),
     }
 }
 
-/// Returns the id of a request.
+/// Returns the request's call ID, if it has one.
 pub(crate) fn call_id(headers: &HeaderMap) -> Option<&str> {
     headers.get(CALL_ID)?.to_str().ok()
 }
 
 pub(crate) fn is_valid(id: &[u8]) -> bool {
-    (1..=MAX_ID).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
+    (1..=MAX_CALL_ID_LEN).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
 }
 
 #[cfg(test)]
@@ -118,7 +122,7 @@ mod tests {
         for id in ids {
             headers.append(CALL_ID, HeaderValue::from_str(id).unwrap());
         }
-        identify(&mut headers, needed)?;
+        ensure_call_id(&mut headers, needed)?;
         Ok(call_id(&headers).map(str::to_owned))
     }
 
@@ -133,8 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn invalid_call_id_is_refused_and_not_replaced() {
-        let long = "x".repeat(MAX_ID + 1);
+    fn invalid_call_id_is_rejected_and_not_replaced() {
+        let long = "x".repeat(MAX_CALL_ID_LEN + 1);
         for bad in [&["one", "two"][..], &[""], &["two words"], &[long.as_str()], &["tab\t"]] {
             for needed in [true, false] {
                 assert!(matches!(identified(bad, needed), Err(CallError::InvalidCallId { .. })), "{bad:?}");

@@ -1,4 +1,4 @@
-//! The errors with which the framework ends calls, and the one table that turns them into gRPC codes.
+//! Errors that the framework returns for a call, and their mapping to gRPC status codes.
 
 use std::{error::Error, iter, sync::Arc, time::Duration};
 
@@ -12,193 +12,213 @@ use tonic::{Code, Status, metadata::MetadataValue};
 use super::{headers, message::Response};
 use crate::security::CallDenial;
 
-/// The reason why the framework, not a module, ended a call.
+/// A call failure that originates in the framework rather than in a module.
 ///
-/// Any client may get these messages, so they contain no node names, addresses or transport errors (INV-16). Those go to
-/// the log and to `outpost status`.
+/// These messages are visible to any client, so they must not contain node names, addresses or transport errors
+/// (INV-16). Such details are logged and reported by `outpost status` instead.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    #[error("the call's deadline has passed")]
+    #[error("call deadline exceeded")]
     DeadlineExceeded,
-    #[error("the call ended in an internal error")]
+    #[error("internal error while handling the call")]
     Panicked,
-    #[error("no module serves `{0}`")]
+    #[error("unknown service `{0}`")]
     UnknownService(String),
-    #[error("`{0}` is not the path of a gRPC method; a path reads /package.Service/Method")]
+    #[error("invalid gRPC method path `{0}`: expected `/package.Service/Method`")]
     InvalidPath(String),
     #[error("{0}")]
     Denied(#[from] CallDenial),
     #[error("module `{module}` has stopped")]
     ModuleStopped { module: ModuleName, epoch: Option<Epoch> },
     #[error(
-        "this node closes the connection before the call to module `{module}` has finished: see `node.stop_timeout`, and \
-         `max_connection_age_grace`, `max_connections` and `max_response_bytes` in [ingress]"
+        "connection closed by the server before the call to module `{module}` completed; see `node.stop_timeout`, \
+         `ingress.max_connection_age_grace`, `ingress.max_connections` and `ingress.max_response_bytes`"
     )]
     NodeStopping { module: ModuleName },
-    #[error("this node stops, and module `{module}` is elsewhere; the stream can be opened again")]
+    #[error("the node proxying this stream from module `{module}` is shutting down; reopen the stream")]
     StreamClosed { module: ModuleName },
-    #[error("factories wait for each other: {}", chain(.0))]
+    #[error("startup deadlock: module factories are waiting on each other: {}", chain(.0))]
     StartupDeadlock(Vec<ModuleName>),
-    #[error("calls are nested more than {0} deep: modules call each other without an end")]
+    #[error("maximum call depth of {0} exceeded; check for infinite recursion between modules")]
     CallDepthExceeded(u8),
-    #[error("the module answered with an error of code OK")]
+    #[error("module returned an error with status code `OK`")]
     InvalidStatus,
-    #[error("a service of module `{module}` failed: {error}")]
+    #[error("service error in module `{module}`: {error}")]
     Service { module: ModuleName, error: String },
-    #[error("module `{module}` is unavailable; `outpost status` shows why")]
+    #[error("module `{module}` is unavailable; run `outpost status` for details")]
     NoHost { module: ModuleName, epoch: Option<Epoch> },
-    #[error("module `{module}` is unavailable and its queue is full ({max} calls, `cluster.max_waiting_calls`)")]
+    #[error("module `{module}` is unavailable and its queue is full (limit: {max} calls, `cluster.max_waiting_calls`)")]
     QueueFull { module: ModuleName, max: usize },
-    #[error("module `{module}` is unavailable and its queue is full ({max} bytes, `cluster.max_waiting_bytes`)")]
+    #[error("module `{module}` is unavailable and its queue is full (limit: {max} bytes, `cluster.max_waiting_bytes`)")]
     QueueBytesExceeded { module: ModuleName, max: usize },
     #[error(
-        "module `{module}` is over its budget: {exceeded}; change the budget in [module.{module}] of the placement, or \
-         where the module is registered"
+        "module `{module}` is over budget: {exceeded}; adjust the budget under `[module.{module}]` in the placement \
+         document or in the module's registration"
     )]
     OverBudget { module: ModuleName, exceeded: BudgetLimit },
     #[error(
-        "the threads for module `{module}` are overloaded, and would not answer within the deadline: the call has waited \
-         for {waited:.0?} (`supervision.load_shedding`)"
+        "module `{module}` is overloaded: call rejected after waiting {waited:.0?} because it would miss its deadline \
+         (`supervision.load_shedding`)"
     )]
     Overloaded { module: ModuleName, waited: Duration },
-    #[error("module `{module}` is not on this node")]
+    #[error("module `{module}` is not hosted on this node")]
     WrongNode { module: ModuleName, epoch: Option<Epoch> },
-    #[error("the call is for another cluster than this node's")]
+    #[error("call was addressed to a different cluster")]
     WrongCluster,
-    #[error("module `{module}` moves or restarts, and the call had not ended in time")]
+    #[error("call cancelled because it did not complete before module `{module}` moved or restarted")]
     CancelledByMove { module: ModuleName, epoch: Epoch },
-    #[error("module `{module}` moves or restarts; the stream can be opened again")]
+    #[error("module `{module}` is moving or restarting; reopen the stream")]
     Moved { module: ModuleName, epoch: Epoch },
-    #[error("this node has lost its lease, and another node may own module `{module}` by now")]
+    #[error("the node serving module `{module}` lost its lease and may no longer own the module")]
     LeaseLost { module: ModuleName, epoch: Epoch },
-    #[error("a former owner of module `{module}` responded, and another node owns the module now")]
+    #[error("discarded a stale response from a previous owner of module `{module}`")]
     Fenced { module: ModuleName, epoch: Epoch },
-    #[error("lost the connection to the node that serves module `{module}` before the call finished")]
+    #[error("lost connection to the node serving module `{module}` before the call completed")]
     ConnectionLost { module: ModuleName, node: NodeId, epoch: Option<Epoch> },
-    #[error("lost the connection to the server of module `{module}` before the call finished")]
+    #[error("lost connection to external module `{module}` before the call completed")]
     ExternalConnectionLost { module: ModuleName, server: std::net::SocketAddr },
     #[error(
-        "two hosts of module `{module}` were lost while they ran this call to {method}; it may have crashed them, so it is \
-         not sent to a third"
+        "two hosts of module `{module}` failed while handling this call to {method}; not retrying because the call \
+         may have crashed them"
     )]
     PoisonCall { module: ModuleName, method: String },
-    #[error("the address of external module `{module}` leads back to this cluster; give it another address")]
+    #[error(
+        "routing loop detected: the address of external module `{module}` points back to this cluster; configure a \
+         different address"
+    )]
     RoutingLoop { module: ModuleName },
     #[error(
-        "pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost module describe {module}`"
+        "pool `{module}` is at capacity (hosts: {hosts}): {exceeded}; run `outpost module describe {module}` for \
+         details"
     )]
     PoolFull { module: ModuleName, hosts: usize, exceeded: BudgetLimit },
-    #[error("`outpost-call-id` is not one value of 1 to {max} printable ASCII characters")]
+    #[error("invalid `outpost-call-id` header: expected a single value of 1 to {max} printable ASCII characters")]
     InvalidCallId { max: usize },
-    #[error("the call's headers have {size} bytes; this node takes {max} (`ingress.max_header_list_size`)")]
+    #[error("request headers are {size} bytes, which exceeds the limit of {max} (`ingress.max_header_list_size`)")]
     HeadersTooLarge { size: usize, max: usize },
-    #[error("the request is larger than {max} bytes (`ingress.max_message_size`)")]
+    #[error("request exceeds the limit of {max} bytes (`ingress.max_message_size`)")]
     RequestTooLarge { max: usize },
-    #[error("module `{module}` has answered with more than {max} bytes (`external.{module}.max_message_size`)")]
+    #[error("response from module `{module}` exceeds the limit of {max} bytes (`external.{module}.max_message_size`)")]
     ResponseTooLarge { module: ModuleName, max: usize },
     #[error(
-        "this node has no room for the request: unanswered requests may take {max} bytes (`ingress.max_request_bytes`)"
+        "request buffer is full: in-flight requests are limited to {max} bytes (`ingress.max_request_bytes`); retry \
+         later"
     )]
     RequestBufferFull { max: usize },
     #[error(
-        "this node takes {max} WebSockets and event streams (`ingress.max_sockets`), and seven eighths of that from one client"
+        "too many open WebSockets and event streams: the limit is {max} (`ingress.max_sockets`), of which a single \
+         client can use at most 7/8"
     )]
     TooManySockets { max: usize },
-    #[error("the request's message has not come within {} (`ingress.message_timeout`)", humantime::format_duration(*.0))]
+    #[error("timed out after {} waiting for a request message (`ingress.message_timeout`)", humantime::format_duration(*.0))]
     RequestTimeout(Duration),
-    #[error("the method takes exactly one message, and the request has {0}")]
+    #[error("expected exactly one request message, but received {0}")]
     InvalidMessageCount(&'static str),
-    #[error("a message has the flag of compression, but the request names no encoding")]
+    #[error("message has the compressed flag set, but the request does not specify a `grpc-encoding`")]
     MissingEncoding,
-    #[error("module `{module}` has no method `{path:.200}` in the `.proto` file that this node was built with")]
+    #[error(
+        "unknown method `{path:.200}` for module `{module}`: not defined in the `.proto` file that this node was \
+         built with"
+    )]
     UnknownMethod { module: ModuleName, path: String },
     #[error(
-        "module `{module}` already runs {max} calls of methods with `DEDUPE`, the limit (`cluster.dedupe_entries`)"
+        "module `{module}` has reached the limit of {max} concurrent `DEDUPE` calls (`cluster.dedupe_entries`); retry \
+         later"
     )]
     DedupeFull { module: ModuleName, max: usize },
-    #[error("module `{module}` has run this call, and its answer was too large to keep (`cluster.dedupe_bytes`)")]
+    #[error(
+        "module `{module}` already executed this call, but the response was too large to cache \
+         (`cluster.dedupe_bytes`)"
+    )]
     ResponseNotCached { module: ModuleName },
-    #[error("another node sent a call that this one can't read: {0}")]
+    #[error("received a malformed call from another node: {0}")]
     MalformedCall(String),
     #[error(
-        "module `{module}` was restored from a checkpoint that was written while this call ran: the state may contain \
-         the call's effect"
+        "module `{module}` was restored from a checkpoint taken while this call was in progress; the call may or may \
+         not have taken effect"
     )]
     Interrupted { module: ModuleName },
-    #[error("the call did not finish within {} after its last caller had gone", humantime::format_duration(*.0))]
+    #[error("call cancelled because it was still running {} after its last caller disconnected", humantime::format_duration(*.0))]
     Abandoned(Duration),
-    #[error("the request's key `{field}` {problem}")]
+    #[error("request key `{field}` {problem}")]
     InvalidKey { field: String, problem: &'static str },
-    #[error("the request can't be decompressed: {0}")]
+    #[error("failed to decompress request: {0}")]
     InvalidCompression(String),
-    #[error("the request is compressed with `{0:.40}`, which this node can't read; use gzip, deflate or zstd")]
+    #[error("unsupported request encoding `{0:.40}`: expected `gzip`, `deflate` or `zstd`")]
     UnknownEncoding(String),
-    #[error("the request can't be read: {0}")]
+    #[error("invalid request: {0}")]
     InvalidRequest(String),
-    #[error("the module's response can't be read: {0}")]
+    #[error("invalid response from module: {0}")]
     InvalidResponse(String),
-    #[error("module `{module}` may have lost the answer of an earlier try of this call, and does not run it again")]
+    #[error(
+        "module `{module}` may have already executed this call and no longer has its response; the call will not be \
+         executed again"
+    )]
     ResponseEvicted { module: ModuleName },
     #[error("{0}")]
     EntityBusy(String),
     #[error("{0}")]
     EntityLimit(String),
-    #[error("entities call each other in a circle: {0}; let a reminder make one of the calls")]
+    #[error("deadlock detected between entities: {0}; break the cycle by making one of the calls from a reminder")]
     EntityDeadlock(String),
-    #[error("the store of `{module}` has failed to load the entity; `outpost status` has its error")]
+    #[error("module `{module}` failed to load the entity from the store; run `outpost status` for details")]
     LoadFailed { module: ModuleName },
-    #[error("the store of `{module}` has failed to save the entity; `outpost status` has its error")]
+    #[error(
+        "module `{module}` could not confirm that the entity was saved to the store; run `outpost status` for details"
+    )]
     CommitUnconfirmed { module: ModuleName },
-    #[error("the store of `{module}` does not answer; `outpost status` has its error")]
+    #[error("the store for module `{module}` is unreachable; run `outpost status` for details")]
     StoreUnreachable { module: ModuleName },
-    #[error("module `{module}` has not saved the change, and has undone it: {problem}")]
+    #[error("module `{module}` failed to save the entity and rolled back the change: {problem}")]
     UnserializableState { module: ModuleName, problem: String },
-    #[error("module `{module}` has run this call, and its entity has not kept the answer")]
+    #[error("module `{module}` already executed this call, but the entity did not cache the response")]
     EntityResponseNotCached { module: ModuleName },
-    #[error("the reminder has fired already, or was cancelled")]
+    #[error("reminder has already fired or was cancelled")]
     StaleReminder,
 }
 
-/// The part of a budget that has no room for a call.
+/// The budget limit that caused a call to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BudgetLimit {
-    #[error("its queue is full (`queue = {0}`)")]
+    #[error("queue is full (`queue = {0}`)")]
     Queue(usize),
-    #[error("the requests in its queue are too large (`queue_bytes = {0}`)")]
+    #[error("queued requests exceed the size limit (`queue_bytes = {0}`)")]
     Bytes(usize),
-    #[error("the call's turn did not come in time (`queue_timeout = \"{}\"`)", humantime::format_duration(*.0))]
+    #[error("timed out waiting in the queue (`queue_timeout = \"{}\"`)", humantime::format_duration(*.0))]
     Timeout(Duration),
-    #[error("the call's turn would come too late for its deadline (`concurrency = {0}`)")]
+    #[error("call would miss its deadline while waiting in the queue (`concurrency = {0}`)")]
     Deadline(usize),
-    #[error("its queue is full, and this caller has more calls in it than others")]
+    #[error("queue is full and this caller has more than its fair share of queued calls")]
     Displaced,
-    #[error("this client has {0} streams open, all that one client may have of its `concurrency`")]
+    #[error("client has reached its limit of {0} open streams (the per-client share of `concurrency`)")]
     Share(usize),
 }
 
 impl CallError {
-    /// Returns the status for an error that the framework finds inside a module's server, such as a busy entity.
+    /// Converts this error into a status. Used for errors that the framework raises inside a module's server, such as
+    /// when an entity is busy.
     ///
-    /// The status has the error as its source. A source never crosses a call. So it tells this status from one that the
-    /// module hands on from a call of its own, which loses its outcome and its reason.
-    pub(crate) fn into_inside_status(self) -> Status {
+    /// The error is attached as the source of the status. Sources are dropped at call boundaries, so a status that the
+    /// module merely propagates from a nested call has none. The two cases must be told apart because a propagated
+    /// status needs its outcome and reason headers stripped.
+    pub(crate) fn into_sourced_status(self) -> Status {
         let mut status = self.status();
         status.set_source(Arc::new(self));
         status
     }
 
-    /// Returns the error behind a status of [`CallError::into_inside_status`].
-    pub(crate) fn behind(status: &Status) -> Option<&Self> {
+    /// Returns the underlying error if `status` was created by [`CallError::into_sourced_status`].
+    pub(crate) fn from_status(status: &Status) -> Option<&Self> {
         status.source()?.downcast_ref()
     }
 
-    /// Returns the error behind a server's response, if it has a status of [`CallError::into_inside_status`].
+    /// Returns the underlying error if the response carries a status created by [`CallError::into_sourced_status`].
     pub(crate) fn inside(response: &Response) -> Option<&Self> {
-        Self::behind(response.extensions().get()?)
+        Self::from_status(response.extensions().get()?)
     }
 
     fn status(&self) -> Status {
-        let (code, outcome, reason) = self.row();
+        let (code, outcome, reason) = self.classify();
         let mut status = Status::new(code, self.to_string());
         let metadata = status.metadata_mut();
         metadata.insert(keys::OUTCOME, MetadataValue::from_static(outcome));
@@ -212,11 +232,12 @@ impl CallError {
         status
     }
 
-    /// Returns what callers get: the gRPC code, whether the module may have run, and a reason for programs. The reason
-    /// never changes, even if the text does. docs/errors.md has the same table.
-    fn row(&self) -> (Code, &'static str, &'static str) {
+    /// Returns the gRPC code, the outcome (whether the module may have run) and the machine-readable reason.
+    ///
+    /// Unlike the messages, reasons are stable across versions. Keep this table in sync with `docs/errors.md`.
+    fn classify(&self) -> (Code, &'static str, &'static str) {
         use headers::{NOT_EXECUTED as NO, UNKNOWN as MAYBE};
-        // No `_` arm, so a new variant must choose here.
+        // There is deliberately no wildcard arm, so that every new variant has to be classified.
         match self {
             Self::DeadlineExceeded => (Code::DeadlineExceeded, MAYBE, "deadline-exceeded"),
             Self::Panicked => (Code::Internal, MAYBE, "panicked"),
@@ -226,12 +247,12 @@ impl CallError {
             Self::InvalidPath(_) => (Code::Unimplemented, NO, "invalid-path"),
             Self::Denied(CallDenial::Token(_)) => (Code::Unauthenticated, NO, "invalid-token"),
             Self::Denied(CallDenial::Expired) => (Code::Unauthenticated, NO, "expired-certificate"),
-            Self::Denied(CallDenial::Nameless(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
+            Self::Denied(CallDenial::Anonymous(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
             Self::Denied(CallDenial::Private { .. } | CallDenial::Client { .. }) => {
                 (Code::PermissionDenied, NO, "client-denied")
             }
             Self::Denied(CallDenial::Module { .. }) => (Code::PermissionDenied, NO, "module-denied"),
-            // The module may run on another node, or here again soon.
+            // These are retryable, because the module may be running on another node or may restart here shortly.
             Self::ModuleStopped { .. } => (Code::Unavailable, NO, "module-stopped"),
             Self::NoHost { .. } => (Code::Unavailable, NO, "no-host"),
             Self::WrongNode { .. } | Self::WrongCluster => (Code::Unavailable, NO, "wrong-node"),
@@ -241,7 +262,7 @@ impl CallError {
             Self::ConnectionLost { .. } | Self::ExternalConnectionLost { .. } => {
                 (Code::Unavailable, MAYBE, "connection-lost")
             }
-            // Clients and proxies repeat a call that is UNAVAILABLE.
+            // Avoid `UNAVAILABLE` here, since clients and proxies would retry the call automatically.
             Self::PoisonCall { .. } => (Code::Internal, MAYBE, "poison-call"),
             Self::CancelledByMove { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
             Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
@@ -257,7 +278,7 @@ impl CallError {
             Self::ResponseNotCached { .. } | Self::EntityResponseNotCached { .. } => {
                 (Code::FailedPrecondition, MAYBE, "response-not-cached")
             }
-            // The node that repeats a call gives its caller the error of the earlier try.
+            // The retrying node replaces this with the error from the earlier attempt before responding to its caller.
             Self::ResponseEvicted { .. } => (Code::FailedPrecondition, NO, "response-evicted"),
             Self::EntityBusy(_) => (Code::Aborted, NO, "entity-busy"),
             Self::EntityLimit(_) => (Code::ResourceExhausted, NO, "entity-limit"),
@@ -272,7 +293,7 @@ impl CallError {
             Self::InvalidKey { .. } => (Code::InvalidArgument, NO, "invalid-key"),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
-            // The next three have the codes of gRPC's own table of statuses.
+            // The codes for the next three errors are prescribed by the gRPC status code documentation.
             Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, "request-too-large"),
             Self::InvalidMessageCount(_) => (Code::Unimplemented, NO, "invalid-message-count"),
             Self::MissingEncoding => (Code::Internal, NO, "missing-encoding"),
@@ -285,8 +306,9 @@ impl CallError {
         }
     }
 
-    /// Returns the epoch of the assignment that the call met. For a stream that ended because its module moves, returns
-    /// the epoch at which the stream can go on.
+    /// Returns the epoch of the assignment under which the call failed.
+    ///
+    /// For a stream that was closed by a move, this is the epoch at which the stream can be reopened.
     fn epoch(&self) -> Option<Epoch> {
         match self {
             Self::ConnectionLost { epoch, .. }
@@ -301,7 +323,7 @@ impl CallError {
         }
     }
 
-    /// Returns the node or the server whose connection has broken.
+    /// Returns the node or external server to which the connection was lost.
     fn lost_host(&self) -> Option<String> {
         match self {
             Self::ConnectionLost { node, .. } => Some(node.to_string()),
@@ -311,12 +333,12 @@ impl CallError {
     }
 }
 
-/// Returns whether an error may be gone when the call is made again later.
-pub(crate) fn may_pass(status: &Status) -> bool {
+/// Returns `true` if the error is transient, meaning that a later retry might succeed.
+pub(crate) fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Aborted)
 }
 
-/// Returns the first error of a type among an error and its sources.
+/// Returns the first error of type `T` in the source chain, starting with `error` itself.
 pub(crate) fn cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
     iter::successors(Some(error), |error| (*error).source()).find_map(<dyn Error>::downcast_ref)
 }
@@ -330,9 +352,9 @@ impl From<CallError> for Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::tokens::BadToken;
+    use crate::security::tokens::JwtError;
 
-    /// Returns errors that callers may see, each of another variant.
+    /// Returns a sample value for each error variant covered by the test.
     fn all() -> Vec<CallError> {
         let module = || ModuleName::parse("cart").unwrap();
         let epoch = Epoch(3);
@@ -341,11 +363,11 @@ mod tests {
             CallError::Panicked,
             CallError::UnknownService("shop.v1.Cart".to_owned()),
             CallError::InvalidPath("/".to_owned()),
-            CallDenial::Token(BadToken::Expired).into(),
+            CallDenial::Token(JwtError::Expired).into(),
             CallDenial::Expired.into(),
-            CallDenial::Nameless(module()).into(),
-            CallDenial::Client { module: module(), why: "it is internal" }.into(),
-            CallDenial::Module { from: module(), module: module(), why: "".into() }.into(),
+            CallDenial::Anonymous(module()).into(),
+            CallDenial::Client { module: module(), reason: "it is internal" }.into(),
+            CallDenial::Module { from: module(), module: module(), reason: "".into() }.into(),
             CallError::ModuleStopped { module: module(), epoch: Some(epoch) },
             CallError::NodeStopping { module: module() },
             CallError::WrongCluster,
@@ -389,20 +411,20 @@ mod tests {
     fn every_call_error_is_documented_in_errors_md() {
         let page = include_str!("../../../docs/errors.md");
         for error in all() {
-            let (_, _, reason) = error.row();
+            let (_, _, reason) = error.classify();
             let epoch = error.epoch();
             let status = Status::from(error);
-            let told = |key| status.metadata().get(key).map(|value| value.to_str().unwrap().to_owned());
+            let header = |key| status.metadata().get(key).map(|value| value.to_str().unwrap().to_owned());
             let code = format!("{:?}", status.code());
-            // Pages write RESOURCE_EXHAUSTED for `ResourceExhausted`.
+            // The docs spell `ResourceExhausted` as RESOURCE_EXHAUSTED.
             let words = code.chars().enumerate().map(|(at, letter)| {
                 if letter.is_uppercase() && at > 0 { format!("_{letter}") } else { letter.to_string() }
             });
             let code = words.collect::<String>().to_uppercase();
-            let row = format!("| `{reason}` | {code} | `{}` |", told(keys::OUTCOME).unwrap());
-            assert!(page.contains(&row), "docs/errors.md has no row that begins {row}");
-            assert_eq!(told(keys::REASON).as_deref(), Some(reason));
-            assert_eq!(told(keys::EPOCH), epoch.map(|epoch| epoch.to_string()));
+            let row = format!("| `{reason}` | {code} | `{}` |", header(keys::OUTCOME).unwrap());
+            assert!(page.contains(&row), "docs/errors.md is missing a row starting with {row}");
+            assert_eq!(header(keys::REASON).as_deref(), Some(reason));
+            assert_eq!(header(keys::EPOCH), epoch.map(|epoch| epoch.to_string()));
         }
     }
 }

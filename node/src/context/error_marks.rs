@@ -1,29 +1,33 @@
-//! Lets a method say what its error means for the call's effect.
+//! Markers that let a method specify how its error affects retries and commits.
 //!
-//! A mark is the source of a status, and a source never crosses a call. So `?` does not pass a mark on to the caller's own error.
+//! A marker is stored as the source of the status. Sources are dropped at call boundaries, so a caller that propagates
+//! the error with `?` does not inherit the marker.
 
 use std::{error::Error as _, sync::Arc};
 
 use tonic::Status;
 
-/// The source of a status that [`retryable`] has marked.
+/// Marker attached to a status by [`retryable`].
 #[derive(Debug, thiserror::Error)]
-#[error("the call has had no effect")]
+#[error("the call had no effect and can be retried")]
 struct Retryable;
 
-/// The source of a status that [`commit_anyway`] has marked.
+/// Marker attached to a status by [`commit_anyway`].
 #[derive(Debug, thiserror::Error)]
-#[error("the method's changes are committed")]
+#[error("the method's changes were committed despite the error")]
 struct CommitAnyway;
 
-/// Marks the error of a `DEDUPE` method that has had no effect. The next call with the same id runs the method again.
+/// Marks an error from a `DEDUPE` method as safe to retry.
 ///
-/// Any other error is kept as the id's answer, since the method may have done a part of its work. The caller gets the
-/// status as it is. An error of [`commit_anyway`] has an effect, so this leaves it unchanged.
+/// By default, an error is cached as the response for its call ID, because the method may have done part of its work
+/// before failing. Use this function when the method had no effect, so that the next call with the same ID runs the
+/// method again. The status that the caller receives is unchanged.
+///
+/// This function has no effect on an error marked with [`commit_anyway`].
 ///
 /// ```
 /// fn connection() -> Result<(), tonic::Status> {
-///     Err(outpost::retryable(tonic::Status::unavailable("the database has no free connection")))
+///     Err(outpost::retryable(tonic::Status::unavailable("database connection pool exhausted")))
 /// }
 /// assert_eq!(connection().unwrap_err().code(), tonic::Code::Unavailable);
 /// ```
@@ -35,11 +39,15 @@ pub fn retryable(mut status: Status) -> Status {
     status
 }
 
-/// Marks an error so that the changes of the method are committed, although it fails.
+/// Marks an error so that the method's changes are committed instead of rolled back.
 ///
-/// Any other error rolls back all that a method of an [`Entity`](crate::Entity) has done. The caller gets the status, with the
-/// header `outpost-committed`. An event, a one-way call or a reminder counts as delivered, and is not retried. That holds for
-/// any method, so return the error of [`DurableMap::try_update`](crate::DurableMap::try_update) as it is.
+/// By default, returning an error from an [`Entity`](crate::Entity) method rolls back everything the method did. With
+/// this marker, the changes are committed and the caller receives the status with an additional `outpost-committed`
+/// header.
+///
+/// An event, one-way call or reminder that fails with a marked error is considered delivered and is not retried. This
+/// applies to all methods, not just entity methods, so errors from
+/// [`DurableMap::try_update`](crate::DurableMap::try_update) should be returned unchanged.
 ///
 /// ```
 /// use outpost::Entity;

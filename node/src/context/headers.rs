@@ -1,4 +1,4 @@
-//! Reads and writes the headers that nodes add to each other's requests and answers.
+//! Internal headers that nodes attach to requests and responses.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{
@@ -18,25 +18,29 @@ const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
 const REASON: HeaderName = HeaderName::from_static(keys::REASON);
 const REPEAT: HeaderName = HeaderName::from_static(keys::REPEAT);
 pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
-/// The name of the outbox's entry that makes a call. It lacks our prefix, since it must reach the method's generated code.
-pub(crate) const ENTRY: &str = "outbox-entry-bin";
-/// In an answer, the nonce of the entry that the receiver has deleted.
-pub(crate) const TAKEN: &str = "outbox-taken";
-/// In a response, the mark of an error whose changes are committed.
+/// Request header that identifies the outbox entry being delivered.
+///
+/// The name omits the `outpost-` prefix because the header must not be stripped before it reaches generated code.
+pub(crate) const OUTBOX_ENTRY: &str = "outbox-entry-bin";
+/// Response header indicating that the receiver deleted an outbox entry. The value is the entry's nonce.
+pub(crate) const OUTBOX_TAKEN: &str = "outbox-taken";
+/// Response header indicating that the method's changes were committed even though it returned an error.
 pub(crate) const COMMITTED: HeaderName = HeaderName::from_static(keys::COMMITTED);
 
-/// Returns the size of header fields in bytes, as HTTP/2 counts it (RFC 9113, section 10.5.1).
+/// Returns the size of the header list in bytes, as defined by HTTP/2 (RFC 9113, section 10.5.1).
 pub(crate) fn size(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum()
 }
 
-/// Removes the headers that only nodes may write. The call's id stays, since the caller may choose it. The mark of a
-/// repeat stays with the id: a false one can only keep its own call from running.
+/// Removes internal headers from a request, except for the call ID and its retry marker.
+///
+/// Callers are allowed to choose their own call ID. The retry marker is safe to keep because forging it can only
+/// prevent the caller's own call from running.
 pub(crate) fn strip_request(headers: &mut HeaderMap) {
-    if !headers.keys().any(is_ours) {
+    if !headers.keys().any(is_internal) {
         return;
     }
-    // Several ids are as wrong as one that is not valid, and whoever reads them should see that.
+    // Preserve duplicate IDs so that validation can reject them later.
     let ids: Vec<HeaderValue> = headers.get_all(CALL_ID).iter().cloned().collect();
     let repeat = if ids.is_empty() { None } else { headers.remove(REPEAT) };
     strip(headers);
@@ -48,23 +52,25 @@ pub(crate) fn strip_request(headers: &mut HeaderMap) {
     }
 }
 
-/// Marks a request as a repeat of tries that may have run at `epoch` or later.
-pub(crate) fn write_repeat(headers: &mut HeaderMap, epoch: Epoch) {
+/// Marks a request as a retry whose earlier attempts may have executed at `epoch` or later.
+pub(crate) fn write_retry_marker(headers: &mut HeaderMap, epoch: Epoch) {
     headers.insert(REPEAT, epoch.0.into());
 }
 
-/// Removes the mark that [`write_repeat`] writes, and returns its epoch.
-pub(crate) fn take_repeat(headers: &mut HeaderMap) -> Option<Epoch> {
+/// Removes the retry marker added by [`write_retry_marker`] and returns its epoch.
+pub(crate) fn take_retry_marker(headers: &mut HeaderMap) -> Option<Epoch> {
     epoch_in(&headers.remove(REPEAT)?)
 }
 
-/// Removes the headers that only nodes may write. A client that sends them lies. A module sends them by accident, for
-/// example when it returns the status of a call that it made.
+/// Removes all internal headers.
+///
+/// Only nodes are trusted to set these headers. Clients could forge them, and modules can leak them by accident, for
+/// example by returning the status of a nested call.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    remove_all(headers, is_ours);
+    remove_all(headers, is_internal);
 }
 
-/// Removes the headers whose names match.
+/// Removes all headers whose name matches the predicate.
 pub(crate) fn remove_all(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) -> bool) {
     let names: Vec<HeaderName> = headers.keys().filter(|name| matches(name)).cloned().collect();
     for name in names {
@@ -72,69 +78,71 @@ pub(crate) fn remove_all(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) 
     }
 }
 
-fn is_ours(name: &HeaderName) -> bool {
+fn is_internal(name: &HeaderName) -> bool {
     name.as_str().starts_with(keys::PREFIX)
 }
 
-/// Returns whether the module did not run, and another try may find it running. Any status but UNAVAILABLE, such as that of
-/// a full queue, is for the caller to handle. So is a failure of the store, which is the same at each host.
+/// Returns `true` if the call was not executed and another attempt might reach a running instance.
+///
+/// Errors other than `UNAVAILABLE`, such as a full queue, are left for the caller to handle. Store failures are
+/// excluded too, because every host would fail in the same way.
 pub(crate) fn was_not_run(headers: &HeaderMap) -> bool {
     is_not_executed(headers)
         && headers.get(Status::GRPC_STATUS).is_some_and(|status| status == UNAVAILABLE)
         && headers.get(REASON).is_none_or(|reason| reason != LOAD_FAILED)
 }
 
-/// Returns whether a node itself wrote the error, the module may have run, and another try may tell more.
+/// Returns `true` if the framework reported that the call may have executed, and a retry might resolve the outcome.
 pub(crate) fn may_have_run(headers: &HeaderMap) -> bool {
     headers.get(OUTCOME).is_some_and(|outcome| outcome == UNKNOWN)
         && headers.get(Status::GRPC_STATUS).is_some_and(|status| status == UNAVAILABLE)
-        && !is_not_saved(headers)
+        && !is_commit_unconfirmed(headers)
 }
 
-/// Returns whether the store of an entity has failed to save the call's change.
-pub(crate) fn is_not_saved(headers: &HeaderMap) -> bool {
+/// Returns `true` if the store did not confirm the commit of the call's changes.
+pub(crate) fn is_commit_unconfirmed(headers: &HeaderMap) -> bool {
     headers.get(REASON).is_some_and(|reason| reason == COMMIT_UNCONFIRMED)
 }
 
-/// Returns whether the answer says that the module did not run.
+/// Returns `true` if the response indicates that the call was not executed.
 pub(crate) fn is_not_executed(headers: &HeaderMap) -> bool {
     headers.get(OUTCOME).is_some_and(|outcome| outcome == NOT_EXECUTED)
 }
 
-/// Adds [`COMMITTED`] to the response of a method that has committed and returned an error.
+/// Adds the [`COMMITTED`] header to the error response of a method whose changes were committed.
 pub(crate) fn write_committed(headers: &mut HeaderMap) {
     headers.insert(COMMITTED, HeaderValue::from_static("true"));
 }
 
-/// Returns whether a node itself wrote the error.
-pub(crate) fn is_of_a_node(headers: &HeaderMap) -> bool {
+/// Returns `true` if the error was generated by the framework rather than by a module.
+pub(crate) fn is_framework_error(headers: &HeaderMap) -> bool {
     headers.contains_key(OUTCOME)
 }
 
-/// `Code::Unavailable` as it is on the wire.
+/// Wire representation of `Code::Unavailable`.
 const UNAVAILABLE: &str = "14";
 
 pub(crate) const NOT_EXECUTED: &str = "not-executed";
 
 pub(crate) const UNKNOWN: &str = "unknown";
 
-/// The reason of a call whose entity the store did not return.
+/// Reason code used when an entity could not be loaded from the store.
 pub(crate) const LOAD_FAILED: &str = "load-failed";
-/// The reason of a call whose change the store may lack.
+/// Reason code used when the store did not confirm a commit.
 pub(crate) const COMMIT_UNCONFIRMED: &str = "commit-unconfirmed";
 
-/// Tells the calling node the epoch at which a call was served, and the fence that ends earlier epochs.
+/// Adds the epoch at which the call was served and the current fence to a response.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {
     headers.insert(EPOCH, epoch.0.into());
     headers.insert(FENCE, fence.0.into());
 }
 
-/// Returns the fence that an answer names: the answers of epochs before it do not count any more.
+/// Returns the fencing epoch from a response. Any response served at a lower epoch is stale.
 pub(crate) fn fence_of(headers: &HeaderMap) -> Option<Epoch> {
     epoch_in(headers.get(FENCE)?)
 }
 
-/// Returns the epoch that an answer was served at.
+/// Returns the epoch at which the response was served.
 pub(crate) fn epoch_of(headers: &HeaderMap) -> Option<Epoch> {
     epoch_in(headers.get(EPOCH)?)
 }
@@ -143,20 +151,20 @@ fn epoch_in(value: &HeaderValue) -> Option<Epoch> {
     value.to_str().ok()?.parse().ok().map(Epoch)
 }
 
-/// Removes the headers that [`write_epoch`] writes.
+/// Removes the headers added by [`write_epoch`].
 pub(crate) fn remove_epoch(headers: &mut HeaderMap) {
     headers.remove(EPOCH);
     headers.remove(FENCE);
 }
 
-/// Tells the calling node that the module has moved on.
+/// Adds a header that notifies the calling node of the module's new location.
 pub(crate) fn write_moved(headers: &mut HeaderMap, epoch: Epoch, node: &NodeId) {
     if let Ok(value) = HeaderValue::try_from(format!("{epoch} {node}")) {
         headers.insert(MOVED, value);
     }
 }
 
-/// Removes from an answer where the module is now, and returns it.
+/// Removes the header added by [`write_moved`] and returns the module's new epoch and node.
 pub(crate) fn take_moved(headers: &mut HeaderMap) -> Option<(Epoch, NodeId)> {
     let value = headers.remove(MOVED)?;
     let (epoch, node) = value.to_str().ok()?.split_once(' ')?;

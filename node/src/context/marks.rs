@@ -1,8 +1,8 @@
-//! Tells which module holds a thread, without a look at the clock.
+//! Detects which module is blocking a thread, without reading the clock on the hot path.
 //!
-//! Each thread has a mark: one word that names the code which the thread polls. A sampler on another thread writes a
-//! stamp into each mark that has none. The next poll overwrites the mark. So a mark with an old stamp belongs to a poll
-//! that has not returned since.
+//! Each thread has a *mark*, an atomic word that identifies the code it is currently polling. A sampler on another
+//! thread periodically writes a stamp into every unstamped mark. Since each poll overwrites the mark, a mark that still
+//! has an old stamp belongs to a poll that has not returned since that sample.
 //!
 //! ```text
 //! │ module: 16 bits │ fingerprint of the method or task: 24 bits │ stamp: 24 bits │
@@ -19,32 +19,34 @@ const STAMP_BITS: u32 = 24;
 const STAMP: u64 = (1 << STAMP_BITS) - 1;
 const MODULE_SHIFT: u32 = 48;
 
-/// A module of a node of this process, or one of its methods or tasks.
+/// Compact identifier for a module in this process, or for one of its methods or tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Site(u64);
+pub(crate) struct PollSite(u64);
 
-impl Site {
-    /// Returns the site of a new module.
+impl PollSite {
+    /// Allocates an identifier for a new module.
     pub(crate) fn new() -> Self {
         static MODULES: AtomicU64 = AtomicU64::new(0);
         Self((MODULES.fetch_add(1, Ordering::Relaxed) % u64::from(u16::MAX) + 1) << MODULE_SHIFT)
     }
 
-    /// Returns the site of a method or a task of this module. Only the length and the last 16 bytes of the name count.
+    /// Returns the identifier for one of this module's methods or tasks.
+    ///
+    /// Only the length and the last 16 bytes of `name` are hashed.
     #[inline]
     pub(crate) fn at(self, name: &str) -> Self {
         let tail = name.as_bytes().last_chunk().map_or_else(|| short(name), |tail| u128::from_le_bytes(*tail));
         let folded = (tail as u64).rotate_left(29).wrapping_add((tail >> 64) as u64).wrapping_add(name.len() as u64);
-        // Fibonacci hashing (Knuth, TAOCP 6.4): the upper bits depend on all others.
+        // Fibonacci hashing (Knuth, TAOCP 6.4). We keep the high bits because they depend on every input bit.
         Self(self.0 | (folded.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) << STAMP_BITS)
     }
 
-    /// Returns the site of the module alone.
+    /// Returns the identifier of the module, without the method or task.
     pub(crate) fn module(self) -> Self {
         Self(self.0 >> MODULE_SHIFT << MODULE_SHIFT)
     }
 
-    /// Runs `body` with this site in the thread's mark, and restores the outer mark afterwards.
+    /// Sets the current thread's mark to this site while running `body`, then restores the previous mark.
     #[inline]
     pub(crate) fn enter<T>(self, body: impl FnOnce() -> T) -> T {
         struct Restore(u64);
@@ -66,21 +68,24 @@ fn short(name: &str) -> u128 {
 
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Mark(AtomicU64);
+struct ThreadMark(AtomicU64);
 
-static MARKS: Mutex<Vec<Weak<Mark>>> = Mutex::new(Vec::new());
+static MARKS: Mutex<Vec<Weak<ThreadMark>>> = Mutex::new(Vec::new());
 
 thread_local! {
-    static MARK: Arc<Mark> = {
+    static MARK: Arc<ThreadMark> = {
         let mark = Arc::default();
         let mut marks = MARKS.lock();
+        // Prune the marks of threads that have exited, so that the list does not grow without bound.
         marks.retain(|mark| mark.strong_count() > 0);
         marks.push(Arc::downgrade(&mark));
         mark
     };
 }
 
-/// Replaces this thread's mark. A stamp between the load and the store is lost, and the next sample writes another.
+/// Replaces the current thread's mark and returns the previous value.
+///
+/// A stamp written between the load and the store is lost. This is harmless, because the next sample writes a new one.
 #[inline]
 fn replace(mark: u64) -> u64 {
     let outer = MARK.try_with(|own| {
@@ -88,65 +93,70 @@ fn replace(mark: u64) -> u64 {
         own.0.store(mark, Ordering::Relaxed);
         outer
     });
-    // A thread that is ending has no mark.
+    // The thread-local is unavailable while the thread is exiting.
     outer.unwrap_or_default()
 }
 
-/// A poll that has held its thread since an earlier sample.
+/// A poll that has been running since an earlier sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Hold {
-    pub(crate) site: Site,
-    /// A number that no other running thread has.
+pub(crate) struct LongPoll {
+    pub(crate) site: PollSite,
+    /// Identifier that is unique among running threads.
     pub(crate) thread: usize,
-    /// The number of the sample that first saw the poll.
+    /// Sequence number of the first sample that observed the poll.
     pub(crate) since: u64,
 }
 
-/// Takes the sample with this number, of the modules for which `ours` holds. Only one sampler may look at a module.
-pub(crate) fn sample(number: u64, ours: impl Fn(Site) -> bool) -> Vec<Hold> {
+/// Samples all threads and returns the polls that have been running for a long time, considering only the modules
+/// selected by `ours`.
+///
+/// `number` is the sequence number of the sample. Each module must be observed by at most one sampler.
+pub(crate) fn sample(number: u64, ours: impl Fn(PollSite) -> bool) -> Vec<LongPoll> {
+    // Stamps start at 1 because 0 means that the mark is unstamped.
     let now = number % STAMP + 1;
-    let mut holds = Vec::new();
+    let mut long_polls = Vec::new();
     for mark in MARKS.lock().iter().filter_map(Weak::upgrade) {
         let seen = mark.0.load(Ordering::Relaxed);
-        let site = Site(seen & !STAMP);
+        let site = PollSite(seen & !STAMP);
         let stamp = seen & STAMP;
         if !ours(site.module()) {
             continue;
         }
         if stamp == 0 {
-            // This fails if the poll has returned meanwhile.
+            // The exchange fails if the poll has returned in the meantime, in which case there is nothing to stamp.
             let _ = mark.0.compare_exchange(seen, seen | now, Ordering::Relaxed, Ordering::Relaxed);
             continue;
         }
+        // Stamps wrap around, so the age of the poll is computed modulo the stamp range.
         let since = number.saturating_sub((now + STAMP - stamp) % STAMP);
-        holds.push(Hold { site, thread: Arc::as_ptr(&mark).addr(), since });
+        long_polls.push(LongPoll { site, thread: Arc::as_ptr(&mark).addr(), since });
     }
-    holds
+    long_polls
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn held(module: Site, number: u64) -> Vec<(Site, u64)> {
+    fn held(module: PollSite, number: u64) -> Vec<(PollSite, u64)> {
         sample(number, |site| site == module).into_iter().map(|hold| (hold.site, hold.since)).collect()
     }
 
     #[test]
-    fn many_short_polls_are_no_hold() {
-        let module = Site::new();
+    fn short_polls_are_not_reported() {
+        let module = PollSite::new();
         for number in 0..5 {
             assert_eq!(module.at("/shop.v1.Cart/Add").enter(|| held(module, number)), []);
         }
     }
 
     #[test]
-    fn long_poll_is_a_hold_through_nested_calls_and_a_wrapping_stamp() {
-        let module = Site::new();
+    fn long_poll_is_reported_across_nested_calls_and_stamp_wraparound() {
+        let module = PollSite::new();
         let site = module.at("/shop.v1.Cart/Add");
         site.enter(|| {
             assert_eq!(held(module, STAMP - 2), []);
-            assert_eq!(Site::new().enter(|| held(module, STAMP - 1)), []);
+            assert_eq!(PollSite::new().enter(|| held(module, STAMP - 1)), []);
             assert_eq!(held(module, STAMP + 3), [(site, STAMP - 2)]);
         });
         assert_eq!(held(module, STAMP + 4), []);
@@ -154,7 +164,7 @@ mod tests {
 
     #[test]
     fn similar_names_have_different_sites() {
-        let module = Site::new();
+        let module = PollSite::new();
         let names = ["/shop.v1.Catalog/GetProduct", "/shop.v1.Catalog/SetProduct", "/a.B/C", "/a.B/D", "expire"];
         let sites = std::collections::BTreeSet::from(names.map(|name| module.at(name)));
         assert_eq!(sites.len(), names.len());

@@ -1,4 +1,4 @@
-//! The requests and responses of gRPC, as nodes pass them on.
+//! Helpers for encoded gRPC requests and responses.
 
 use std::sync::Arc;
 
@@ -7,35 +7,35 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use tonic::{Code, Status, body::Body};
 
-/// A gRPC request whose messages are encoded.
+/// A gRPC request with an encoded body.
 pub(crate) type Request = http::Request<Body>;
 
-/// A gRPC response whose messages are encoded.
+/// A gRPC response with an encoded body.
 pub(crate) type Response = http::Response<Body>;
 
-/// The whole answer of a unary call: a message, or a status.
+/// A fully buffered response to a unary call, containing either a message or an error status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// The trailers. Without them, the gRPC status is among the headers.
+    /// Response trailers. If `None`, the gRPC status is in the headers instead.
     pub(crate) trailers: Option<HeaderMap>,
 }
 
 impl Reply {
-    /// Returns the answer that consists of a status.
+    /// Creates a trailers-only response from a status.
     pub(crate) fn of(status: Status) -> Self {
         let (parts, _) = status.into_http::<Body>().into_parts();
         Self { status: parts.status, headers: parts.headers, body: Bytes::new(), trailers: None }
     }
 
-    /// Reads a response to its end. The error of its body becomes its status.
+    /// Buffers an entire response. A body error is converted into a response with that status.
     pub(crate) async fn read(response: Response) -> Self {
         Self::try_read(response).await.unwrap_or_else(Self::of)
     }
 
-    /// Reads a response to its end, or returns the error of its body.
+    /// Buffers an entire response, returning an error if the body fails.
     pub(crate) async fn try_read(response: Response) -> Result<Self, Status> {
         let (parts, mut frames) = response.into_parts();
         let mut body = Bytes::new();
@@ -69,66 +69,72 @@ impl Reply {
     }
 }
 
-/// Returns the error of a body that will never be whole.
+/// Creates the error for a request body that was cut short.
 ///
-/// Its code is not CANCELLED: a tonic server takes an error of that code for the clean end of the stream, and the module would
-/// take what had come for the whole request.
-pub(crate) fn broken_off(reason: &'static str) -> Status {
-    resetting(Status::aborted(reason))
+/// The code must not be `CANCELLED`. tonic treats that code as a clean end of stream, so the module would mistake the
+/// truncated request for a complete one.
+pub(crate) fn truncated_body(reason: &'static str) -> Status {
+    with_stream_reset(Status::aborted(reason))
 }
 
-/// Makes a status the error of a request's body. If the request goes on to another node, hyper resets it with the reason
-/// that gRPC calls CANCELLED.
-pub(crate) fn resetting(mut status: Status) -> Status {
+/// Prepares a status for use as a request body error.
+///
+/// If the request is being forwarded to another node, hyper resets the stream with `CANCEL`, which gRPC maps to
+/// `CANCELLED`.
+pub(crate) fn with_stream_reset(mut status: Status) -> Status {
     status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
     status
 }
 
-/// Returns the gRPC code in the headers of an answer, or in its trailers.
+/// Returns the gRPC status code from response headers or trailers.
 pub(crate) fn code_in(headers: &HeaderMap) -> Option<Code> {
     headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
-/// The size of the prefix of a gRPC message, in bytes: a flag for compression, and the length.
+/// Size of the gRPC message prefix: a one-byte compression flag followed by a four-byte length.
 pub(crate) const PREFIX: usize = 5;
 
-/// Writes the prefix of a message that is not compressed.
+/// Writes the prefix for an uncompressed message of `size` bytes.
 pub(crate) fn put_prefix(size: usize, to: &mut impl BufMut) {
     to.put_u8(0);
     to.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
 }
 
-/// The most bytes that are set aside for a message only because its prefix announces them.
-const MAX_ANNOUNCED: usize = 4 << 20;
+/// Maximum number of bytes to preallocate based on a message's length prefix.
+const MAX_PREALLOC: usize = 4 << 20;
 
-/// Appends a part of an answer. The first part is not copied if it is all, and the first message is copied only once.
+/// Appends a chunk to a buffered response body.
+///
+/// A body that arrives in a single chunk is not copied. Otherwise, capacity for the first message is reserved up front
+/// so that it is only copied once.
 pub(crate) fn append(read: &mut Bytes, data: Bytes) {
     if read.is_empty() {
         *read = data;
         return;
     }
-    let announced = framed_size(read).unwrap_or_default().min(MAX_ANNOUNCED);
+    // The length prefix comes from the peer, so limit how much memory it can make us allocate up front.
+    let announced = framed_size(read).unwrap_or_default().min(MAX_PREALLOC);
     let mut both = BytesMut::from(std::mem::take(read));
     both.reserve(announced.saturating_sub(both.len()));
     both.extend_from_slice(&data);
     *read = both.freeze();
 }
 
-/// Encodes a message, after its prefix.
+/// Encodes a message with its gRPC prefix.
 pub(crate) fn prefixed(message: &impl prost::Message) -> Bytes {
     let length = message.encoded_len();
     let mut bytes = Vec::with_capacity(PREFIX + length);
     put_prefix(length, &mut bytes);
-    message.encode(&mut bytes).expect("there is room for the message");
+    message.encode(&mut bytes).expect("encoding into a `Vec` cannot fail");
     bytes.into()
 }
 
-/// Returns the size of the first message in `bytes` with its prefix, once the prefix is there.
+/// Returns the size of the first message in `bytes`, including its prefix, or `None` if the prefix is incomplete.
 pub(crate) fn framed_size(bytes: &[u8]) -> Option<usize> {
     Some(PREFIX.saturating_add(bytes.get(1..PREFIX)?.get_u32() as usize))
 }
 
-/// Returns the message in a body, if the body is exactly one message without compression.
+/// Returns the message payload if `body` consists of exactly one uncompressed message.
 pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
     let mut prefix = body.get(..PREFIX)?;
     let length = body.len() - PREFIX;
@@ -136,8 +142,8 @@ pub(crate) fn message_of(body: &Bytes) -> Option<Bytes> {
     plain.then(|| body.slice(PREFIX..))
 }
 
-/// Returns a copy of a request without its body.
-pub(crate) fn head_of(request: &Request) -> Request {
+/// Clones a request, leaving the body empty.
+pub(crate) fn clone_head(request: &Request) -> Request {
     let mut copy = Request::default();
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
@@ -147,10 +153,10 @@ pub(crate) fn head_of(request: &Request) -> Request {
     copy
 }
 
-/// Prepares a request to leave this process.
+/// Prepares a request for sending to another process.
 pub(crate) fn prepared(mut request: Request) -> Request {
     let headers = request.headers_mut();
-    // These headers belong to a connection, not to a call, and HTTP/2 refuses them.
+    // HTTP/2 does not allow connection-specific headers.
     for name in [header::CONNECTION, header::HOST, header::TRANSFER_ENCODING, header::UPGRADE] {
         headers.remove(name);
     }

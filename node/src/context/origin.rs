@@ -1,16 +1,16 @@
-//! Tells where a call comes from.
+//! Classification of calls by where they originated.
 
-/// The origin of a call.
+/// The source from which this node received a call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Origin {
-    /// A module of this process, or its main program.
+pub(crate) enum CallOrigin {
+    /// The call was made by a module or by the application in this process.
     #[default]
     Here = 0,
-    /// A client, by the ingress.
+    /// The call was received from a client through the ingress.
     Client = 1,
-    /// Another node.
+    /// The call was received from another node.
     Node = 2,
-    /// A part of a call that is already counted.
+    /// The work belongs to a call that has already been counted.
     Part = 3,
 }

@@ -1,8 +1,8 @@
-//! Reads the payload of a panic.
+//! Helpers for inspecting panic payloads.
 
 use std::any::Any;
 
-/// Returns the text of a panic.
+/// Extracts the message from a panic payload.
 pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
     panic
         .downcast_ref::<&str>()

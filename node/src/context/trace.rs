@@ -1,13 +1,13 @@
-//! Carries a trace from call to call, by the headers of W3C Trace Context (<https://www.w3.org/TR/trace-context/>).
+//! Trace propagation using [W3C Trace Context](https://www.w3.org/TR/trace-context/) headers.
 //!
 //! ```text
 //! client ─ traceparent ─▶ ingress: samples ─▶ span ─ call context ─▶ handle: span ─ traceparent ─▶ another node: span
 //! ```
 //!
-//! **Invariant:** only the place where a trace begins decides whether it is sampled. A trace that is not sampled has no spans here, and
-//! is passed on as it came.
+//! **Invariant:** the sampling decision is only made where a trace starts. An unsampled trace produces no spans and is
+//! propagated unchanged.
 
-mod own_spans;
+mod app_spans;
 pub(crate) mod parent;
 pub(crate) mod root;
 pub(crate) mod tracer;
@@ -21,19 +21,21 @@ use opentelemetry::{
 };
 use tonic::{Request, Status, metadata::MetadataMap};
 
-use super::{CallContext, caller::BaggageId, origin::Origin};
+use super::{CallContext, caller::BaggageId, origin::CallOrigin};
 use crate::util::Opaque;
-use parent::Parent;
+use parent::TraceParent;
 use tracer::Tracer;
 
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 pub(crate) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const BAGGAGE: HeaderName = HeaderName::from_static("baggage");
 
-/// The trace that a call belongs to. Cheap to clone.
+/// The distributed trace that a call belongs to.
 ///
-/// Handles and the [`Channel`](crate::Channel) pass the trace on by themselves. Other clients need [`Trace::propagate`], and
-/// spawned tasks need [`Trace::inject`].
+/// Handles and [`Channel`](crate::Channel) propagate the trace automatically. Use [`Trace::propagate`] for other gRPC
+/// clients, and [`Trace::inject`] for requests made from spawned tasks.
+///
+/// This type is cheap to clone.
 ///
 /// ```
 /// let mut request = tonic::Request::new(());
@@ -43,44 +45,47 @@ const BAGGAGE: HeaderName = HeaderName::from_static("baggage");
 /// ```
 #[derive(Debug, Clone)]
 pub struct Trace {
-    parent: Parent,
-    /// The headers `tracestate` and `baggage`, as they came.
+    parent: TraceParent,
+    /// The `tracestate` and `baggage` headers, exactly as received.
     fields: Arc<[(HeaderName, HeaderValue)]>,
-    /// The tracer, if this node records the trace.
+    /// The tracer, or `None` if this node is not recording the trace.
     tracer: Option<Opaque<Tracer>>,
-    /// The span of the application that was active when the call began. That span is outside the call.
+    /// The enclosing application span, which is the one that was active when the call started.
     outside: SpanId,
 }
 
 impl Trace {
-    /// Returns the trace of the call that is being served. Tasks that the method spawns have none.
+    /// Returns the trace of the call that is currently being served, if any.
+    ///
+    /// Spawned tasks do not inherit the trace.
     #[must_use]
     pub fn current() -> Option<Self> {
         CallContext::current_baggage()?.trace()
     }
 
-    /// Returns the id of the trace: 32 hexadecimal digits.
+    /// Returns the trace ID as 32 hexadecimal digits.
     #[must_use]
     pub fn id(&self) -> String {
         self.parent.trace.to_string()
     }
 
-    /// Makes a request part of this trace.
+    /// Injects the trace context into the metadata of an outgoing request.
     pub fn inject(&self, metadata: &mut MetadataMap) {
         Self { parent: Context::map_current(|active| self.innermost(active)), ..self.clone() }.write(metadata.as_mut());
     }
 
-    /// Makes a request part of the current trace. This is a tonic interceptor:
-    /// `BankClient::with_interceptor(channel, Trace::propagate)`.
+    /// A tonic interceptor that injects the current trace context into outgoing requests.
+    ///
+    /// For example: `BankClient::with_interceptor(channel, Trace::propagate)`.
     ///
     /// # Errors
-    /// None.
+    /// This function never fails. It returns a `Result` to match the interceptor signature.
     pub fn propagate(mut request: Request<()>) -> Result<Request<()>, Status> {
         Self::pass_on(CallContext::current_baggage(), request.metadata_mut());
         Ok(request)
     }
 
-    /// Writes the trace of a call's baggage into a request that names no trace yet.
+    /// Injects the trace from `baggage` into a request, unless the request already has a `traceparent`.
     #[inline]
     pub(crate) fn pass_on(baggage: Option<BaggageId>, metadata: &mut MetadataMap) {
         if let Some(trace) = baggage.and_then(BaggageId::trace)
@@ -90,22 +95,27 @@ impl Trace {
         }
     }
 
-    /// Finds the trace of a call: the one that its request names, or that of the outer call, or a new one.
+    /// Determines which trace a call belongs to.
+    ///
+    /// The request's `traceparent` takes precedence, followed by the trace of the enclosing call. Failing that, a new
+    /// trace is started if the call came from a client and is sampled.
     #[inline]
-    pub(crate) fn of_call(
+    pub(crate) fn for_call(
         tracer: Option<&Opaque<Tracer>>,
-        origin: Origin,
+        origin: CallOrigin,
         outer: Option<Self>,
         headers: &HeaderMap,
     ) -> Option<Self> {
-        let named = Parent::read(headers);
-        let edge = if origin == Origin::Client { tracer } else { None };
+        let named = TraceParent::read(headers);
+        // Only a client request gets a sampling decision on this node. All other calls inherit theirs.
+        let edge = if origin == CallOrigin::Client { tracer } else { None };
         let parent = match (named, &outer) {
-            // A module may hand on its own request, with the header that this node has written.
+            // A module may forward the request it received, including the header that this node added.
             (_, Some(outer)) if named.is_none_or(|named| named == outer.parent) => return Some(outer.clone()),
             (Some(named), _) => edge.map_or(named, |edge| named.sampled(edge.samples(Some(named)))),
-            (None, _) => edge?.samples(None).then_some(Parent::ROOT)?,
+            (None, _) => edge?.samples(None).then_some(TraceParent::ROOT)?,
         };
+        // `tracestate` is meaningful only with a valid `traceparent`, whereas `baggage` stands on its own.
         let names = named.is_some().then_some(TRACESTATE).into_iter().chain([BAGGAGE]);
         let fields =
             names.flat_map(|name| headers.get_all(&name).iter().map(move |value| (name.clone(), value.clone())));
@@ -113,23 +123,23 @@ impl Trace {
         Some(Self { parent, fields: fields.collect(), tracer, outside: SpanId::INVALID })
     }
 
-    /// Starts the span of a call if the trace is recorded, and makes the span the parent of what follows.
+    /// Starts a span for the call if the trace is being recorded, and makes it the parent of subsequent spans.
     pub(crate) fn start(&mut self, span: impl FnOnce() -> SpanBuilder) -> Option<Context> {
         let tracer = self.tracer.as_ref()?;
         let active = Context::current();
         let started = Context::new().with_span(tracer.start(span(), &self.context(&active)));
         let own = started.span().span_context().clone();
-        self.parent = Parent { trace: own.trace_id(), span: own.span_id(), ..self.parent };
+        self.parent = TraceParent { trace: own.trace_id(), span: own.span_id(), ..self.parent };
         self.outside = active.span().span_context().span_id();
         Some(started)
     }
 
-    /// Returns the id of the trace, if this node records the trace.
+    /// Returns the trace ID if this node is recording the trace.
     pub(crate) fn recorded(&self) -> Option<TraceId> {
         self.tracer.is_some().then_some(self.parent.trace)
     }
 
-    /// Writes the trace into a request. A request keeps its own `baggage`.
+    /// Writes the trace headers to a request, preserving any existing `baggage` header.
     pub(crate) fn write(&self, headers: &mut HeaderMap) {
         headers.insert(TRACEPARENT, self.parent.into());
         headers.remove(TRACESTATE);
@@ -139,20 +149,24 @@ impl Trace {
         }
     }
 
-    /// Returns the application's active span if that is inside the call, and else the span of the call.
-    fn innermost(&self, active: &Context) -> Parent {
+    /// Returns the active application span if it was started within the call, or the call's own span otherwise.
+    fn innermost(&self, active: &Context) -> TraceParent {
         let span = active.span();
         let trace = span.span_context().trace_id();
         let span = span.span_context().span_id();
-        if trace == self.parent.trace && span != self.outside { Parent { span, ..self.parent } } else { self.parent }
+        if trace == self.parent.trace && span != self.outside {
+            TraceParent { span, ..self.parent }
+        } else {
+            self.parent
+        }
     }
 
-    /// Returns the parent of a new span, as OpenTelemetry takes it.
+    /// Returns the OpenTelemetry context to use as the parent of a new span.
     fn context(&self, active: &Context) -> Context {
-        if self.parent == Parent::ROOT {
+        if self.parent == TraceParent::ROOT {
             return Context::new();
         }
-        let Parent { trace, span, flags } = self.innermost(active);
+        let TraceParent { trace, span, flags } = self.innermost(active);
         let state = self.fields.iter().find(|(name, _)| *name == TRACESTATE);
         let state = state.and_then(|(_, state)| state.to_str().ok()?.parse().ok()).unwrap_or_default();
         Context::new().with_remote_span_context(SpanContext::new(trace, span, TraceFlags::new(flags), false, state))

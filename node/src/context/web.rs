@@ -1,4 +1,4 @@
-//! Carries a request of HTTP to a web module as a call, and its response back. Pure.
+//! Encapsulation of HTTP requests and responses in calls to web modules. This module performs no I/O.
 //!
 //! ```text
 //! GET /cart?x=1              POST /outpost.web.site/Request        404 Not Found          200 OK
@@ -6,8 +6,10 @@
 //! cookie: a=b                web-host: shop.example                                       web-content-length: 9
 //!                            cookie: a=b                                                  grpc-status: 5
 //! ```
-//! So all that holds for calls holds for pages. A field that means something to gRPC, to a connection or to Outpost gets
-//! the prefix `web-` on the way. Each part of a request's body is a message. A response's body goes as it is.
+//!
+//! This gives HTTP requests the same behavior as any other call. Headers that have a special meaning to gRPC, to the
+//! connection or to Outpost are escaped with a `web-` prefix while in transit. Each chunk of the request body is sent
+//! as a gRPC message, while the response body is passed through unchanged.
 
 pub(crate) mod error;
 pub(crate) mod error_page;
@@ -23,7 +25,7 @@ use tonic::Status;
 
 use route::Route;
 
-/// The beginning of the name of each web module's service.
+/// Prefix of the service name of every web module.
 const SERVICE: &str = "outpost.web.";
 const ESCAPE: &str = "web-";
 
@@ -32,17 +34,17 @@ const STATUS: HeaderName = HeaderName::from_static("web-status");
 const ROUTE: HeaderName = HeaderName::from_static("web-route");
 const ENDLESS: HeaderName = HeaderName::from_static("web-endless");
 
-/// The reserved fields that most requests or responses have, each with its name on the way.
+/// Precomputed escaped names for the most common reserved headers.
 const COMMON: [(HeaderName, HeaderName); 3] = [
     (header::HOST, HeaderName::from_static("web-host")),
     (header::CONTENT_TYPE, HeaderName::from_static("web-content-type")),
     (header::CONTENT_LENGTH, HeaderName::from_static("web-content-length")),
 ];
 
-/// The client of a request to a web module. Each request has this as an extension.
+/// Information about the client connection, available as an extension on every request to a web module.
 ///
-/// With `ingress.client_address_header`, both values are those that the proxy reports. If its entry is not an
-/// address, the address is `0.0.0.0`.
+/// If `ingress.client_address_header` is set, both fields contain the values reported by the proxy. If the proxy
+/// reports an invalid address, `address` is `0.0.0.0`.
 ///
 /// ```
 /// fn is_local<B>(request: &http::Request<B>) -> bool {
@@ -53,24 +55,24 @@ const COMMON: [(HeaderName, HeaderName); 3] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectionInfo {
-    /// The client's address.
+    /// The client's IP address.
     pub address: IpAddr,
-    /// Whether the client has used TLS.
+    /// Whether the client connected over TLS.
     pub is_secure: bool,
 }
 
-/// The methods of a web module's service.
+/// The gRPC method used to carry an HTTP request to a web module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Exchange {
-    /// The body is small, and is the only message.
+pub(crate) enum WebMethod {
+    /// A request with a small body, sent as a single message.
     Request,
-    /// The body is a stream of messages.
+    /// A request whose body is streamed as a sequence of messages.
     Upload,
-    /// The client asks for another protocol. Its bytes are a stream of messages, once the module has agreed.
+    /// A protocol upgrade. Once the module accepts it, the client's bytes are streamed as messages.
     Upgrade,
 }
 
-impl Exchange {
+impl WebMethod {
     pub(crate) const ALL: [Self; 3] = [Self::Request, Self::Upload, Self::Upgrade];
 
     fn name(self) -> &'static str {
@@ -82,11 +84,11 @@ impl Exchange {
     }
 
     pub(crate) fn of(path: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|exchange| path.ends_with(exchange.name()))
+        Self::ALL.into_iter().find(|method| path.ends_with(method.name()))
     }
 }
 
-/// Returns the name of a web module's service.
+/// Returns the service name for a web module.
 pub(crate) fn service(module: &str) -> String {
     format!("{SERVICE}{module}")
 }
@@ -95,13 +97,13 @@ pub(crate) fn is_service(name: &str) -> bool {
     name.starts_with(SERVICE)
 }
 
-/// Returns whether a call is one of a web module.
+/// Returns `true` if `path` refers to a method of a web module.
 pub(crate) fn is_method(path: &str) -> bool {
     path.strip_prefix('/').is_some_and(is_service)
 }
 
 fn is_reserved(name: &str) -> bool {
-    const OF_HTTP: [&str; 9] = [
+    const HTTP_HEADERS: [&str; 9] = [
         "host",
         "content-type",
         "content-length",
@@ -112,15 +114,15 @@ fn is_reserved(name: &str) -> bool {
         "keep-alive",
         "proxy-connection",
     ];
-    OF_HTTP.contains(&name) || [ESCAPE, "grpc-", "outpost-"].iter().any(|prefix| name.starts_with(prefix))
+    HTTP_HEADERS.contains(&name) || [ESCAPE, "grpc-", "outpost-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Gives fields other names. `new_name` returns `None` for a field that goes.
+/// Renames headers using `new_name`, dropping those for which it returns `None`.
 fn rename(fields: &mut HeaderMap, new_name: impl Fn(HeaderName) -> Option<HeaderName>) {
     let old = std::mem::replace(fields, HeaderMap::with_capacity(fields.len() + 3));
     let mut current = None;
     for (name, value) in old {
-        // Further values of a field come without its name.
+        // The iterator only yields the name with the first value of each header.
         if let Some(name) = name {
             current = new_name(name);
         }
@@ -130,7 +132,7 @@ fn rename(fields: &mut HeaderMap, new_name: impl Fn(HeaderName) -> Option<Header
     }
 }
 
-/// Hides the reserved fields from all that is on the way.
+/// Escapes reserved headers so that they are not interpreted in transit.
 pub(crate) fn escape(fields: &mut HeaderMap) {
     rename(fields, |name| match COMMON.into_iter().find(|(plain, _)| *plain == name) {
         Some((_, escaped)) => Some(escaped),
@@ -139,7 +141,7 @@ pub(crate) fn escape(fields: &mut HeaderMap) {
     });
 }
 
-/// Undoes [`escape`], and drops the fields that were added on the way.
+/// Reverses [`escape`] and drops any reserved headers that were added in transit.
 pub(crate) fn unescape(fields: &mut HeaderMap) {
     rename(fields, |name| match COMMON.into_iter().find(|(_, escaped)| *escaped == name) {
         Some((plain, _)) => Some(plain),
@@ -150,12 +152,14 @@ pub(crate) fn unescape(fields: &mut HeaderMap) {
     });
 }
 
-/// Returns a header value for a URL or a route, which may be any UTF-8. Since `http` 1.6, a string must be ASCII.
+/// Creates a header value from a URL or route, which may contain arbitrary UTF-8.
+///
+/// This converts from bytes because, as of `http` 1.6, conversions from strings only accept ASCII.
 fn utf8_value(text: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(text.as_bytes()).ok()
 }
 
-/// Turns the head of a request into that of a call of `method`.
+/// Converts an HTTP request head into the head of a gRPC call to `method`.
 pub(crate) fn wrap_request(head: &mut request::Parts, method: Uri, remote: ConnectionInfo) {
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     let line = format!("{} {} {} {target}", head.method, u8::from(remote.is_secure), remote.address);
@@ -166,7 +170,7 @@ pub(crate) fn wrap_request(head: &mut request::Parts, method: Uri, remote: Conne
     head.uri = method;
 }
 
-/// Undoes [`wrap_request`]. Returns `None` for a call that no ingress has made.
+/// Reverses [`wrap_request`]. Returns `None` if the call was not created by an ingress.
 pub(crate) fn unwrap_request(head: &mut request::Parts) -> Option<()> {
     let line = head.headers.remove(HEAD)?;
     let mut words = str::from_utf8(line.as_bytes()).ok()?.splitn(4, ' ');
@@ -179,7 +183,9 @@ pub(crate) fn unwrap_request(head: &mut request::Parts) -> Option<()> {
     Some(())
 }
 
-/// Turns the head of a response to `verb` into that of an answer. Its code tells the metrics how the request has ended.
+/// Converts an HTTP response head into a gRPC response head.
+///
+/// `verb` is the HTTP method of the request. The gRPC status is set so that metrics can classify the response.
 pub(crate) fn wrap_response(head: &mut response::Parts, verb: &Method) {
     let is_endless = is_endless(head, verb);
     let status = std::mem::take(&mut head.status);
@@ -193,41 +199,45 @@ pub(crate) fn wrap_response(head: &mut response::Parts, verb: &Method) {
     }
 }
 
-/// Returns the verb and the route, if the module has named one. Drops all extensions, since none would leave a node.
+/// Returns the HTTP method and route pattern, if the module provided a route.
+///
+/// All response extensions are dropped, since they cannot be sent to another node.
 pub(crate) fn take_route(head: &mut response::Parts, verb: &Method) -> Option<String> {
     std::mem::take(&mut head.extensions).get::<Route>().map(|route| route.with_verb(verb))
 }
 
-/// Returns whether a response has server-sent events.
-pub(crate) fn is_events(head: &response::Parts) -> bool {
+/// Returns `true` if the response is a stream of server-sent events.
+pub(crate) fn is_event_stream(head: &response::Parts) -> bool {
     head.headers.get(header::CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
 }
 
-/// Returns whether a response may never end, and its client can safely open it again. A move or a stop does not wait for
-/// such a response. They do wait for the event stream of a POST: it is the result of an action, which must not run twice.
+/// Returns `true` if the response is a long-lived stream that the client can safely reopen.
+///
+/// Moves and shutdowns do not wait for such responses. They do wait for an event stream returned from a `POST`, because
+/// reopening it would repeat the action.
 pub(crate) fn is_endless(head: &response::Parts, verb: &Method) -> bool {
-    head.status == StatusCode::SWITCHING_PROTOCOLS || (verb.is_safe() && is_events(head))
+    head.status == StatusCode::SWITCHING_PROTOCOLS || (verb.is_safe() && is_event_stream(head))
 }
 
-/// The facts that the answer of a web module tells the nodes on its way.
+/// Metadata about a web module's response, read by the nodes that forward it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Page<'a> {
+pub(crate) struct WebResponseInfo<'a> {
     pub(crate) status: StatusCode,
-    /// The verb and the route, if the module has named one: `GET /orders/{id}`.
+    /// The HTTP method and route pattern, such as `GET /orders/{id}`, if the module provided one.
     pub(crate) route: Option<&'a str>,
-    /// See [`is_endless`].
+    /// Whether the response is a long-lived stream, as determined by [`is_endless`].
     pub(crate) is_endless: bool,
 }
 
-impl<'a> Page<'a> {
-    /// Returns `None` for any other answer, such as the error of a node.
+impl<'a> WebResponseInfo<'a> {
+    /// Parses the metadata from wrapped response headers. Returns `None` for other responses, such as framework errors.
     pub(crate) fn of(fields: &'a HeaderMap) -> Option<Self> {
         let status = StatusCode::from_bytes(fields.get(STATUS)?.as_bytes()).ok()?;
         let route = fields.get(ROUTE).and_then(|route| str::from_utf8(route.as_bytes()).ok());
         Some(Self { status, route, is_endless: fields.contains_key(ENDLESS) })
     }
 
-    /// Reads a response as the router has given it.
+    /// Extracts the metadata from a response returned directly by the router.
     pub(crate) fn of_response(head: &response::Parts, verb: &Method, route: Option<&'a str>) -> Self {
         Self { status: head.status, route, is_endless: is_endless(head, verb) }
     }
@@ -238,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_arrives_as_it_was_sent_and_can_not_pass_for_anything_else() {
+    fn request_round_trips_and_cannot_spoof_reserved_headers() {
         let names =
             ["host", "cookie", "cookie", "web-head", "web-host", "web-web-te", "grpc-timeout", "outpost-hops", "te"];
         let sent = || {

@@ -1,4 +1,7 @@
-//! Makes one attempt of a delivery. This is the only place that knows call ids, timeouts, crashes and dead letters.
+//! Runs a single delivery attempt.
+//!
+//! Call IDs, timeouts, crash accounting and dead-lettering are all handled here, so that they behave identically for
+//! every kind of delivery.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,92 +16,95 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::attempts::{self, Outcome};
+use super::attempts::{self, DeliveryOutcome};
 use crate::{config::Settings, module::Context};
 
-/// The character between the idempotency key and the random part of a call id.
+/// Separates the idempotency key from the random suffix in a call ID.
 const SEPARATOR: char = '~';
-/// The longest time that a move waits for a call. The callers of the moving shard wait too.
+/// Maximum time that a move waits for an in-flight call. This is kept short because the shard's callers are blocked in
+/// the meantime.
 const MAX_CALL_GRACE: Duration = Duration::from_secs(1);
-const MOVING: &str = "the module is moving or stopping";
+const MOVING_MESSAGE: &str = "the module is moving or stopping";
 
-/// The rules for the deliveries of one module on a node.
+/// Delivery limits shared by all instances of a module on this node.
 #[derive(Debug)]
-pub(crate) struct Policy {
+pub(crate) struct DeliveryPolicy {
     attempts: u32,
     timeout: Duration,
     pub(super) max_backlog: u64,
-    /// The time that an attempt has to finish when its module moves or stops.
+    /// Time an in-flight attempt is given to finish when its module is moved or stopped.
     pub(super) grace: Duration,
-    /// One lock for each kind. A delivery that may have caused a crash runs alone, so that no other suspect is blamed with it.
-    suspects: [Mutex<()>; DeliveryKind::ALL.len()],
+    /// Locks that ensure deliveries suspected of causing a crash run one at a time, with one lock per delivery kind. If
+    /// the process crashes again, this avoids blaming several deliveries at once.
+    crash_suspect_locks: [Mutex<()>; DeliveryKind::ALL.len()],
 }
 
-impl Policy {
+impl DeliveryPolicy {
     pub(crate) fn new(settings: &Settings) -> Self {
         Self {
             attempts: settings.delivery.max_attempts.max(1),
             timeout: settings.delivery.timeout.get(),
             max_backlog: settings.delivery.max_backlog,
-            // The other half is for saving the result.
+            // Leave the other half of the seal timeout for persisting the result.
             grace: settings.cluster.seal_timeout.get() / 2,
-            suspects: Default::default(),
+            crash_suspect_locks: Default::default(),
         }
     }
 }
 
-/// The facts about a delivery.
+/// Metadata describing a delivery, independent of its source.
 #[derive(Debug)]
-pub(super) struct Details {
+pub(super) struct DeliveryInfo {
     pub(super) kind: DeliveryKind,
-    /// The name of a reminder or a job, or the method of a call.
+    /// Name of the reminder or job, or the method path for a call.
     pub(super) name: String,
     pub(super) key: Option<Key>,
-    /// The id that all attempts share.
+    /// Identifier that stays the same across all attempts.
     pub(super) idempotency_key: String,
-    /// Overrides `delivery.timeout`.
+    /// Timeout to use instead of the `delivery.timeout` setting.
     pub(super) timeout: Option<Duration>,
 }
 
-/// The reason why an attempt has not succeeded.
+/// The reason a delivery attempt did not succeed.
 #[derive(Debug)]
-pub(super) enum Failure {
-    /// The method may have run.
+pub(super) enum DeliveryError {
+    /// The attempt failed, and the method may have run.
     Failed(String),
-    /// The connection to the receiver's node broke while the method may have been running.
+    /// The connection to the receiving node was lost while the method may have been running.
     HostLost(String),
-    /// The method has not run, or was stopped through no fault of its own.
+    /// The method did not run, or was cancelled for an external reason such as a move.
     Postponed(String),
 }
 
-/// Something that is due.
+/// A delivery that is due and can be attempted.
 #[async_trait::async_trait]
-pub(super) trait Delivery: Send {
-    fn details(&self) -> Details;
+pub(super) trait Deliverable: Send {
+    fn details(&self) -> DeliveryInfo;
 
-    /// Returns the first period after `now`, if the delivery is periodic.
+    /// Returns the next occurrence after `now`, or `None` if the delivery is not periodic.
     fn next_period(&self, _now: Timestamp) -> Option<Timestamp> {
         None
     }
 
-    /// Stores that an attempt is running, so that the next owner can count a crash. Must do so at least if `running` has a
-    /// crash already.
-    async fn start(&mut self, running: &Attempts) -> Result<(), Failure>;
+    /// Durably marks the attempt as in progress, so that the next owner can detect a crash.
+    ///
+    /// Implementations may skip the write, except when `running` already records a crash.
+    async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError>;
 
-    /// Runs the method. The future is dropped at the timeout.
-    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), Failure>;
+    /// Invokes the target method. The returned future is dropped if the timeout elapses.
+    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), DeliveryError>;
 }
 
-/// The deliveries of one instance.
+/// Runs delivery attempts on behalf of a module instance.
 #[derive(Debug, Clone)]
-pub(super) struct Engine {
+pub(super) struct DeliveryEngine {
     pub(super) context: Context,
-    pub(super) policy: Arc<Policy>,
+    pub(super) policy: Arc<DeliveryPolicy>,
 }
 
-impl Engine {
+impl DeliveryEngine {
     pub(super) fn of(context: &Context) -> Self {
-        let policy = context.shared.get().expect("a node gives each module a policy");
+        let policy = context.shared.get().expect("the node registers a delivery policy for every module");
         Self { context: context.clone(), policy }
     }
 
@@ -106,50 +112,67 @@ impl Engine {
         self.context.clock.now()
     }
 
-    /// Makes one attempt. `earlier` are the attempts that the source has stored. The caller must be inside the gate.
-    pub(super) async fn attempt(&self, delivery: &mut dyn Delivery, mut earlier: Attempts) -> Outcome {
+    /// Attempts a delivery once and returns the outcome.
+    ///
+    /// `earlier` is the attempt history persisted by the source. The caller must have been admitted through the
+    /// module's gate.
+    pub(super) async fn attempt(&self, delivery: &mut dyn Deliverable, mut earlier: Attempts) -> DeliveryOutcome {
         let details = delivery.details();
         attempts::count_crash(&mut earlier);
         if earlier.is_dead_letter {
-            self.log(&details, &earlier, "a delivery is now a dead letter");
-            return Outcome::Failed(earlier);
+            self.log(&details, &earlier, "delivery was dead-lettered");
+            return DeliveryOutcome::Failed(earlier);
         }
         let error = match self.run(delivery, &details, &earlier).await {
-            Ok(()) => return Outcome::Delivered,
-            Err(Failure::Postponed(reason)) => return Outcome::Postponed(earlier, reason),
-            Err(Failure::Failed(error)) => error,
-            Err(Failure::HostLost(error)) => {
+            Ok(()) => return DeliveryOutcome::Delivered,
+            Err(DeliveryError::Postponed(reason)) => return DeliveryOutcome::Postponed(earlier, reason),
+            Err(DeliveryError::Failed(error)) => error,
+            Err(DeliveryError::HostLost(error)) => {
                 attempts::count_lost_host(&mut earlier);
                 error
             }
         };
         let now = self.now();
         let outcome = attempts::failed(&earlier, &error, self.policy.attempts, now, delivery.next_period(now));
-        // A receiver that is down for an hour must not flood the log.
+        // Intermediate retries are not logged, so that a long receiver outage doesn't flood the log.
         match &outcome {
-            Outcome::Failed(all) if all.is_dead_letter => self.log(&details, all, "a delivery is now a dead letter"),
-            Outcome::NextPeriod(all) => self.log(&details, all, "a delivery has failed until its next period"),
-            Outcome::Failed(all) if all.count == 1 => self.log(&details, all, "a delivery has failed, and is retried"),
+            DeliveryOutcome::Failed(updated) if updated.is_dead_letter => {
+                self.log(&details, updated, "delivery was dead-lettered")
+            }
+            DeliveryOutcome::NextPeriod(updated) => {
+                self.log(&details, updated, "delivery failed too many times; skipping to the next occurrence")
+            }
+            DeliveryOutcome::Failed(updated) if updated.count == 1 => {
+                self.log(&details, updated, "delivery failed; retrying")
+            }
             _ => {}
         }
         outcome
     }
 
-    async fn run(&self, delivery: &mut dyn Delivery, details: &Details, earlier: &Attempts) -> Result<(), Failure> {
-        let mut _alone = None;
+    async fn run(
+        &self,
+        delivery: &mut dyn Deliverable,
+        details: &DeliveryInfo,
+        earlier: &Attempts,
+    ) -> Result<(), DeliveryError> {
+        let mut _guard = None;
+        // A delivery that was running during an earlier crash is a suspect, and suspects run one at a time. If the
+        // module starts draining while we wait, the check below postpones the attempt.
         if earlier.crashes > 0 {
             tokio::select! {
-                guard = self.policy.suspects[details.kind as usize].lock() => _alone = Some(guard),
+                guard = self.policy.crash_suspect_locks[details.kind as usize].lock() => _guard = Some(guard),
                 () = self.context.draining() => {}
             }
         }
         if !self.context.tasks.serves() {
-            return Err(Failure::Postponed(MOVING.to_owned()));
+            return Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned()));
         }
         delivery.start(&attempts::running(earlier)).await?;
 
-        // Under one id, a `DEDUPE` receiver would replay its first error. The id is also secret, so no client can forge it. With
-        // 60 bits, it fits the limit of 64 characters.
+        // Every attempt needs a fresh call ID, or a `DEDUPE` receiver would keep replaying its first error. The random
+        // suffix also prevents clients from forging the ID. It is truncated to 60 bits to keep the ID within the
+        // 64-character limit.
         let call_id = format!("{}{SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
         let limit = details.timeout.unwrap_or(self.policy.timeout);
         let setting = if details.timeout.is_some() { "Job::timeout" } else { "delivery.timeout" };
@@ -158,21 +181,22 @@ impl Engine {
             DeliveryKind::Call | DeliveryKind::Reminder => self.policy.grace.min(MAX_CALL_GRACE),
         };
         tokio::select! {
+            // Poll the call first, so that a result that is already available wins over the end of the grace period.
             biased;
             result = timeout(limit, delivery.run(&call_id, limit)) => result.unwrap_or_else(|_| {
-                Err(Failure::Failed(format!("it timed out after {limit:?} (`{setting}`)")))
+                Err(DeliveryError::Failed(format!("delivery timed out after {limit:?} (`{setting}`)")))
             }),
-            () = self.context.draining().then(|()| sleep(grace)) => Err(Failure::Postponed(MOVING.to_owned())),
+            () = self.context.draining().then(|()| sleep(grace)) => Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned())),
         }
     }
 
-    fn log(&self, Details { kind, name, key, .. }: &Details, attempts: &Attempts, message: &str) {
+    fn log(&self, DeliveryInfo { kind, name, key, .. }: &DeliveryInfo, attempts: &Attempts, message: &str) {
         let module = self.context.module();
         tracing::warn!(%module, kind = kind.as_str(), name, ?key, error = attempts.error, "{message}");
     }
 }
 
-/// Returns the idempotency key in the call id of an attempt.
+/// Extracts the idempotency key from the call ID of a delivery attempt.
 pub(super) fn idempotency_key(call_id: &str) -> Option<&str> {
     call_id.split_once(SEPARATOR).map(|(key, _)| key)
 }

@@ -1,4 +1,7 @@
-//! Decides what follows from the attempts of a delivery: a retry, a dead letter, or the next period. Pure.
+//! Retry policy for deliveries.
+//!
+//! Decides whether a failed delivery is retried, dead-lettered or skipped until its next occurrence. This module
+//! performs no I/O.
 
 use std::time::Duration;
 
@@ -6,67 +9,81 @@ use outpost_proto::{delivery::Attempts, id::Timestamp};
 
 use crate::util::Backoff;
 
-/// A delivery becomes a dead letter when this many crashes have interrupted it.
+/// A delivery is dead-lettered once this many of its attempts have ended in a crash.
 const MAX_CRASHES: u32 = 2;
-/// The maximum length of a stored error, in bytes.
-const MAX_ERROR: usize = 300;
-/// Twenty attempts take about an hour.
+/// Maximum length of a stored error message, in bytes.
+const MAX_ERROR_LEN: usize = 300;
+/// Retry backoff, chosen so that 20 attempts span roughly one hour.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(409_600));
 
-/// The result of an attempt. The source must store the attempts in it.
+/// The outcome of a delivery attempt, including the updated [`Attempts`] that the source must persist.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum DeliveryOutcome {
     Delivered,
-    /// The delivery is retried at `retry_ms`, or is a dead letter.
+    /// The attempt failed. The delivery will be retried at `retry_ms`, unless it was dead-lettered.
     Failed(Attempts),
-    /// A periodic delivery has used up its attempts, and continues with its next period.
+    /// A periodic delivery exhausted its attempts and will resume at its next occurrence.
     NextPeriod(Attempts),
-    /// The attempt did not reach the method, for this reason. It does not count.
+    /// The attempt never reached the method and does not count toward the limit. The string contains the reason.
     Postponed(Attempts, String),
 }
 
-/// Counts a crash if an earlier owner has left an attempt running.
+/// Records a crash if a previous owner left an attempt marked as running.
 pub(super) fn count_crash(attempts: &mut Attempts) {
     attempts.crashes += u32::from(std::mem::take(&mut attempts.is_running));
     if attempts.crashes >= MAX_CRASHES {
         attempts.is_dead_letter = true;
-        "it was running during two crashes or forced cuts, and may have caused them".clone_into(&mut attempts.error);
+        "delivery was interrupted by two crashes or forced cancellations, and may have caused them"
+            .clone_into(&mut attempts.error);
     }
 }
 
-/// Counts the loss of the receiver's node as a crash. A first attempt is not counted, since the network may be to blame.
+/// Records the loss of the receiving node as a crash.
+///
+/// The first attempt is exempt, because a single lost connection may just be a network failure.
 pub(super) fn count_lost_host(attempts: &mut Attempts) {
     attempts.crashes += u32::from(attempts.count > 0);
 }
 
-/// Returns the attempts as they are while one more runs.
+/// Returns a copy of `attempts` with a new attempt marked as running.
 pub(super) fn running(attempts: &Attempts) -> Attempts {
     Attempts { count: attempts.count + 1, is_running: true, ..attempts.clone() }
 }
 
-/// Returns the outcome of one more attempt that has failed. `next_period` is `None` unless the delivery is periodic.
+/// Computes the outcome of a failed attempt.
+///
+/// `next_period` is the next occurrence of a periodic delivery, and `None` otherwise.
 pub(super) fn failed(
     earlier: &Attempts,
     error: &str,
     limit: u32,
     now: Timestamp,
     next_period: Option<Timestamp>,
-) -> Outcome {
+) -> DeliveryOutcome {
     let count = earlier.count + 1;
-    let error = error[..error.floor_char_boundary(MAX_ERROR)].to_owned();
+    let error = error[..error.floor_char_boundary(MAX_ERROR_LEN)].to_owned();
     let failing = Attempts { error, failing_since_ms: earlier.failing_since_ms.or(Some(now.0)), ..Attempts::default() };
+    // Periodic deliveries are not dead-lettered for failing. They start over at the next occurrence, and only the error
+    // is carried over so that it remains visible to operators.
     if count >= limit && next_period.is_some() {
-        return Outcome::NextPeriod(failing);
+        return DeliveryOutcome::NextPeriod(failing);
     }
+    // Cap the backoff at the next occurrence, so that a failing periodic delivery still runs on schedule.
     let retry_ms = now.saturating_add(BACKOFF.delay(count)).min(next_period.unwrap_or(Timestamp::MAX)).0;
-    Outcome::Failed(Attempts { count, crashes: earlier.crashes, is_dead_letter: count >= limit, retry_ms, ..failing })
+    DeliveryOutcome::Failed(Attempts {
+        count,
+        crashes: earlier.crashes,
+        is_dead_letter: count >= limit,
+        retry_ms,
+        ..failing
+    })
 }
 
-/// Returns the time until the next attempt may start.
+/// Returns the time remaining until the next attempt is allowed to start.
 pub(super) fn time_to_retry(attempts: &Attempts, now: Timestamp) -> Duration {
-    let left = Timestamp(attempts.retry_ms).saturating_duration_since(now);
-    // Only a wrong clock can have set a later time.
-    if left <= BACKOFF.delay(attempts.count) { left } else { Duration::ZERO }
+    let remaining = Timestamp(attempts.retry_ms).saturating_duration_since(now);
+    // A retry time beyond the backoff delay must have come from a skewed clock, so retry immediately.
+    if remaining <= BACKOFF.delay(attempts.count) { remaining } else { Duration::ZERO }
 }
 
 #[cfg(test)]
@@ -79,7 +96,9 @@ mod tests {
         let mut now = Timestamp::MIN;
         while !attempts.is_dead_letter {
             now = now.saturating_add(time_to_retry(&attempts, now));
-            let Outcome::Failed(next) = failed(&attempts, "no", 20, now, None) else { panic!("it has no period") };
+            let DeliveryOutcome::Failed(next) = failed(&attempts, "no", 20, now, None) else {
+                panic!("expected `Failed` for a non-periodic delivery")
+            };
             attempts = next;
         }
         assert_eq!(attempts.count, 20);
@@ -87,18 +106,22 @@ mod tests {
     }
 
     #[test]
-    fn periodic_delivery_keeps_its_pace_and_is_still_failing_in_its_next_period() {
+    fn failing_periodic_delivery_stays_on_schedule_and_keeps_its_error() {
         let earlier = Attempts { count: 18, failing_since_ms: Some(5), ..Attempts::default() };
-        let Outcome::Failed(retried) = failed(&earlier, "no", 20, Timestamp(1000), Some(Timestamp(2000))) else {
-            panic!("one is left")
+        let DeliveryOutcome::Failed(retried) = failed(&earlier, "no", 20, Timestamp(1000), Some(Timestamp(2000)))
+        else {
+            panic!("expected one attempt to remain")
         };
         assert_eq!(retried.retry_ms, 2000);
         let fresh = Attempts { error: "no".to_owned(), failing_since_ms: Some(5), ..Attempts::default() };
-        assert_eq!(failed(&retried, "no", 20, Timestamp(2000), Some(Timestamp(3000))), Outcome::NextPeriod(fresh));
+        assert_eq!(
+            failed(&retried, "no", 20, Timestamp(2000), Some(Timestamp(3000))),
+            DeliveryOutcome::NextPeriod(fresh)
+        );
     }
 
     #[test]
-    fn second_crash_makes_a_dead_letter() {
+    fn second_crash_dead_letters_the_delivery() {
         let mut attempts = Attempts::default();
         for expected in [false, true] {
             count_crash(&mut attempts);

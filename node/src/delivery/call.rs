@@ -1,4 +1,4 @@
-//! Defines [`Call`], and makes a call that was saved.
+//! The [`Call`] type, and the code that dispatches a stored call.
 
 use std::time::Duration;
 
@@ -14,28 +14,34 @@ use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body, metadata::MetadataMap};
 
-use super::attempt::Failure;
+use super::attempt::DeliveryError;
 use crate::{
     call::{channel::Channel, upload::Upload},
     context::{
         deadline,
-        headers::{self, CALL_ID, COMMITTED, TAKEN},
+        headers::{self, CALL_ID, COMMITTED, OUTBOX_TAKEN},
         message::{self, Reply},
         trace::{TRACEPARENT, TRACESTATE, Trace},
     },
     module::Context,
 };
 
-/// The most bytes of a `tracestate` that are saved. W3C Trace Context asks for no more.
-const MAX_TRACE_FIELD: usize = 512;
+/// Maximum size of a stored trace header, in bytes. W3C Trace Context only requires propagating 512 characters of
+/// `tracestate`.
+const MAX_TRACE_HEADER_LEN: usize = 512;
 
-/// A call of a method, which is saved now and made later. `outpost-build` generates a constructor for each unary method:
-/// `WalletCall::deposit(&request)`, in the module `wallet_server`.
+/// A deferred method call that can be stored and delivered later.
 ///
-/// [`Outbox::send`](crate::Outbox::send) takes it as a one-way call. [`after`](Call::after), [`at`](Call::at),
-/// [`every`](Call::every) and [`cron`](Call::cron) make a [`Reminder`](crate::Reminder) of it.
+/// `outpost-build` generates a constructor for every unary method. For example, a `Wallet` service gets
+/// `WalletCall::deposit(&request)` in the `wallet_server` module.
 ///
-/// The call continues the trace in which it was built.
+/// Pass a `Call` to [`Outbox::send`](crate::Outbox::send) to send it as a one-way call, or turn it into a
+/// [`Reminder`](crate::Reminder) with [`after`](Call::after), [`at`](Call::at), [`every`](Call::every) or
+/// [`cron`](Call::cron).
+///
+/// The current trace context is captured when the call is constructed, and is propagated when it is delivered.
+///
+/// # Examples
 ///
 /// ```
 /// # use outpost_docs::v1::{Name, counter_server::CounterCall};
@@ -45,12 +51,13 @@ const MAX_TRACE_FIELD: usize = 512;
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Call {
-    /// The path of the method.
+    /// Full gRPC path of the target method.
     pub(crate) method: String,
-    /// The key of the request, if its method has one.
+    /// Key extracted from the request, if the method is keyed.
     pub(crate) key: Option<Key>,
     pub(crate) request: Bytes,
-    /// The headers `traceparent` and `tracestate` with a space between them, as far as there are any.
+    /// The `traceparent` and optional `tracestate` header values, separated by a space. Empty if the call is not
+    /// traced.
     pub(crate) trace: String,
 }
 
@@ -61,16 +68,17 @@ impl Call {
         Self { method: method.to_owned(), key: key.map(Key::new), request, trace: current_trace() }
     }
 
-    /// Returns the path of the method: `/wallets.v1.Wallet/Deposit`.
+    /// Returns the gRPC path of the target method, such as `/wallets.v1.Wallet/Deposit`.
     #[must_use]
     pub fn method(&self) -> &str {
         &self.method
     }
 
-    /// Returns the request, for a module's own tests.
+    /// Decodes the request message. This is mainly useful in unit tests.
     ///
     /// # Errors
-    /// The request is no `M`.
+    ///
+    /// Returns `INTERNAL` if the request cannot be decoded as `M`.
     pub fn request<M: Message + Default>(&self) -> Result<M, Status> {
         M::decode(self.request.clone()).map_err(|error| Status::internal(error.to_string()))
     }
@@ -88,10 +96,10 @@ fn current_trace() -> String {
 }
 
 fn trace_header(headers: &MetadataMap, name: impl AsHeaderName) -> Option<&str> {
-    headers.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_FIELD)
+    headers.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_HEADER_LEN)
 }
 
-/// One attempt of a saved call.
+/// The parameters for a single attempt at a stored call.
 pub(super) struct SavedCall<'a> {
     pub(super) method: &'a str,
     pub(super) request: &'a [u8],
@@ -102,7 +110,9 @@ pub(super) struct SavedCall<'a> {
 }
 
 impl SavedCall<'_> {
-    /// Makes the call, and returns its status with the header [`TAKEN`]. A call without a trace starts one, named `span`.
+    /// Sends the call and returns its status, including the [`OUTBOX_TAKEN`] header if the receiver set it.
+    ///
+    /// If the call has no trace context, a new trace named `span` is started.
     pub(super) async fn send(self, context: &Context, channel: &Channel, span: &str) -> Status {
         let has_trace = !self.trace.is_empty();
         let call = self.call(channel).boxed();
@@ -114,19 +124,19 @@ impl SavedCall<'_> {
         message::put_prefix(self.request.len(), &mut body);
         body.extend_from_slice(self.request);
         let body = body.freeze();
-        let mut head = http::Request::post(self.method)
+        let mut builder = http::Request::post(self.method)
             .version(http::Version::HTTP_2)
             .header(http::header::CONTENT_TYPE, "application/grpc")
             .header(CALL_ID, self.call_id);
-        // A call does without a trace that is damaged.
+        // Drop malformed trace headers instead of failing the call.
         let values =
             self.trace.splitn(2, ' ').map_while(|value| HeaderValue::try_from(value).ok().filter(|it| !it.is_empty()));
         for (name, value) in [TRACEPARENT, TRACESTATE].into_iter().zip(values) {
-            head = head.header(name, value);
+            builder = builder.header(name, value);
         }
-        let mut request = match head.body(Body::new(Full::new(body.clone()))) {
+        let mut request = match builder.body(Body::new(Full::new(body.clone()))) {
             Ok(request) => request,
-            Err(error) => return Status::internal(format!("the saved call is damaged: {error}")),
+            Err(error) => return Status::internal(format!("failed to build a request from the stored call: {error}")),
         };
         request.headers_mut().extend(self.headers);
         if let Some(at) = Instant::now().checked_add(self.timeout) {
@@ -135,16 +145,17 @@ impl SavedCall<'_> {
         let Ok(response) = channel.send(request, Upload::Whole(body)).await;
         let reply = Reply::read(response).await;
         let status = Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers));
-        let mut status = status.unwrap_or_else(|| Status::unknown("the response has no status"));
-        if let Some(nonce) = reply.headers.get(TAKEN) {
-            status.metadata_mut().as_mut().insert(HeaderName::from_static(TAKEN), nonce.clone());
+        let mut status = status.unwrap_or_else(|| Status::unknown("response is missing a gRPC status"));
+        if let Some(nonce) = reply.headers.get(OUTBOX_TAKEN) {
+            status.metadata_mut().as_mut().insert(HeaderName::from_static(OUTBOX_TAKEN), nonce.clone());
         }
         status
     }
 }
 
-/// Decides whether the status of a call counts as an attempt.
-pub(super) fn result(status: &Status) -> Result<(), Failure> {
+/// Classifies the status of a call as a success, a failed attempt or a postponement.
+pub(super) fn result(status: &Status) -> Result<(), DeliveryError> {
+    // An error wrapped in `commit_anyway` has taken effect and must not be retried.
     if status.code() == Code::Ok || status.metadata().as_ref().contains_key(COMMITTED) {
         return Ok(());
     }
@@ -152,13 +163,14 @@ pub(super) fn result(status: &Status) -> Result<(), Failure> {
     let error = describe(status);
     match status.code() {
         Code::Unavailable | Code::ResourceExhausted | Code::Aborted if is_not_executed => {
-            Err(Failure::Postponed(error))
+            Err(DeliveryError::Postponed(error))
         }
-        // During a rollout, the call may meet a version without the method. tonic reports that with no message, and no mark of
-        // ours. A method that returns this code itself has run.
-        Code::Unimplemented if is_not_executed || status.message().is_empty() => Err(Failure::Postponed(error)),
-        _ if status.metadata().contains_key(LOST_HOST) => Err(Failure::HostLost(error)),
-        _ => Err(Failure::Failed(error)),
+        // During a rollout, the call may reach a version that doesn't have the method. tonic reports this as
+        // `Unimplemented` with an empty message and without our not-executed marker. If there is a message, the method
+        // ran and returned this code itself.
+        Code::Unimplemented if is_not_executed || status.message().is_empty() => Err(DeliveryError::Postponed(error)),
+        _ if status.metadata().contains_key(LOST_HOST) => Err(DeliveryError::HostLost(error)),
+        _ => Err(DeliveryError::Failed(error)),
     }
 }
 

@@ -1,4 +1,6 @@
-//! Delivers the events and one-way calls that the entities of one shard have committed to the outbox.
+//! Dispatcher for the transactional outbox.
+//!
+//! Delivers the events and one-way calls committed by the entities of a single shard.
 
 mod batch;
 mod lanes;
@@ -25,99 +27,113 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::{attempt::Engine, call::Call, routes::Routes, source::Source};
+use super::{attempt::DeliveryEngine, call::Call, routes::OutboxRoutes, source::SupervisedSource};
 use crate::{
     call::channel::Channel,
     host::{
-        deliveries::{DeliverySource, Selection},
-        inbox::{Inbox, OrderError, OrderResult},
+        deliveries::{DeliverySelector, DeliverySource},
+        inbox::{CommandError, CommandQueue, CommandResult},
     },
-    module::{Broadcast, Supply},
+    module::{Broadcast, FactoryInputs},
     store::{
         engine::StoreError,
-        entry::{Entry, EntryId},
+        entry::{EntryId, OutboxEntry},
         outbox::{EntryFilter, EntryPage},
         shard_store::ShardStore,
     },
 };
-use batch::Batch;
-use lanes::{Cursor, Lanes, Permit, Tick, Work};
+use batch::DeliveryBatch;
+use lanes::{BucketCursor, LanePermit, LaneWork, Lanes, ShardTime};
 
-/// The calls that a module makes to one receiver at a time. Each shard has its share, and at least [`MIN_WIDTH`].
-const WIDTH: usize = 256;
-const MIN_WIDTH: usize = 16;
-/// The bytes of entries that a module keeps in memory for one receiver. Each shard has its share, and at least [`MIN_ROOM`].
-const ROOM: usize = 4 << 20;
-const MIN_ROOM: usize = 64 << 10;
-/// The minimum time between two searches for entries whose [`Written`] was lost.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of concurrent calls from a module to one receiver.
+///
+/// Each shard gets a share proportional to its hash range, but no less than [`MIN_SHARD_CONCURRENCY`].
+const MAX_CONCURRENCY: usize = 256;
+const MIN_SHARD_CONCURRENCY: usize = 16;
+/// Maximum size of the entries that a module buffers in memory for one receiver, in bytes.
+///
+/// Each shard gets a share proportional to its hash range, but no less than [`MIN_SHARD_BUFFER_BYTES`].
+const MAX_BUFFER_BYTES: usize = 4 << 20;
+const MIN_SHARD_BUFFER_BYTES: usize = 64 << 10;
+/// Minimum interval between polls of the outbox. Polling picks up entries whose [`CommitNotification`] was lost.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The broadcast by which a module with its own tables notifies its companion of a commit. Its key is the companion's name.
+/// Notification that a module committed outbox entries in its own database transaction.
+///
+/// It is broadcast to the module's companion dispatcher, using the companion's name as the key.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Written {
+pub(crate) struct CommitNotification {
     #[prost(uint32, tag = "1")]
     pub(crate) hash: u32,
     #[prost(string, repeated, tag = "2")]
     pub(crate) receivers: Vec<String>,
 }
 
-impl prost::Name for Written {
+impl prost::Name for CommitNotification {
     const NAME: &str = "Written";
     const PACKAGE: &str = "outpost.outbox";
 }
 
-/// The outbox of one shard. Only the shard's owner delivers its entries.
+/// Delivers the outbox entries of a shard. Only the current owner of the shard runs a dispatcher.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
-    engine: Engine,
+    engine: DeliveryEngine,
     rows: Arc<ShardStore>,
-    routes: Arc<Routes>,
+    routes: Arc<OutboxRoutes>,
     channel: Channel,
     lanes: Mutex<Lanes>,
-    /// Notified when work may be due sooner.
+    /// Wakes the dispatch loop when a delivery lane changes, since the next delivery may now be due sooner.
     changed: Notify,
-    written: Broadcast<Written>,
-    orders: Inbox<(Selection, Action)>,
-    /// The number of operators' orders so far. Each makes the entries that are in memory stale.
+    written: Broadcast<CommitNotification>,
+    commands: CommandQueue<(DeliverySelector, Action)>,
+    /// Counter incremented by every operator command, used to detect that entries held in memory are stale.
     revision: AtomicU64,
-    began: Instant,
-    /// The time of the last activation, by the monotonic clock and by the cluster's.
+    started: Instant,
+    /// Time of the last activation, according to both the monotonic clock and the cluster clock.
     activated: Mutex<(Instant, Timestamp)>,
 }
 
-/// The entries of a change whose save is in progress. Dropping this hands them to their lanes.
+/// Outbox entries that belong to an in-flight commit.
+///
+/// The entries are handed to their lanes on drop, so they are accounted for even if the commit is cancelled.
 pub(crate) struct StagedEntries<'a> {
     dispatcher: &'a Dispatcher,
-    pub(crate) entries: Vec<Arc<Entry>>,
-    /// Whether the store is known to have them.
+    pub(crate) entries: Vec<Arc<OutboxEntry>>,
+    /// Whether the store confirmed that the entries were written.
     pub(crate) is_saved: bool,
 }
 
 impl Dispatcher {
-    /// Returns the dispatcher of an instance, if its module delivers entries. The first call starts it.
-    pub(crate) fn of(supply: &mut Supply) -> Option<Arc<Self>> {
-        if let Some(dispatcher) = supply.extensions.get::<Arc<Self>>() {
+    /// Returns the instance's dispatcher, starting it on first use.
+    ///
+    /// Returns `None` if the module does not deliver outbox entries.
+    pub(crate) fn of(inputs: &mut FactoryInputs) -> Option<Arc<Self>> {
+        if let Some(dispatcher) = inputs.extensions.get::<Arc<Self>>() {
             return Some(Arc::clone(dispatcher));
         }
-        let routes: Arc<Routes> = supply.context.shared.get()?;
-        let hashes = supply.context.range().size() as usize;
-        let width = MIN_WIDTH.max(WIDTH * hashes / HashRange::ALL.size() as usize);
-        let room = MIN_ROOM.max(ROOM / HashRange::ALL.size() as usize * hashes);
+        let routes: Arc<OutboxRoutes> = inputs.context.shared.get()?;
+        let hashes = inputs.context.range().size() as usize;
+        let concurrency = MIN_SHARD_CONCURRENCY.max(MAX_CONCURRENCY * hashes / HashRange::ALL.size() as usize);
+        let buffer_bytes = MIN_SHARD_BUFFER_BYTES.max(MAX_BUFFER_BYTES / HashRange::ALL.size() as usize * hashes);
         let dispatcher = Arc::new(Self {
-            rows: supply.rows.clone()?,
-            engine: Engine::of(&supply.context),
-            channel: Channel::of_module(Arc::clone(&routes.sender), Arc::clone(&supply.table)).for_saved_calls(),
-            lanes: Mutex::new(if routes.has_own_tables() { Lanes::of_others(width) } else { Lanes::new(width, room) }),
+            rows: inputs.rows.clone()?,
+            engine: DeliveryEngine::of(&inputs.context),
+            channel: Channel::of_module(Arc::clone(&routes.sender), Arc::clone(&inputs.table)).for_outbox(),
+            lanes: Mutex::new(if routes.has_own_tables() {
+                Lanes::for_own_tables(concurrency)
+            } else {
+                Lanes::new(concurrency, buffer_bytes)
+            }),
             routes,
             changed: Notify::new(),
-            written: Broadcast::of(&supply.topics),
-            orders: Inbox::default(),
+            written: Broadcast::of(&inputs.topics),
+            commands: CommandQueue::default(),
             revision: AtomicU64::new(0),
-            began: Instant::now(),
+            started: Instant::now(),
             activated: Mutex::new((Instant::now(), Timestamp::MIN)),
         });
         dispatcher.engine.supervise("outbox", Arc::clone(&dispatcher));
-        supply.extensions.insert(Arc::clone(&dispatcher));
+        inputs.extensions.insert(Arc::clone(&dispatcher));
         Some(dispatcher)
     }
 
@@ -129,30 +145,33 @@ impl Dispatcher {
         self.revision.load(Relaxed)
     }
 
-    fn tick(&self) -> Tick {
-        self.began.elapsed() + self.engine.context.clock.turned()
+    /// Returns the monotonic time since the dispatcher was created, plus any time that tests have skipped.
+    fn shard_time(&self) -> ShardTime {
+        self.started.elapsed() + self.engine.context.clock.advanced()
     }
 
-    /// Changes the lanes, and wakes the task that starts their work.
-    fn update(&self, change: impl FnOnce(&mut Lanes, Tick)) {
-        change(&mut self.lanes.lock(), self.tick());
+    /// Applies `change` to the delivery lanes and wakes the dispatch loop.
+    fn update(&self, change: impl FnOnce(&mut Lanes, ShardTime)) {
+        change(&mut self.lanes.lock(), self.shard_time());
         self.changed.notify_one();
     }
 
-    /// Finds what earlier owners have left. The shard's fence must be raised.
+    /// Picks up the undelivered entries left by previous owners.
+    ///
+    /// The shard's fence must already have been raised.
     pub(crate) async fn activate(&self) -> Result<(), StoreError> {
         *self.activated.lock() = (Instant::now(), self.engine.now());
-        self.survey().await
+        self.scan_buckets().await
     }
 
-    async fn survey(&self) -> Result<(), StoreError> {
-        let buckets = self.rows.node.database.survey(self.module(), self.engine.context.range()).await?;
-        self.update(|lanes, now| lanes.surveyed(&buckets, now));
+    async fn scan_buckets(&self) -> Result<(), StoreError> {
+        let buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range()).await?;
+        self.update(|lanes, now| lanes.apply_summary(&buckets, now));
         Ok(())
     }
 
-    /// Checks that the backlog of a method's module has room for an entry.
-    pub(crate) fn check_room(&self, method: &str) -> Result<(), Status> {
+    /// Returns an error if the target module, the one that implements `method`, has a full delivery backlog.
+    pub(crate) fn check_backlog(&self, method: &str) -> Result<(), Status> {
         let limit = self.engine.policy.max_backlog;
         let receiver = self.routes.module_of(method);
         if self.lanes.lock().waiting(receiver) < limit {
@@ -160,11 +179,13 @@ impl Dispatcher {
         }
         let shard = self.engine.context.module();
         Err(Status::resource_exhausted(format!(
-            "{limit} calls of `{shard}` are waiting for `{receiver}` (`delivery.max_backlog`); see `outpost delivery list`"
+            "outbox backlog is full: `{shard}` has {limit} pending calls to `{receiver}` (`delivery.max_backlog`); \
+             run `outpost delivery list` for details"
         )))
     }
 
-    /// Turns the calls of an entity into entries, for the save of its change.
+    /// Converts an entity's outgoing calls into outbox entries, which are committed together with the entity's state
+    /// change.
     pub(crate) fn stage(&self, key: &Key, calls: Vec<Call>) -> StagedEntries<'_> {
         let sent_at = self.engine.now();
         let hash = key.key_hash();
@@ -172,30 +193,30 @@ impl Dispatcher {
         for call in calls {
             let receiver = self.routes.module_of(&call.method).to_owned();
             let stream = self.routes.stream(key, &call);
-            let number = self.lanes.lock().save_begins(&receiver, hash);
+            let number = self.lanes.lock().begin_save(&receiver, hash);
             let Call { method, request, trace, .. } = call;
             let module = self.module().to_owned();
             let id = EntryId { module, hash: hash.into(), receiver, stream, number, nonce: rand::random(), method };
             let key = key.as_bytes().to_vec();
-            staged.entries.push(Arc::new(Entry { id, key, sent_at, request, trace, ..Entry::default() }));
+            staged.entries.push(Arc::new(OutboxEntry { id, key, sent_at, request, trace, ..OutboxEntry::default() }));
         }
         staged
     }
 
-    /// Starts the work that is due. Never returns.
+    /// Runs the dispatch loop, spawning batches and page reads as they become due. Never returns.
     async fn dispatch(self: &Arc<Self>) {
         let context = &self.engine.context;
         loop {
-            let now = self.tick();
+            let now = self.shard_time();
             let work = self.lanes.lock().begin(now);
             if let Some((permit, work)) = work {
                 let dispatcher = Arc::clone(self);
                 let work = match work {
-                    Work::Read(cursor) => PageRead { dispatcher, permit, cursor, page: None }.run().boxed(),
-                    Work::Batch(entries) => Batch::new(dispatcher, permit, entries).run().boxed(),
+                    LaneWork::Read(cursor) => PageRead { dispatcher, permit, cursor, page: None }.run().boxed(),
+                    LaneWork::Batch(entries) => DeliveryBatch::new(dispatcher, permit, entries).run().boxed(),
                 };
-                // A move waits for this task, so that its results are saved.
-                drop(context.tasks.finish_inside("a delivery", work));
+                // Spawn inside the gate, so that a move waits for the results to be persisted.
+                drop(context.tasks.finish_inside("delivery", work));
                 continue;
             }
             let next = self.lanes.lock().next();
@@ -210,15 +231,16 @@ impl Dispatcher {
         }
     }
 
-    /// Finds the entries that a module writes in its own transactions. Never returns.
-    async fn follow_own_tables(&self) {
+    /// Watches for entries that the module commits in its own database transactions. Never returns.
+    async fn watch_own_tables(&self) {
+        // Subscribe before the first scan, so that a commit in between is not missed.
         let mut commits = self.written.subscribe(self.engine.context.module().as_str()).await;
         loop {
-            let began = Instant::now();
-            // The node's own probe reports a store that fails.
-            let _ = self.survey().await;
-            // The survey of a long backlog must leave the database time for other work.
-            let interval = SURVEY_INTERVAL.max(began.elapsed() * 20);
+            let started = Instant::now();
+            // The error can be ignored, since the node's health probe already reports store failures.
+            let _ = self.scan_buckets().await;
+            // Summarizing a large backlog is expensive, so limit it to about 5% of the time.
+            let interval = POLL_INTERVAL.max(started.elapsed() * 20);
             let follow = async {
                 while let Ok(written) = commits.recv().await {
                     for receiver in &written.receivers {
@@ -226,23 +248,23 @@ impl Dispatcher {
                     }
                 }
             };
-            // A gap ends the interval early.
+            // If the subscription reports a gap, `follow` returns early and we poll the store right away.
             let _ = timeout(interval, follow).await;
         }
     }
 }
 
 #[async_trait::async_trait]
-impl Source for Dispatcher {
+impl SupervisedSource for Dispatcher {
     async fn deliver(self: Arc<Self>) {
         if self.routes.has_own_tables() {
-            tokio::join!(self.dispatch(), self.follow_own_tables());
+            tokio::join!(self.dispatch(), self.watch_own_tables());
         } else {
             self.dispatch().await;
         }
     }
 
-    async fn change(self: Arc<Self>, selection: Selection, action: Action) -> OrderResult {
+    async fn change(self: Arc<Self>, selection: DeliverySelector, action: Action) -> CommandResult {
         let database = &self.rows.node.database;
         let filter = EntryFilter {
             module: self.module(),
@@ -255,10 +277,10 @@ impl Source for Dispatcher {
             Action::Discard => database.discard_dead_letters(&filter).await,
             Action::DiscardPending => database.discard_entries(&filter, self.engine.now()).await,
         };
-        // An error may have come after a part of the work.
-        self.update(Lanes::forget);
+        // Invalidate the buffered entries even on error, since the command may have been partially applied.
+        self.update(Lanes::invalidate);
         self.revision.fetch_add(1, Relaxed);
-        self.survey().await.and(changed).map_err(|error| OrderError::Failed(error.to_string()))
+        self.scan_buckets().await.and(changed).map_err(|error| CommandError::Failed(error.to_string()))
     }
 }
 
@@ -268,15 +290,16 @@ impl DeliverySource for Dispatcher {
     }
 
     fn backlogs(&self) -> Vec<Backlog> {
-        self.lanes.lock().describe(self.tick(), self.engine.now())
+        self.lanes.lock().describe(self.shard_time(), self.engine.now())
     }
 
-    fn list(&self, _: &Selection, _: usize) -> DeliveriesResponse {
+    fn list(&self, _: &DeliverySelector, _: usize) -> DeliveriesResponse {
+        // Outbox entries are listed from the store by `StoreCatalog`.
         DeliveriesResponse::default()
     }
 
-    fn orders(&self) -> &Inbox<(Selection, Action)> {
-        &self.orders
+    fn commands(&self) -> &CommandQueue<(DeliverySelector, Action)> {
+        &self.commands
     }
 }
 
@@ -284,17 +307,17 @@ impl Drop for StagedEntries<'_> {
     fn drop(&mut self) {
         self.dispatcher.update(|lanes, now| {
             for entry in self.entries.drain(..) {
-                lanes.save_ends(entry, self.is_saved, now);
+                lanes.finish_save(entry, self.is_saved, now);
             }
         });
     }
 }
 
-/// The read of a page. Dropping this ends it.
+/// An in-flight read of one page of entries. The permit is released on drop.
 struct PageRead {
     dispatcher: Arc<Dispatcher>,
-    permit: Permit,
-    cursor: Cursor,
+    permit: LanePermit,
+    cursor: BucketCursor,
     page: Option<EntryPage>,
 }
 
@@ -302,16 +325,20 @@ impl PageRead {
     async fn run(mut self) {
         let revision = self.dispatcher.revision();
         match self.read().await {
+            // An operator command ran during the read, so the page may contain discarded entries.
             Ok(_) if revision != self.dispatcher.revision() => {}
             Ok(page) => self.page = Some(page),
-            Err(error) => {
-                self.dispatcher.lanes.lock().failed(&self.permit.receiver, &format!("the store fails: {error}"))
-            }
+            Err(error) => self
+                .dispatcher
+                .lanes
+                .lock()
+                .failed(&self.permit.receiver, &format!("failed to read the outbox: {error}")),
         }
     }
 
     async fn read(&self) -> Result<EntryPage, StoreError> {
         let Self { dispatcher, permit, cursor, .. } = self;
+        // Resolve any writes with an unknown outcome first, so that none of them can be applied after the page is read.
         dispatcher.rows.settle().await?;
         dispatcher.rows.node.database.entries(dispatcher.module(), &permit.receiver, permit.hash, &cursor.after).await
     }
@@ -320,6 +347,6 @@ impl PageRead {
 impl Drop for PageRead {
     fn drop(&mut self) {
         let time = self.dispatcher.engine.now();
-        self.dispatcher.update(|lanes, now| lanes.read_ends(&self.permit, &self.cursor, self.page.take(), now, time));
+        self.dispatcher.update(|lanes, now| lanes.finish_read(&self.permit, &self.cursor, self.page.take(), now, time));
     }
 }

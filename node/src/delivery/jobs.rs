@@ -1,7 +1,9 @@
-//! Runs jobs by a calendar, once in the cluster. The placement log holds their record, so they need no database.
+//! Cluster-wide cron jobs.
 //!
-//! **Invariant:** two runs of a job never overlap. A run is polled only while its node holds the lease under which it started,
-//! and another host takes it over only after that lease must have ended.
+//! Job state is kept in the placement log, so jobs don't require a database.
+//!
+//! **Invariant:** runs of the same job never overlap. A run is only polled while its node still holds the lease under
+//! which it started, and another host only takes over once that lease is guaranteed to have expired.
 
 use std::{
     error::Error as _,
@@ -19,7 +21,7 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, OptionFuture},
 };
-use outpost_placement::{Command, Hosting, Job as Record, JobChange, JobStep, State};
+use outpost_placement::{Command, Hosting, Job as JobRecord, JobChange, JobStep, State};
 use outpost_proto::{
     admin::v1::{self as admin, Backlog, DeliveriesResponse, change_deliveries_request::Action},
     delivery::{Attempts, DeliveryKind},
@@ -31,29 +33,33 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::{
-    attempt::{Delivery, Details, Engine, Failure},
-    attempts::{self, Outcome},
+    attempt::{Deliverable, DeliveryEngine, DeliveryError, DeliveryInfo},
+    attempts::{self, DeliveryOutcome},
     call,
     cron::Cron,
-    source::Source,
+    source::SupervisedSource,
 };
 use crate::{
     BoxError,
     context::{error_marks::is_committed, panics::panic_text},
     host::{
-        deliveries::{DeliverySource, Selection},
-        inbox::{Inbox, OrderError, OrderResult},
+        deliveries::{DeliverySelector, DeliverySource},
+        inbox::{CommandError, CommandQueue, CommandResult},
     },
     module::{Context, Proposer, callable},
     supervision::RunTimes,
 };
 
-/// The delay before a failed Raft proposal or a postponed run is retried.
+/// Delay before retrying a failed Raft proposal or a postponed run.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The interval at which a run that waits checks its lease.
-const LEASE_CHECK: Duration = Duration::from_millis(250);
+/// How often an idle run is woken up to check that the node still holds its lease.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The settings of a job. [`Context::cron`] returns them.
+/// A handle for configuring a cron job, returned by [`Context::cron`].
+///
+/// Dropping the handle does not cancel the job.
+///
+/// # Examples
 ///
 /// ```
 /// # use std::time::Duration;
@@ -69,21 +75,37 @@ pub struct Job {
 }
 
 impl Job {
-    /// Sets the time after which a run is cancelled and counts as failed. The default is the setting `delivery.timeout`, which
-    /// is one minute.
+    /// Sets the maximum duration of a run.
+    ///
+    /// A run that exceeds this limit is cancelled and counted as a failed attempt. Defaults to the `delivery.timeout`
+    /// setting, which is one minute unless configured otherwise.
     pub fn timeout(&self, limit: Duration) {
         *self.timeout.lock() = Some(limit);
     }
 }
 
 impl Context {
-    /// Runs `work` at the times of a calendar, once in the cluster, however many hosts or shards the module has.
+    /// Registers a job that runs `work` on a cron schedule.
     ///
-    /// All times that were missed in an outage lead to one run. A run that fails, panics or [times out](Job::timeout) is
-    /// retried with backoff, so `work` should be idempotent. After `delivery.max_attempts`, the job continues with its next time. A
-    /// move cancels a run, and the next host starts it again. After two crashes during one run, the job waits for an operator.
+    /// The job runs once per occurrence across the whole cluster, regardless of how many hosts or shards the module
+    /// has. If several occurrences are missed during an outage, the job runs only once to catch up. See [`Cron`] for
+    /// the expression syntax.
     ///
-    /// `outpost delivery list MODULE` shows the next run and the last error, and `outpost delivery run MODULE NAME` starts a run.
+    /// Deploying a new job or changing its schedule does not trigger a run. The job waits for its next occurrence.
+    ///
+    /// Use `outpost delivery list MODULE` to see the next run and the last error, and
+    /// `outpost delivery run MODULE NAME` to trigger a run manually.
+    ///
+    /// # Retries
+    ///
+    /// A run that returns an error, panics or [times out](Job::timeout) is retried with exponential backoff, so `work`
+    /// should be idempotent. After `delivery.max_attempts` failed attempts, the job skips to its next occurrence.
+    ///
+    /// If the module is moved, a run in progress is cancelled and restarted on the new host. If the same run is
+    /// interrupted by two crashes, it is dead-lettered, and the job is suspended until an operator retries or discards
+    /// it.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use outpost::{BoxError, Context, Cron};
@@ -94,47 +116,52 @@ impl Context {
     /// ```
     ///
     /// # Panics
-    /// If the instance already has a job of this name. In a factory, that fails the module's start.
+    ///
+    /// Panics if a job with the same name is already registered on this instance. When called from a factory, this
+    /// causes the module to fail to start.
     pub fn cron<F>(&self, name: &'static str, cron: Cron, work: impl FnMut() -> F + Send + 'static) -> Job
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        assert!(self.ownership.add_job(name), "there are two jobs `{name}`; give each its own name");
+        assert!(self.ownership.add_job(name), "duplicate job name `{name}`; job names must be unique within a module");
         let settings = Job::default();
-        // Exactly one shard has the first hash, also after a split.
+        // Only the shard that owns hash 0 runs the job. There is always exactly one such shard, even after a split.
         if self.range().first() != 0 {
             return settings;
         }
         let Some(proposer) = self.ownership.proposer() else { return settings };
-        self.tasks.supervisor().task_timed(name, RunTimes { is_job: true, ..RunTimes::default() });
+        self.tasks.supervisor().set_task_times(name, RunTimes { is_job: true, ..RunTimes::default() });
         let work = callable(work);
         let job = CronJob {
-            engine: Engine::of(self),
+            engine: DeliveryEngine::of(self),
             proposer,
             name,
             cron,
             settings: settings.clone(),
             work: Box::new(move || work().boxed()),
-            is_enrolled: AtomicBool::new(false),
+            is_registered: AtomicBool::new(false),
             delivered: AtomicU64::new(0),
-            orders: Inbox::default(),
+            commands: CommandQueue::default(),
         };
-        Engine::of(self).supervise(name, Arc::new(job));
+        DeliveryEngine::of(self).supervise(name, Arc::new(job));
         settings
     }
 }
 
 struct CronJob {
-    engine: Engine,
+    engine: DeliveryEngine,
     proposer: Proposer,
     name: &'static str,
     cron: Cron,
     settings: Job,
     work: Box<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>,
-    /// Whether the record has had this instance's cron expression. It is set only once, since the hosts of a rollout disagree.
-    is_enrolled: AtomicBool,
+    /// Whether the job record has matched this instance's cron expression at some point.
+    ///
+    /// Once set, this flag stays set, so the instance does not write its expression again if another host replaces it.
+    /// Without this, hosts running different versions during a rollout would keep overwriting each other's expression.
+    is_registered: AtomicBool,
     delivered: AtomicU64,
-    orders: Inbox<(Selection, Action)>,
+    commands: CommandQueue<(DeliverySelector, Action)>,
 }
 
 debug_fields!(CronJob { name });
@@ -144,15 +171,17 @@ impl CronJob {
         Arc::clone(&self.engine.context.ownership.states().borrow())
     }
 
-    fn record(&self) -> Option<Record> {
+    fn record(&self) -> Option<JobRecord> {
         self.state().job(self.engine.context.module().module(), self.name).cloned()
     }
 
-    /// Returns the time of the next attempt, or `None` if there is none.
-    fn next_attempt(&self, record: &Record, now: Timestamp) -> Option<Timestamp> {
+    /// Returns the time of the next attempt, or `None` if no attempt is scheduled.
+    fn next_attempt(&self, record: &JobRecord, now: Timestamp) -> Option<Timestamp> {
         if record.attempts.is_dead_letter {
             None
         } else if record.is_requested || record.runner.is_some() {
+            // A run that still has a runner was interrupted, or is in progress elsewhere. In the latter case,
+            // `wait_until_due` holds it back.
             Some(now)
         } else if record.attempts.count > 0 {
             Some(now.saturating_add(attempts::time_to_retry(&record.attempts, now)))
@@ -161,43 +190,51 @@ impl CronJob {
         }
     }
 
-    /// Returns the record, unless it first needs this instance's cron expression or time.
-    async fn enrolled(&self, now: Timestamp) -> Option<Record> {
+    /// Returns the job record if it is up to date.
+    ///
+    /// If this instance's cron expression has not been registered yet, or the record's last run is in the future, this
+    /// proposes an update and returns `None`.
+    async fn registered_record(&self, now: Timestamp) -> Option<JobRecord> {
         let record = self.record().unwrap_or_default();
         let cron = self.cron.to_string();
         if record.cron == cron {
-            self.is_enrolled.store(true, Relaxed);
+            self.is_registered.store(true, Relaxed);
         }
         let is_ahead = record.is_ahead_of(now);
-        if self.is_enrolled.load(Relaxed) && !is_ahead {
+        if self.is_registered.load(Relaxed) && !is_ahead {
             return Some(record);
         }
-        // Times that the new expression has in the past were never due.
-        let text =
-            if is_ahead { "last ran by a clock that was ahead".to_owned() } else { format!("is scheduled: {cron}") };
-        self.set(Record { cron, done_until: now, began: None, ..record }, JobStep::Scheduled, text).await;
+        // Reset `done_until` to now, so that past occurrences of the new expression don't trigger a run.
+        let text = if is_ahead {
+            "was rescheduled because its last run is in the future".to_owned()
+        } else {
+            format!("was scheduled: {cron}")
+        };
+        self.set(JobRecord { cron, done_until: now, started_at: None, ..record }, JobStep::Scheduled, text).await;
         None
     }
 
-    /// Waits until an attempt is due, and no other process can still be running the job.
-    async fn until_due(&self) -> Record {
+    /// Waits until an attempt is due and the job is guaranteed not to be running in any other process.
+    async fn wait_until_due(&self) -> JobRecord {
         let context = &self.engine.context;
         let mut states = context.ownership.states();
-        // The version of a record whose runner is gone, and the time at which this node first saw that.
+        // If the runner has gone away, this holds the record's version and the time we first noticed.
         let mut abandoned: Option<(u64, Instant)> = None;
         loop {
             let now = context.clock.until_trusted().await;
             let state = Arc::clone(&states.borrow_and_update());
-            let Some(record) = self.enrolled(now).await else { continue };
+            let Some(record) = self.registered_record(now).await else { continue };
             let due = self.next_attempt(&record, now);
-            let last_ms = record.began.unwrap_or_default().0;
+            let last_ms = record.started_at.unwrap_or_default().0;
             let times = RunTimes { last_ms, next_ms: due.unwrap_or_default().0, is_job: true };
-            context.tasks.supervisor().task_timed(self.name, times);
+            context.tasks.supervisor().set_task_times(self.name, times);
 
             let mut wait = due.map_or(Duration::MAX, |due| due.saturating_duration_since(now));
             if state.runs_elsewhere(&record, context.module(), &self.proposer.me) {
                 wait = Duration::MAX;
             } else if record.runner.as_ref().is_some_and(|runner| *runner != self.proposer.me) {
+                // The runner is no longer a host, but it may not know that yet. Wait out the failover delay, and
+                // restart the wait whenever the record changes.
                 abandoned.take_if(|(version, _)| *version != record.version);
                 let (_, since) = abandoned.get_or_insert((record.version, Instant::now()));
                 wait = wait.max(self.failover_delay(&state).saturating_sub(since.elapsed()));
@@ -212,46 +249,49 @@ impl CronJob {
         }
     }
 
-    /// Returns how long a former host may go on with a run. Within a lease, it learns of its removal or loses its lease.
+    /// Returns how long a previous host could still be running the job.
+    ///
+    /// Within one lease duration, that host will either learn that it was removed or lose its lease.
     fn failover_delay(&self, state: &State) -> Duration {
         let assignment = state.assignments.get(self.engine.context.module());
         if assignment.is_some_and(|assignment| matches!(assignment.hosting, Hosting::Exclusive { .. })) {
-            // The change of owner has waited already.
+            // The failover of an exclusive module has already waited for the old lease to expire.
             return Duration::ZERO;
         }
         let lease_ms = state.nodes.values().map(|node| node.lease_ms).max().unwrap_or_default();
         Duration::from_millis(lease_ms) + self.engine.policy.grace
     }
 
-    /// Stores the outcome of an attempt. `due` is the record that the attempt started from.
-    async fn finish(&self, due: &Record, outcome: &Outcome) {
+    /// Writes the outcome of an attempt to the placement log. `due` is the record as it was before the attempt.
+    async fn finish(&self, due: &JobRecord, outcome: &DeliveryOutcome) {
+        // Retry until the compare-and-set succeeds, or until the record shows that the run is no longer ours.
         while let Some(record) = self.record() {
             let is_runner = record.runner.as_ref() == Some(&self.proposer.me) && record.version != due.version;
-            // A run that has crashed too often becomes a dead letter without being started.
-            let is_unstarted = record.version == due.version && matches!(outcome, Outcome::Failed(_));
+            // After too many crashes, a run is dead-lettered without being started, so the record is unchanged.
+            let is_unstarted = record.version == due.version && matches!(outcome, DeliveryOutcome::Failed(_));
             if !is_runner && !is_unstarted {
                 return;
             }
-            let mut next = Record { runner: None, ..record };
+            let mut next = JobRecord { runner: None, ..record };
             let text = match outcome {
-                Outcome::Delivered => {
-                    next.done_until = next.done_until.max(next.began.unwrap_or_default());
+                DeliveryOutcome::Delivered => {
+                    next.done_until = next.done_until.max(next.started_at.unwrap_or_default());
                     next.attempts = Attempts::default();
-                    "is done".to_owned()
+                    "completed".to_owned()
                 }
-                Outcome::Failed(attempts) => {
+                DeliveryOutcome::Failed(attempts) => {
                     next.attempts = attempts.clone();
-                    format!("has failed: {}", attempts.error)
+                    format!("failed: {}", attempts.error)
                 }
-                Outcome::NextPeriod(attempts) => {
+                DeliveryOutcome::NextPeriod(attempts) => {
                     next.done_until = self.engine.now();
                     next.attempts = attempts.clone();
-                    format!("has failed, and waits for its next time: {}", attempts.error)
+                    format!("failed too many times and will resume at its next occurrence: {}", attempts.error)
                 }
-                Outcome::Postponed(attempts, reason) => {
+                DeliveryOutcome::Postponed(attempts, reason) => {
                     next.is_requested = true;
                     next.attempts = attempts.clone();
-                    format!("was cancelled, and starts again: {reason}")
+                    format!("was cancelled and will be restarted: {reason}")
                 }
             };
             if self.set(next, JobStep::Done, text).await {
@@ -260,24 +300,29 @@ impl CronJob {
         }
     }
 
-    /// Replaces the record, unless its version has changed. Returns whether the log has taken it; this node then has it too.
-    async fn set(&self, record: Record, step: JobStep, text: String) -> bool {
+    /// Replaces the job record using compare-and-set on its version.
+    ///
+    /// Returns `true` once the update has been committed and applied on this node.
+    async fn set(&self, record: JobRecord, step: JobStep, text: String) -> bool {
         let context = &self.engine.context;
-        let module = ModuleName::parse(context.module().module()).expect("a shard is named after its module");
+        let module = ModuleName::parse(context.module().module()).expect("shard names start with a valid module name");
         let change = JobChange::Set { record: Box::new(record), step, text };
         let command = Command::Job { module, name: self.name.to_owned(), change };
         let mut states = context.ownership.states();
+        // Only a state that arrives after this point should cut the retry delay short.
         states.mark_unchanged();
         let proposal = self.proposer.propose.upgrade().map(|propose| propose(command));
         let Some(index) = OptionFuture::from(proposal).await.flatten() else {
-            // Another node may have been first, and the next state shows that.
+            // Another node may have won the race, so wait for the new state before the caller retries.
             let _ = timeout(RETRY_DELAY, states.changed()).await;
             return false;
         };
         states.wait_for(|state| state.index >= index).await.is_ok()
     }
 
-    /// Returns whether this node speaks for the job. All hosts of a replicated module have the same record.
+    /// Returns `true` if this node is responsible for reporting the job's status.
+    ///
+    /// All hosts of a replicated module see the same record, so only the first host reports it.
     fn is_first_host(&self) -> bool {
         let state = self.state();
         let assignment = state.assignments.get(self.engine.context.module());
@@ -286,31 +331,32 @@ impl CronJob {
 }
 
 #[async_trait::async_trait]
-impl Source for CronJob {
+impl SupervisedSource for CronJob {
     async fn deliver(self: Arc<Self>) {
         let context = &self.engine.context;
         loop {
             let due = tokio::select! {
                 biased;
                 () = context.draining() => return,
-                due = self.until_due() => due,
+                due = self.wait_until_due() => due,
             };
-            let outcome = self.engine.attempt(&mut Run { job: &self, due: &due, term: 0 }, due.attempts.clone()).await;
+            let outcome =
+                self.engine.attempt(&mut JobRun { job: &self, due: &due, term: 0 }, due.attempts.clone()).await;
             match &outcome {
-                Outcome::Delivered => drop(self.delivered.fetch_add(1, Relaxed)),
-                Outcome::Failed(attempts) | Outcome::NextPeriod(attempts) => {
+                DeliveryOutcome::Delivered => drop(self.delivered.fetch_add(1, Relaxed)),
+                DeliveryOutcome::Failed(attempts) | DeliveryOutcome::NextPeriod(attempts) => {
                     context.tasks.supervisor().task_failed(self.name, &attempts.error);
                 }
-                Outcome::Postponed(..) => {}
+                DeliveryOutcome::Postponed(..) => {}
             }
             self.finish(&due, &outcome).await;
-            if matches!(outcome, Outcome::Postponed(..)) {
+            if matches!(outcome, DeliveryOutcome::Postponed(..)) {
                 let _ = timeout(RETRY_DELAY, context.draining()).await;
             }
         }
     }
 
-    async fn change(self: Arc<Self>, selection: Selection, action: Action) -> OrderResult {
+    async fn change(self: Arc<Self>, selection: DeliverySelector, action: Action) -> CommandResult {
         let Some(record) = self.record() else { return Ok(0) };
         let is_failing = record.runner.is_none() && !record.attempts.error.is_empty();
         if !is_failing || !selection.matches(None, self.name, record.attempts.is_dead_letter) {
@@ -318,12 +364,15 @@ impl Source for CronJob {
         }
         let is_requested = action == Action::Retry;
         let done_until = self.engine.now();
-        let next = Record { attempts: Attempts::default(), is_requested, done_until, ..record };
-        let text = if is_requested { "is retried" } else { "waits for its next time" };
+        let next = JobRecord { attempts: Attempts::default(), is_requested, done_until, ..record };
+        let text = if is_requested { "will be retried" } else { "will resume at its next occurrence" };
         if self.set(next, JobStep::Requested, text.to_owned()).await {
             Ok(1)
         } else {
-            Err(OrderError::Failed(format!("the placement log has not taken the change of job `{}`", self.name)))
+            Err(CommandError::Failed(format!(
+                "failed to commit the update for job `{}` to the placement log",
+                self.name
+            )))
         }
     }
 }
@@ -340,7 +389,7 @@ impl DeliverySource for CronJob {
         let now = self.engine.now();
         let record = self.record().unwrap_or_default();
         let Attempts { count, is_dead_letter, failing_since_ms, .. } = record.attempts;
-        let due = if self.is_enrolled.load(Relaxed) { self.next_attempt(&record, now) } else { Some(now) };
+        let due = if self.is_registered.load(Relaxed) { self.next_attempt(&record, now) } else { Some(now) };
         let is_waiting = is_dead_letter || count > 0 || due.is_some_and(|due| due <= now);
         let lag_ms =
             if is_dead_letter { None } else { failing_since_ms.map(|since_ms| now.millis_since(Timestamp(since_ms))) };
@@ -356,7 +405,7 @@ impl DeliverySource for CronJob {
         }]
     }
 
-    fn list(&self, selection: &Selection, _: usize) -> DeliveriesResponse {
+    fn list(&self, selection: &DeliverySelector, _: usize) -> DeliveriesResponse {
         let Some(record) = self.record() else { return DeliveriesResponse::default() };
         if !self.is_first_host() || !selection.matches(None, self.name, record.attempts.is_dead_letter) {
             return DeliveriesResponse::default();
@@ -364,79 +413,89 @@ impl DeliverySource for CronJob {
         let run = admin::Delivery {
             kind: DeliveryKind::Job.as_str().to_owned(),
             name: self.name.to_owned(),
-            due_ms: self.next_attempt(&record, self.engine.now()).or(record.began).unwrap_or_default().0,
+            due_ms: self.next_attempt(&record, self.engine.now()).or(record.started_at).unwrap_or_default().0,
             cron: self.cron.to_string(),
             ..admin::Delivery::default()
         };
         DeliveriesResponse { deliveries: vec![record.attempts.describe(run)], total: 1, problems: Vec::new() }
     }
 
-    fn orders(&self) -> &Inbox<(Selection, Action)> {
-        &self.orders
+    fn commands(&self) -> &CommandQueue<(DeliverySelector, Action)> {
+        &self.commands
     }
 }
 
-/// One attempt of a job.
-struct Run<'a> {
+/// A single attempt at running a job.
+struct JobRun<'a> {
     job: &'a CronJob,
-    due: &'a Record,
-    /// The term of the lease under which the run has started.
+    due: &'a JobRecord,
+    /// Lease term in which the run was started.
     term: u64,
 }
 
 #[async_trait::async_trait]
-impl Delivery for Run<'_> {
-    fn details(&self) -> Details {
+impl Deliverable for JobRun<'_> {
+    fn details(&self) -> DeliveryInfo {
         let name = self.job.name.to_owned();
         let timeout = *self.job.settings.timeout.lock();
-        Details { kind: DeliveryKind::Job, name, key: None, idempotency_key: String::new(), timeout }
+        DeliveryInfo { kind: DeliveryKind::Job, name, key: None, idempotency_key: String::new(), timeout }
     }
 
     fn next_period(&self, now: Timestamp) -> Option<Timestamp> {
         self.job.cron.next_after(now)
     }
 
-    async fn start(&mut self, running: &Attempts) -> Result<(), Failure> {
+    async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
         let CronJob { engine, proposer: Proposer { me, .. }, name, .. } = self.job;
-        let term = engine.context.tasks.gate().lease().held_term();
-        self.term = term.ok_or_else(|| Failure::Postponed("the node has no lease".to_owned()))?;
+        let term = engine.context.tasks.gate().lease().valid_term();
+        self.term = term.ok_or_else(|| DeliveryError::Postponed("the node does not hold a lease".to_owned()))?;
         let now = engine.now();
-        let record = Record {
-            began: Some(now),
+        let record = JobRecord {
+            started_at: Some(now),
             runner: Some(me.clone()),
             attempts: running.clone(),
             is_requested: false,
             ..self.due.clone()
         };
-        if !self.job.set(record, JobStep::Begun, format!("begins on {}", me.node)).await {
-            return Err(Failure::Postponed("the placement log has not confirmed the start".to_owned()));
+        if !self.job.set(record, JobStep::Started, format!("started on {}", me.node)).await {
+            return Err(DeliveryError::Postponed("failed to record the job start in the placement log".to_owned()));
         }
-        engine.context.tasks.supervisor().task_timed(name, RunTimes { last_ms: now.0, next_ms: now.0, is_job: true });
+        engine
+            .context
+            .tasks
+            .supervisor()
+            .set_task_times(name, RunTimes { last_ms: now.0, next_ms: now.0, is_job: true });
         Ok(())
     }
 
-    async fn run(&mut self, _: &str, _: Duration) -> Result<(), Failure> {
+    async fn run(&mut self, _: &str, _: Duration) -> Result<(), DeliveryError> {
         let CronJob { engine, name, work, .. } = self.job;
         let lease = engine.context.tasks.gate().lease();
         let mut run = AssertUnwindSafe(engine.context.trace(name, async { work().await }).boxed()).catch_unwind();
+        // Check the lease before every poll, so that the run makes no progress once another host may have taken over.
         let mut leased =
             poll_fn(|cx| if lease.holds(self.term) { run.poll_unpin(cx).map(Some) } else { Poll::Ready(None) });
         loop {
-            match timeout(LEASE_CHECK, &mut leased).await {
-                Ok(Some(Ok(result))) => return result.or_else(failure),
-                Ok(Some(Err(panic))) => return Err(Failure::Failed(format!("panic: {}", panic_text(&*panic)))),
-                Ok(None) => return Err(Failure::Postponed("the node has lost its lease".to_owned())),
+            match timeout(LEASE_CHECK_INTERVAL, &mut leased).await {
+                Ok(Some(Ok(result))) => return result.or_else(classify_error),
+                Ok(Some(Err(panic))) => {
+                    return Err(DeliveryError::Failed(format!("job panicked: {}", panic_text(&*panic))));
+                }
+                Ok(None) => return Err(DeliveryError::Postponed("the node lost its lease".to_owned())),
+                // Poll again to recheck the lease, even though the run itself has not been woken.
                 Err(_) => {}
             }
         }
     }
 }
 
-/// Treats a status that a job returns like that of a method.
-fn failure(error: BoxError) -> Result<(), Failure> {
+/// Converts an error returned by a job into an attempt result.
+///
+/// As with methods, a [`Status`] wrapped in `commit_anyway` counts as a success.
+fn classify_error(error: BoxError) -> Result<(), DeliveryError> {
     match error.downcast_ref::<Status>() {
         Some(status) if is_committed(status) => Ok(()),
-        Some(status) if status.source().is_none() => Err(Failure::Failed(call::describe(status))),
-        _ => Err(Failure::Failed(with_causes(&*error))),
+        Some(status) if status.source().is_none() => Err(DeliveryError::Failed(call::describe(status))),
+        _ => Err(DeliveryError::Failed(with_causes(&*error))),
     }
 }

@@ -1,13 +1,18 @@
-//! Fires the reminders of a shard. A firing is a call like any other: it passes the gate, the budget and the layers.
+//! Fires the reminders of a shard.
+//!
+//! A reminder is delivered as a regular call, so it passes through the module's gate, budget and layers.
 //!
 //! ```text
-//! due ─▶ the entity saves the attempt ─▶ the call ─┬─ its commit ends the firing
-//!                                                  └─ otherwise the entity saves the error
+//! due ─▶ persist the attempt ─▶ call the method ─┬─ success: its commit completes the firing
+//!                                                └─ failure: persist the error in the entity
 //! ```
 //!
-//! **Invariant:** an attempt is saved before its method runs. So the next owner knows which reminders were running during a
-//! crash, and a reminder crashes at most two processes. A checkpoint for each attempt would be too expensive. So in a
-//! checkpointed module, each reminder that was due at a crash counts as running, and only its attempts wait for a checkpoint.
+//! **Invariant:** an attempt is persisted before its method runs. This lets the next owner see which reminders were
+//! running at the time of a crash, so that a reminder can crash at most two processes.
+//!
+//! For checkpointed modules, taking a checkpoint before every attempt would be too expensive. Instead, every reminder
+//! that was due at the time of a crash is assumed to have been running, and only those reminders wait for a checkpoint
+//! before they fire.
 
 mod firing;
 mod paging;
@@ -29,12 +34,12 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-use super::{attempt::Engine, source::Source};
+use super::{attempt::DeliveryEngine, source::SupervisedSource};
 use crate::{
     context::error::CallError,
     host::{
-        deliveries::{DeliverySource, Selection},
-        inbox::{Inbox, OrderError, OrderResult},
+        deliveries::{DeliverySelector, DeliverySource},
+        inbox::{CommandError, CommandQueue, CommandResult},
     },
     module::Context,
     store::shard_store::ShardStore,
@@ -43,30 +48,32 @@ use firing::Firing;
 use reminder::SavedReminder;
 use schedule::Schedule;
 
-/// The maximum number of firings of one shard at a time. So one slow method delays no other entity.
-const MAX_FIRINGS: usize = 32;
-/// The maximum number of entities that an operator's order changes at a time.
-const MAX_CHANGES: usize = 8;
-/// The longest sleep, since the wall clock may jump meanwhile.
+/// Maximum number of reminders that a shard fires concurrently. Firing concurrently keeps a slow method from delaying
+/// other entities.
+const MAX_CONCURRENT_FIRINGS: usize = 32;
+/// Maximum number of entities that an operator command updates concurrently.
+const MAX_CONCURRENT_UPDATES: usize = 8;
+/// Maximum time to sleep before checking the wall clock again, in case it has jumped.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
-/// The time by which firings may run ahead of their rate limit. Timers are not finer than that.
+/// How far firings are allowed to run ahead of the rate limit, to compensate for limited timer resolution.
 const SLACK: Duration = Duration::from_millis(10);
 
-/// A change of the reminders of one entity. Returns the number of reminders that it has found.
-pub(crate) type Edit<'a> = Box<dyn FnOnce(&mut Vec<SavedReminder>) -> u64 + Send + 'a>;
+/// A closure that modifies an entity's reminders and returns the number of reminders affected.
+pub(crate) type ReminderEdit<'a> = Box<dyn FnOnce(&mut Vec<SavedReminder>) -> u64 + Send + 'a>;
 
-/// The entities that hold the reminders.
+/// Provides access to the entities in which reminders are stored.
 #[async_trait::async_trait]
 pub(crate) trait ReminderOwner: Send + Sync {
-    /// Changes the reminders of an entity between two calls, commits them, and updates the schedule. The caller must be inside
-    /// the gate.
-    async fn edit(&self, key: &Key, edit: Edit<'_>) -> Result<u64, CallError>;
+    /// Applies `edit` to an entity's reminders under the entity lock, commits the result and updates the schedule.
+    ///
+    /// The caller must have been admitted through the module's gate.
+    async fn edit(&self, key: &Key, edit: ReminderEdit<'_>) -> Result<u64, CallError>;
 
-    /// Reports stored reminders that can't be decoded.
-    fn report_damage(&self, key: &Key, error: &prost::DecodeError);
+    /// Reports that the stored reminders for `key` could not be decoded.
+    fn report_corruption(&self, key: &Key, error: &prost::DecodeError);
 }
 
-/// A rate limit for firings: the virtual scheduling algorithm of ITU-T I.371.
+/// A rate limiter for reminder firings, based on the virtual scheduling algorithm (GCRA) from ITU-T I.371.
 #[derive(Debug)]
 struct RateLimit {
     interval: Duration,
@@ -76,36 +83,38 @@ struct RateLimit {
 impl RateLimit {
     async fn wait(&self) {
         let now = Instant::now();
-        let turn = {
+        let slot = {
             let mut next = self.next.lock();
             *next = now.max(*next) + self.interval;
             *next - self.interval
         };
-        if turn > now + SLACK {
-            sleep_until(turn - SLACK).await;
+        if slot > now + SLACK {
+            sleep_until(slot - SLACK).await;
         }
     }
 }
 
-/// The reminders of one shard.
+/// The delivery source for a shard's reminders.
 pub(crate) struct Reminders {
-    engine: Engine,
+    engine: DeliveryEngine,
     schedule: Arc<Schedule>,
     owner: Arc<dyn ReminderOwner>,
-    /// The rows of a durable shard. They have the reminders of the entities that are not in memory.
+    /// The shard's store, if the module is durable. It holds the reminders of entities that are not loaded.
     rows: Option<Arc<ShardStore>>,
-    /// Shared by all shards of the module on this node.
+    /// Rate limiter shared by all of the module's shards on this node.
     rate: Arc<RateLimit>,
     is_checkpointed: bool,
-    /// The time at which the factory ran, in milliseconds since 1970.
-    began: Timestamp,
-    orders: Inbox<(Selection, Action)>,
+    /// Time at which the module's factory ran.
+    started: Timestamp,
+    commands: CommandQueue<(DeliverySelector, Action)>,
 }
 
 debug_fields!(Reminders { schedule });
 
 impl Reminders {
-    /// Fires reminders whenever the instance serves, at most `per_second` for the module on this node.
+    /// Starts a supervised task that fires reminders while the instance is serving.
+    ///
+    /// `per_second` limits the combined firing rate of all of the module's shards on this node.
     pub(crate) fn start(
         context: &Context,
         schedule: Arc<Schedule>,
@@ -114,32 +123,37 @@ impl Reminders {
         per_second: u32,
         is_checkpointed: bool,
     ) {
-        let engine = Engine::of(context);
+        let engine = DeliveryEngine::of(context);
         let interval = Duration::from_secs(1) / per_second;
         let rate = context.shared.get_or_insert_with(|| RateLimit { interval, next: Mutex::new(Instant::now()) });
         if rows.is_some() {
+            // No pages have been read yet, so the backlog must not be reported as idle.
             schedule.set_paged_until(Timestamp::MIN);
         }
-        let began = engine.now();
-        let orders = Inbox::default();
-        let reminders = Self { engine: engine.clone(), schedule, owner, rows, rate, is_checkpointed, began, orders };
+        let started = engine.now();
+        let commands = CommandQueue::default();
+        let reminders =
+            Self { engine: engine.clone(), schedule, owner, rows, rate, is_checkpointed, started, commands };
         engine.supervise("reminders", Arc::new(reminders));
     }
 
-    /// Starts a task for each reminder that comes due, up to [`MAX_FIRINGS`] at a time.
+    /// Spawns a task for each reminder as it becomes due, running at most [`MAX_CONCURRENT_FIRINGS`] concurrently.
     async fn fire_when_due(self: Arc<Self>) {
-        let permits = Arc::new(Semaphore::new(MAX_FIRINGS));
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_FIRINGS));
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let firing = Arc::clone(&self).next_due().await;
             let work = async move {
                 firing.fire().await;
                 drop(permit);
             };
-            drop(self.engine.context.tasks.finish_inside("a reminder", work.boxed()));
+            // Spawn inside the gate, so that a move waits for the result to be persisted.
+            drop(self.engine.context.tasks.finish_inside("reminder", work.boxed()));
         }
     }
 
-    /// Waits for the next reminder that is due by a trusted clock. Cancel safe.
+    /// Waits until the next reminder is due. Nothing fires while the node's clock is untrusted.
+    ///
+    /// This method is cancel safe.
     async fn next_due(self: Arc<Self>) -> Firing {
         let clock = &self.engine.context.clock;
         loop {
@@ -148,6 +162,7 @@ impl Reminders {
                 None => self.schedule.changed.notified().await,
                 Some(at) if at <= now => {
                     self.rate.wait().await;
+                    // Check again, since the clock or the schedule may have changed while we were rate limited.
                     if let Some((key, alarm)) = clock.trusted().and_then(|now| self.schedule.take_due(now)) {
                         return Firing::new(Arc::clone(&self), key, alarm);
                     }
@@ -160,8 +175,8 @@ impl Reminders {
         }
     }
 
-    /// Retries or discards the selected firings of one entity.
-    async fn change_key(self: Arc<Self>, key: Key, selection: Selection, action: Action) -> OrderResult {
+    /// Retries or discards the pending reminders of one entity that match `selection`.
+    async fn change_key(self: Arc<Self>, key: Key, selection: DeliverySelector, action: Action) -> CommandResult {
         let now = self.engine.now();
         let edit = Box::new(|reminders: &mut Vec<SavedReminder>| {
             let mut count = 0;
@@ -176,12 +191,17 @@ impl Reminders {
             });
             count
         });
-        self.owner.edit(&key, edit).await.map_err(|error| OrderError::Failed(format!("entity {key:?}: {error}")))
+        self.owner
+            .edit(&key, edit)
+            .await
+            .map_err(|error| CommandError::Failed(format!("failed to update the reminders of entity {key:?}: {error}")))
     }
 
-    /// Moves a periodic reminder past a discarded firing. Returns `false` if the reminder can never fire again.
+    /// Advances a periodic reminder past a discarded firing.
+    ///
+    /// Returns `false` if the reminder can never fire again and should be removed.
     fn skip_firing(&self, reminder: &mut SavedReminder, now: Timestamp) -> bool {
-        if reminder.next_period(now).is_none() || self.engine.context.channel().lacks(&reminder.method) {
+        if reminder.next_period(now).is_none() || self.engine.context.channel().lacks_method(&reminder.method) {
             return false;
         }
         reminder.due() > now || reminder.advance(now)
@@ -189,7 +209,7 @@ impl Reminders {
 }
 
 #[async_trait::async_trait]
-impl Source for Reminders {
+impl SupervisedSource for Reminders {
     async fn deliver(self: Arc<Self>) {
         let fire = Arc::clone(&self).fire_when_due();
         match &self.rows {
@@ -198,15 +218,15 @@ impl Source for Reminders {
         }
     }
 
-    /// Stops at the first entity that can't be changed.
-    async fn change(self: Arc<Self>, selection: Selection, action: Action) -> OrderResult {
+    /// Applies `action` to all matching reminders, stopping at the first entity that cannot be updated.
+    async fn change(self: Arc<Self>, selection: DeliverySelector, action: Action) -> CommandResult {
         let mut changes = Vec::new();
-        for key in self.schedule.troubled_keys(&selection) {
+        for key in self.schedule.failing_keys(&selection) {
             changes.push(Arc::clone(&self).change_key(key, selection.clone(), action).boxed());
         }
         let tasks = self.engine.context.tasks.clone();
-        let counts = stream::iter(changes).map(move |change| tasks.finish_order(change)).boxed();
-        Ok(counts.buffer_unordered(MAX_CHANGES).try_collect::<Vec<u64>>().await?.into_iter().sum())
+        let counts = stream::iter(changes).map(move |change| tasks.finish_command(change)).boxed();
+        Ok(counts.buffer_unordered(MAX_CONCURRENT_UPDATES).try_collect::<Vec<u64>>().await?.into_iter().sum())
     }
 }
 
@@ -219,15 +239,16 @@ impl DeliverySource for Reminders {
         self.schedule.backlog(self.engine.now()).into_iter().collect()
     }
 
-    fn list(&self, selection: &Selection, limit: usize) -> DeliveriesResponse {
-        // The schedule of a durable shard has all dead letters, but only the store has all other reminders.
+    fn list(&self, selection: &DeliverySelector, limit: usize) -> DeliveriesResponse {
+        // In a durable shard, the schedule contains every dead letter but only some of the other reminders. Those are
+        // listed from the store instead.
         if self.rows.is_some() && !selection.only_dead_letters {
             return DeliveriesResponse::default();
         }
         self.schedule.list(selection, limit)
     }
 
-    fn orders(&self) -> &Inbox<(Selection, Action)> {
-        &self.orders
+    fn commands(&self) -> &CommandQueue<(DeliverySelector, Action)> {
+        &self.commands
     }
 }

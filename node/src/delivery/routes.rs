@@ -1,4 +1,4 @@
-//! Knows who receives the events and one-way calls of a module, and which of them must stay in order.
+//! Routing information for a module's events and one-way calls.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,41 +11,42 @@ use crate::{
     store::dialect::Dialect,
 };
 
-/// The routes of a module's outbox. All its instances on a node share them.
+/// The routing table for a module's outbox, shared by all of the module's instances on a node.
 #[derive(Debug)]
-pub(crate) struct Routes {
-    /// The module that sends.
+pub(crate) struct OutboxRoutes {
+    /// The sending module and the calls it has declared.
     pub(crate) sender: Arc<DeclaredCalls>,
-    /// The module that delivers. It is a companion of the sender, if that has its own tables.
+    /// The module that runs the dispatcher. This is normally the sender, but a sender that manages its own tables uses
+    /// a companion module instead.
     pub(crate) dispatcher: ModuleName,
-    /// The paths of the subscribers of each event.
+    /// Method paths of the subscribers, indexed by event type.
     pub(crate) subscribers: BTreeMap<String, Vec<String>>,
-    /// The module of each service.
-    pub(crate) receivers: BTreeMap<String, Receiver>,
-    /// The reader of each method's key, by the method's path.
+    /// Receiving modules, indexed by service name.
+    pub(crate) receivers: BTreeMap<String, ReceiverModule>,
+    /// Key extractors, indexed by method path.
     pub(crate) keys: BTreeMap<String, KeyReader>,
-    /// The kind of the node's store, if it has one.
+    /// SQL dialect of the node's store, if one is configured.
     pub(crate) dialect: Option<Dialect>,
 }
 
-/// A module that may receive calls.
+/// A module that can be the target of an outbox entry.
 #[derive(Debug)]
-pub(crate) struct Receiver {
+pub(crate) struct ReceiverModule {
     pub(crate) module: String,
-    /// Whether a crash can undo a call that the module has acknowledged.
+    /// Whether the module is checkpointed, meaning that a crash can undo a call it has already acknowledged.
     pub(crate) is_checkpointed: bool,
 }
 
-impl Routes {
+impl OutboxRoutes {
     pub(super) fn has_own_tables(&self) -> bool {
         self.sender.module != self.dispatcher
     }
 
-    fn receiver(&self, method: &str) -> Option<&Receiver> {
+    fn receiver(&self, method: &str) -> Option<&ReceiverModule> {
         self.receivers.get(method.split('/').nth(1)?)
     }
 
-    /// Returns the name of the module that has a method.
+    /// Returns the name of the module that implements `method`, or `method` itself if it is unknown.
     pub(crate) fn module_of<'a>(&'a self, method: &'a str) -> &'a str {
         self.receiver(method).map_or(method, |receiver| &receiver.module)
     }
@@ -54,8 +55,10 @@ impl Routes {
         self.receiver(method).is_some_and(|receiver| receiver.is_checkpointed)
     }
 
-    /// Returns the stream of a call: a hash of the sending key and the receiving key. The calls of one stream to one module are
-    /// delivered in order. A module without keys counts as a single key.
+    /// Returns the stream ID for a call, which is a hash of the sending and receiving keys.
+    ///
+    /// Calls to the same module with the same stream ID are delivered in order. An unkeyed receiver is treated as
+    /// having a single key.
     pub(crate) fn stream(&self, sender: &Key, call: &Call) -> Vec<u8> {
         let receiver = self.keys.get(&call.method).and_then(|reader| reader.read(&call.request).ok());
         let seed = XxHash3_64::oneshot(sender.as_bytes());

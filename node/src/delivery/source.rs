@@ -1,4 +1,4 @@
-//! Runs a source of deliveries as a task of its module, and reports its problems.
+//! Runs delivery sources as supervised tasks and reports their problems in `outpost status`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,62 +6,67 @@ use futures_util::FutureExt as _;
 use outpost_proto::admin::v1::{Backlog, change_deliveries_request::Action};
 use tokio::time::sleep;
 
-use super::attempt::Engine;
+use super::attempt::DeliveryEngine;
 use crate::{
     host::{
-        deliveries::{DeliverySource, Selection},
-        inbox::OrderResult,
+        deliveries::{DeliverySelector, DeliverySource},
+        inbox::CommandResult,
     },
     module::RestartPolicy,
     supervision::Problem,
 };
 
-/// The longest time until `outpost status` shows a problem.
+/// Interval between updates to the problems shown in `outpost status`.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// A longer lag is a problem, in milliseconds.
+/// A backlog is reported as a problem once its delivery lag exceeds this many milliseconds.
 const MAX_LAG_MS: u64 = 60_000;
-/// The start of the error for a method that the program lacks. Waiting does not help, so it is a problem at once.
-pub(super) const NO_METHOD: &str = "this version of the program has no method";
+/// Prefix of the error reported when the target method doesn't exist.
+///
+/// Retrying won't help in this case, so the error is reported as a problem immediately.
+pub(super) const MISSING_METHOD_PREFIX: &str = "this version of the application does not implement method";
 
-/// Events, reminders, or one job.
+/// A source of deliveries that runs as a supervised task: an outbox, a shard's reminders or a cron job.
 #[async_trait::async_trait]
-pub(super) trait Source: DeliverySource + 'static {
-    /// Makes an attempt of whatever is due, until the module moves or stops.
+pub(super) trait SupervisedSource: DeliverySource + 'static {
+    /// Attempts deliveries as they become due, until the module is moved or stopped.
     async fn deliver(self: Arc<Self>);
 
-    /// Carries out an operator's order.
-    async fn change(self: Arc<Self>, selection: Selection, action: Action) -> OrderResult;
+    /// Applies an operator command to the deliveries that match `selection`.
+    async fn change(self: Arc<Self>, selection: DeliverySelector, action: Action) -> CommandResult;
 }
 
-impl Engine {
-    /// Runs a source whenever the instance serves.
-    pub(super) fn supervise<S: Source>(&self, name: &'static str, source: Arc<S>) {
+impl DeliveryEngine {
+    /// Registers `source` and runs it as a supervised task while the instance is serving.
+    pub(super) fn supervise<S: SupervisedSource>(&self, name: &'static str, source: Arc<S>) {
+        // Register a weak reference, because the source holds the context that owns the registry.
         let weak = Arc::downgrade(&source);
         self.context.ownership.deliveries().add(weak);
-        let source: Arc<dyn Source> = source;
+        let source: Arc<dyn SupervisedSource> = source;
         let engine = self.clone();
         self.context.supervise(name, RestartPolicy::Always, move || engine.clone().serve(Arc::clone(&source)).map(Ok));
     }
 
-    async fn serve(self, source: Arc<dyn Source>) {
-        let orders = source
-            .orders()
+    async fn serve(self, source: Arc<dyn SupervisedSource>) {
+        let commands = source
+            .commands()
             .serve(|(selection, action)| Arc::clone(&source).change(selection, action).inspect(|_| self.report()));
         tokio::select! {
             () = Arc::clone(&source).deliver() => {}
-            () = orders => {}
-            () = self.keep_reporting() => {}
+            () = commands => {}
+            () = self.report_loop() => {}
         }
     }
 
-    async fn keep_reporting(&self) {
+    async fn report_loop(&self) {
         loop {
             self.report();
             sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Reports the problems of all sources of the instance, since a shard has one line for each kind of problem.
+    /// Updates the delivery problems reported for this instance.
+    ///
+    /// This considers all of the instance's sources together, because a shard reports at most one problem of each kind.
     fn report(&self) {
         let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
@@ -71,25 +76,28 @@ impl Engine {
         match backlogs.iter().find(|backlog| backlog.dead_letters > 0) {
             Some(backlog) => {
                 let subject = subject(backlog);
-                let text = format!("{subject} have dead letters; see `outpost delivery list {module} --dead-letters`");
-                supervisor.problem_begins(Problem::DeadLetters, shard, &text);
+                let text = format!(
+                    "some {subject} were dead-lettered; run `outpost delivery list {module} --dead-letters` for \
+                     details"
+                );
+                supervisor.report_problem(Problem::DeadLetters, shard, &text);
             }
-            None => supervisor.problem_ends(Problem::DeadLetters, shard),
+            None => supervisor.resolve_problem(Problem::DeadLetters, shard),
         }
         match backlogs.iter().find(|backlog| self.is_late(backlog)) {
             Some(backlog) => {
-                let error = if backlog.error.is_empty() { "the receiver is slow" } else { &backlog.error };
-                let text = format!("{} are late (see `outpost delivery list {module}`): {error}", subject(backlog));
-                supervisor.problem_begins(Problem::Backlog, shard, &text);
+                let error = if backlog.error.is_empty() { "the receiver is not keeping up" } else { &backlog.error };
+                let text = format!("{} are delayed (see `outpost delivery list {module}`): {error}", subject(backlog));
+                supervisor.report_problem(Problem::Backlog, shard, &text);
             }
-            None => supervisor.problem_ends(Problem::Backlog, shard),
+            None => supervisor.resolve_problem(Problem::Backlog, shard),
         }
     }
 
     fn is_late(&self, backlog: &Backlog) -> bool {
         backlog.lag_ms > Some(MAX_LAG_MS)
             || backlog.waiting > self.policy.max_backlog / 2
-            || backlog.error.starts_with(NO_METHOD)
+            || backlog.error.starts_with(MISSING_METHOD_PREFIX)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shows operators the entities of a module, as the node's store has them.
+//! Lists a module's stored entities and deliveries for the admin API.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use prost::Message as _;
 use crate::{
     BoxError,
     delivery::reminders::reminder::SavedReminders,
-    host::{census::Catalog, deliveries::Selection},
+    host::{deliveries::DeliverySelector, entity_admin::StoreAdmin},
     store::{
         engine::StoreError,
-        entry::Entry,
+        entry::OutboxEntry,
         node_store::NodeStore,
         outbox::EntryFilter,
         scans::{DueCursor, ListedEntity},
     },
 };
 
-/// The most entities of a page.
+/// Maximum number of entities returned per page.
 const MAX_PAGE: usize = 1000;
 
 #[derive(Debug)]
@@ -41,20 +41,20 @@ impl StoreCatalog {
             Some(key) => database.entity(module, &Key::new(key)).await?.into_iter().collect(),
             None => database.entities(module, after.as_ref(), MAX_PAGE.min(request.limit as usize)).await?,
         };
-        // The count of a large table may take too long, and the page is useful without it.
+        // Counting a large table can time out. Ignore the error, since the page is still useful without a total.
         let total = if request.count { database.count_entities(module).await.ok() } else { None };
         let pending_calls = if request.count { database.count_entries(module).await? } else { 0 };
         Ok(EntitiesResponse { entities: listed.into_iter().map(stored).collect(), total, pending_calls })
     }
 
-    async fn list(&self, selection: &Selection, limit: usize) -> Result<DeliveriesResponse, StoreError> {
+    async fn list(&self, selection: &DeliverySelector, limit: usize) -> Result<DeliveriesResponse, StoreError> {
         let mut listed = DeliveriesResponse::default();
-        // The owners of the shards list the reminders that are dead letters.
+        // Dead-lettered reminders are listed by the shard owners instead.
         if selection.has_kind(DeliveryKind::Reminder) && !selection.only_dead_letters {
             listed = self.next_reminders(selection, limit).await?;
         }
         if selection.has_kind(DeliveryKind::Call) {
-            let Selection { key, name, only_dead_letters, .. } = selection;
+            let DeliverySelector { key, name, only_dead_letters, .. } = selection;
             let module = self.module.as_str();
             let filter = EntryFilter { module, range: HashRange::ALL, key: key.as_ref(), method: name.as_deref() };
             let (entries, total) = self.store.database.failed_entries(&filter, *only_dead_letters, limit).await?;
@@ -64,22 +64,26 @@ impl StoreCatalog {
         Ok(listed)
     }
 
-    async fn next_reminders(&self, selection: &Selection, limit: usize) -> Result<DeliveriesResponse, StoreError> {
+    async fn next_reminders(
+        &self,
+        selection: &DeliverySelector,
+        limit: usize,
+    ) -> Result<DeliveriesResponse, StoreError> {
         let database = &self.store.database;
         let module = self.module.as_str();
         let mut listed = DeliveriesResponse::default();
         if let Some(key) = &selection.key {
             let encoded = database.entity(module, key).await?.map(|entity| entity.row.reminders);
-            listed.deliveries = described(key, &encoded.unwrap_or_default(), selection);
+            listed.deliveries = describe_reminders(key, &encoded.unwrap_or_default(), selection);
         } else {
-            // The store has no index of names, so a name is looked for among the next page.
+            // Reminder names aren't indexed, so a search by name only covers the next `MAX_PAGE` entities that are due.
             let limit = if selection.name.is_some() { MAX_PAGE } else { limit };
             for entity in database.due(module, HashRange::ALL, &DueCursor::start(), Timestamp::MAX, limit).await? {
-                listed.deliveries.extend(described(&entity.key, &entity.reminders, selection));
+                listed.deliveries.extend(describe_reminders(&entity.key, &entity.reminders, selection));
             }
         }
         listed.total = match selection {
-            Selection { key: None, name: None, .. } => database.count_reminders(module).await?,
+            DeliverySelector { key: None, name: None, .. } => database.count_reminders(module).await?,
             _ => listed.deliveries.len() as u64,
         };
         Ok(listed)
@@ -97,7 +101,7 @@ fn stored(ListedEntity { key, row, changed_at, reminder_count }: ListedEntity) -
     }
 }
 
-fn failed_call(entry: Entry) -> Delivery {
+fn failed_call(entry: OutboxEntry) -> Delivery {
     let call = Delivery {
         kind: DeliveryKind::Call.as_str().to_owned(),
         key: Key::new(&entry.key).to_string(),
@@ -109,14 +113,16 @@ fn failed_call(entry: Entry) -> Delivery {
     entry.attempts().describe(call)
 }
 
-/// Leaves damaged reminders out. The owner of their shard reports them.
-fn described(key: &Key, encoded: &[u8], selection: &Selection) -> Vec<Delivery> {
+/// Decodes an entity's reminders and describes those that match `selection`.
+///
+/// Corrupt reminders are skipped, since the shard owner already reports them.
+fn describe_reminders(key: &Key, encoded: &[u8], selection: &DeliverySelector) -> Vec<Delivery> {
     let reminders = SavedReminders::decode(encoded).unwrap_or_default().reminders;
     reminders.iter().filter(|it| it.matches(key, selection)).map(|it| it.describe(key)).collect()
 }
 
 #[async_trait::async_trait]
-impl Catalog for StoreCatalog {
+impl StoreAdmin for StoreCatalog {
     async fn entities(&self, recorded: Option<&str>, request: &EntitiesRequest) -> Result<EntitiesResponse, BoxError> {
         self.store.era_of(recorded)?;
         Ok(self.page(request).await?)
@@ -125,7 +131,7 @@ impl Catalog for StoreCatalog {
     async fn deliveries(
         &self,
         recorded: Option<&str>,
-        selection: &Selection,
+        selection: &DeliverySelector,
         limit: usize,
     ) -> Result<DeliveriesResponse, BoxError> {
         self.store.era_of(recorded)?;

@@ -1,4 +1,4 @@
-//! Defines [`Durable`] and [`DurableMap`]: entities in the node's store, for a service of any shape.
+//! [`Durable`] and [`DurableMap`], which provide persistent state to ordinary services.
 
 use std::sync::Arc;
 
@@ -7,28 +7,36 @@ use outpost_proto::shard::{AsKey, Key};
 use tonic::Status;
 
 use super::{
-    entities::{Entities, maker},
-    live::LiveEntities,
-    table::Cell,
-    transaction::{Receipts, Transaction, commits},
+    entities::{Entities, state_factory},
+    live::EntityRuntime,
+    table::EntityCell,
+    transaction::{DedupeRecords, EntityTransaction, commits},
     value::{Entity, EntityState},
     versions::Versions,
 };
 use crate::{
     call::shard::key_field,
-    context::chain::Frame,
-    module::{Needs, Parameter, StateParameter, Supply},
+    context::chain::EntityFrame,
+    module::{FactoryInputs, Parameter, Requirements, StateParameter},
 };
 
-/// The key of a [`Durable`] in the store.
+/// Key under which the value of a [`Durable`] is stored.
 const ONLY_KEY: &str = "value";
-const TOO_EARLY: &str = "a durable value can't be used before its instance serves, since another node may still own it; \
-                         use it in `Context::on_activate`, and not in the factory";
+const NOT_ACTIVATED: &str = "cannot access a durable value before the module is activated, because another node may still own it; access it \
+     from `Context::on_activate` instead of the factory";
 
-/// One value that survives a crash. A parameter of a module's factory, which makes the module durable. Cheap to clone.
+/// A single value that is persisted in the node's store and survives crashes.
 ///
-/// The value is `T::default()` until its first change. Each change writes the whole value, so keep it small. It can be used
-/// once the instance serves: in calls, in supervised tasks, and in [`Context::on_activate`](crate::Context::on_activate).
+/// Add a `Durable<T>` parameter to a module's factory to obtain one. Doing so makes the module durable. This type is
+/// cheap to clone, and all clones refer to the same value.
+///
+/// The value is `T::default()` until it is first updated. Every update rewrites the entire value, so it should be kept
+/// small.
+///
+/// The value cannot be accessed from the factory itself, because another node may still own the module at that point.
+/// Access it from method calls, supervised tasks or [`Context::on_activate`](crate::Context::on_activate) instead.
+///
+/// # Examples
 ///
 /// ```
 /// use outpost::Durable;
@@ -48,11 +56,18 @@ const TOO_EARLY: &str = "a durable value can't be used before its instance serve
 #[derive(Debug)]
 pub struct Durable<T>(DurableMap<T>);
 
-/// A value for each key, which survives a crash. A parameter of a module's factory, which makes the module durable. Cheap to
-/// clone.
+/// A key-value map that is persisted in the node's store and survives crashes.
 ///
-/// This is for a service that [`Entities`] do not suit: it has streams, or its methods make their keys themselves. A value is
-/// `T::default()` until its first change. In a sharded module, each shard has only the keys of its own range.
+/// Add a `DurableMap<T>` parameter to a module's factory to obtain one. Doing so makes the module durable. This type is
+/// cheap to clone, and all clones refer to the same map.
+///
+/// Use this type when [`Entities`] is not a good fit, for example because the service has streaming methods or computes
+/// its keys instead of reading them from the request.
+///
+/// Every key maps to `T::default()` until it is first updated, and there is no way to iterate over the keys. In a
+/// sharded module, each shard can only access the keys in its own hash range.
+///
+/// # Examples
 ///
 /// ```
 /// use outpost::DurableMap;
@@ -68,92 +83,124 @@ pub struct Durable<T>(DurableMap<T>);
 /// }
 /// ```
 #[derive(Debug)]
-pub struct DurableMap<T>(Arc<LiveEntities<T>>);
+pub struct DurableMap<T>(Arc<EntityRuntime<T>>);
 
 impl<T: EntityState> Durable<T> {
-    /// Looks at the value as the store has it.
+    /// Calls `f` with a reference to the committed value and returns the result.
     ///
     /// # Errors
-    /// As for [`DurableMap::read`].
+    ///
+    /// Fails under the same conditions as [`DurableMap::read`].
     ///
     /// # Cancel safety
-    /// Cancel safe: a read changes nothing.
+    ///
+    /// This method is cancel safe.
     pub async fn read<R>(&self, f: impl FnOnce(&T) -> R) -> Result<R, Status> {
         self.0.read(ONLY_KEY, f).await
     }
 
-    /// Changes the value, and returns after the commit.
+    /// Modifies the value with `edit` and waits for the change to be committed.
     ///
     /// # Errors
-    /// As for [`DurableMap::update`].
+    ///
+    /// Fails under the same conditions as [`DurableMap::update`].
+    ///
     /// # Cancel safety
-    /// If the future is dropped, the change is stored whole or not at all.
+    ///
+    /// If the future is dropped, the update may or may not be committed, but it is never partially applied.
     pub async fn update<R>(&self, edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
         self.0.update(ONLY_KEY, edit).await
     }
 
-    /// Changes the value like [`Durable::update`], unless `edit` fails.
+    /// Modifies the value with a fallible closure, rolling back the change if the closure returns an error.
     ///
     /// # Errors
-    /// As for [`DurableMap::try_update`].
+    ///
+    /// Fails under the same conditions as [`DurableMap::try_update`].
     ///
     /// # Cancel safety
-    /// If the future is dropped, the change is stored whole or not at all.
+    ///
+    /// If the future is dropped, the update may or may not be committed, but it is never partially applied.
     pub async fn try_update<R>(&self, edit: impl FnOnce(&mut T) -> Result<R, Status>) -> Result<R, Status> {
         self.0.try_update(ONLY_KEY, edit).await
     }
 
-    /// Changes the value like [`Durable::try_update`], and saves the events and calls of `edit` with it.
+    /// Modifies the value through an [`Entity`], so that events and one-way calls can be committed atomically with the
+    /// change.
+    ///
+    /// In all other respects, this behaves like [`Durable::try_update`].
     ///
     /// # Errors
-    /// It fails as [`DurableMap::update_entity`] does.
+    ///
+    /// Fails under the same conditions as [`DurableMap::update_entity`].
     ///
     /// # Cancel safety
-    /// If the future is dropped, the change is stored whole or not at all.
+    ///
+    /// If the future is dropped, the update may or may not be committed, but it is never partially applied.
     pub async fn update_entity<R>(&self, edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>) -> Result<R, Status> {
         self.0.update_entity(ONLY_KEY, edit).await
     }
 }
 
 impl<T: EntityState> DurableMap<T> {
-    /// Looks at the value of a key as the store has it. Only a key that is not in memory costs a request.
+    /// Calls `f` with a reference to the committed value for `key` and returns the result.
+    ///
+    /// Values are cached in memory, so the store is only queried on a cache miss.
     ///
     /// # Errors
-    /// UNAVAILABLE if the store fails. INVALID_ARGUMENT unless the key has 1 to 1,024 bytes, and belongs to this shard.
-    /// ABORTED if changes hold the key for five seconds. FAILED_PRECONDITION before the instance serves.
+    ///
+    /// - `UNAVAILABLE` if the value cannot be loaded from the store.
+    /// - `INVALID_ARGUMENT` if the key is empty, is longer than 1,024 bytes, or belongs to a different shard.
+    /// - `ABORTED` if the key stays locked by concurrent updates for five seconds.
+    /// - `RESOURCE_EXHAUSTED` if the value cannot be loaded in time because the memory limit or the limit on concurrent
+    ///   loads has been reached.
+    /// - `FAILED_PRECONDITION` if the module has not been activated yet.
     ///
     /// # Cancel safety
-    /// Cancel safe: a read changes nothing.
+    ///
+    /// This method is cancel safe.
     pub async fn read<R>(&self, key: &(impl AsKey + ?Sized), f: impl FnOnce(&T) -> R) -> Result<R, Status> {
         let cell = self.cell(Key::new(key)).await?;
+        // Fast path: the value is cached and no update holds the lock. Otherwise, take the write lock, which loading
+        // requires.
         if let Ok(Some(entity)) = cell.entity.try_read().as_deref() {
             return Ok(f(&entity.state));
         }
         let mut locked = self.0.lock(&cell).await?;
         self.0.load(&cell, &mut locked).await?;
-        Ok(f(&locked.as_ref().expect("the entity is loaded").state))
+        Ok(f(&locked.as_ref().expect("the entity was loaded above").state))
     }
 
-    /// Changes the value of a key, and returns after the commit. Changes of one key take turns, and no read sees one before
-    /// its commit. A panic of `edit` undoes the change.
+    /// Modifies the value for `key` with `edit` and waits for the change to be committed.
+    ///
+    /// Updates to the same key are serialized, and readers never observe uncommitted changes. If `edit` panics, the
+    /// change is rolled back.
     ///
     /// # Errors
-    /// The errors of [`DurableMap::read`]. INTERNAL, with the field, if the value would not be read back as
-    /// it is. After UNAVAILABLE, the change may be stored or not, and the next read tells which.
+    ///
+    /// Returns any of the errors listed for [`DurableMap::read`], or `INTERNAL` if the new value is too large or would
+    /// not survive a serialization round trip. In the latter case, the message identifies the offending field.
+    ///
+    /// After an `UNAVAILABLE` error, the update may or may not have been committed. Read the value again to find out.
+    ///
     /// # Cancel safety
-    /// If the future is dropped, the change is stored whole or not at all.
+    ///
+    /// If the future is dropped, the update may or may not be committed, but it is never partially applied.
     pub async fn update<R>(&self, key: &(impl AsKey + ?Sized), edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
         self.try_update(key, |value| Ok(edit(value))).await
     }
 
-    /// Changes the value of a key like [`DurableMap::update`], unless `edit` fails.
+    /// Modifies the value for `key` with a fallible closure, rolling back the change if the closure returns an error.
+    ///
+    /// To commit the change and still return an error, wrap the error in [`commit_anyway`](crate::commit_anyway).
     ///
     /// # Errors
-    /// The error of `edit`, which rolls the change back unless it is [`commit_anyway`](crate::commit_anyway). Or an error of
-    /// [`DurableMap::update`].
+    ///
+    /// Returns the error from `edit`, or any of the errors listed for [`DurableMap::update`].
     ///
     /// # Cancel safety
-    /// If the future is dropped, the change is stored whole or not at all.
+    ///
+    /// If the future is dropped, the update may or may not be committed, but it is never partially applied.
     pub async fn try_update<R>(
         &self,
         key: &(impl AsKey + ?Sized),
@@ -162,15 +209,19 @@ impl<T: EntityState> DurableMap<T> {
         self.update_entity(key, |entity| edit(entity)).await
     }
 
-    /// Changes the value of a key like [`DurableMap::try_update`]. `edit` gets it as an [`Entity`], so it can
-    /// [publish](crate::Topic::publish) events and [send](crate::Outbox::send) calls with the change.
+    /// Modifies the value for `key` through an [`Entity`].
+    ///
+    /// This behaves like [`DurableMap::try_update`], but also allows `edit` to [publish](crate::Topic::publish) events
+    /// and [send](crate::Outbox::send) one-way calls, which are committed atomically with the change.
     ///
     /// # Errors
-    /// It fails as [`DurableMap::try_update`] does. It returns INTERNAL if `edit` sets a reminder, since a value has no
-    /// methods.
+    ///
+    /// Returns any of the errors listed for [`DurableMap::try_update`], or `INTERNAL` if `edit` schedules a reminder.
+    /// Reminders are not supported because a durable value has no methods to call.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the change is stored whole or not at all.
+    ///
+    /// If the future is dropped, the update may or may not be committed, but it is never partially applied.
     pub async fn update_entity<R>(
         &self,
         key: &(impl AsKey + ?Sized),
@@ -179,40 +230,48 @@ impl<T: EntityState> DurableMap<T> {
         let cell = self.cell(Key::new(key)).await?;
         self.0.check_store()?;
         let mut transaction = self.0.begin(&cell).boxed().await?;
-        let mut frame = Frame::new("", cell.key.clone());
-        let result = Frame::enter(&mut frame, || edit(&mut transaction.entity));
+        // The frame collects the broadcasts that `edit` sends, so that they can be held back until the commit.
+        let mut frame = EntityFrame::new("", cell.key.clone());
+        let result = EntityFrame::enter(&mut frame, || edit(&mut transaction.entity));
         if !commits(&result) {
             return result;
         }
         if !transaction.entity.reminders().is_empty() {
-            return Err(Status::internal("a durable value can't have reminders; take `Entities`"));
+            return Err(Status::internal("durable values do not support reminders; use `Entities` instead"));
         }
         let broadcasts = frame.map(|frame| frame.after_commit).unwrap_or_default();
-        transaction.commit(Receipts::default(), broadcasts).boxed().await?;
+        transaction.commit(DedupeRecords::default(), broadcasts).boxed().await?;
         result
     }
 
-    /// Deletes the value of a key, and returns after the commit.
+    /// Removes the value for `key` and waits for the deletion to be committed.
+    ///
+    /// Subsequent reads of the key see `T::default()`.
     ///
     /// # Errors
-    /// As for [`DurableMap::update`].
+    ///
+    /// Fails under the same conditions as [`DurableMap::update`].
+    ///
     /// # Cancel safety
-    /// If the future is dropped, the value may be deleted or not.
+    ///
+    /// If the future is dropped, the value may or may not be removed.
     pub async fn remove(&self, key: &(impl AsKey + ?Sized)) -> Result<(), Status> {
         let cell = self.cell(Key::new(key)).await?;
         let locked = self.0.lock(&cell).await?;
-        let transaction = Transaction::replace(&self.0, &cell, locked, Entity::empty(cell.key.clone()));
-        Ok(transaction.commit(Receipts::default(), Vec::new()).boxed().await?)
+        let transaction = EntityTransaction::replace(&self.0, &cell, locked, Entity::empty(cell.key.clone()));
+        Ok(transaction.commit(DedupeRecords::default(), Vec::new()).boxed().await?)
     }
 
-    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<Cell<T>>, Status>> + Send {
+    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<EntityCell<T>>, Status>> + Send {
         async move {
             if self.0.storage.as_ref().is_some_and(|storage| storage.rows.era().is_none()) {
-                return Err(Status::failed_precondition(TOO_EARLY));
+                return Err(Status::failed_precondition(NOT_ACTIVATED));
             }
             key_field::check("key", key.as_bytes())?;
             if !self.0.context.range().contains(&key) {
-                return Err(key_field::fault("key", "belongs to another shard than the call").into());
+                return Err(
+                    key_field::fault("key", "belongs to a different shard than the one handling the call").into()
+                );
             }
             Ok(self.0.open_cell(key).await?)
         }
@@ -221,22 +280,22 @@ impl<T: EntityState> DurableMap<T> {
 }
 
 impl<T: EntityState> Parameter for DurableMap<T> {
-    fn declare(needs: &mut Needs) {
-        needs.states.push(maker(StateParameter::DurableMap, Versions::<T>::default()));
+    fn declare(requirements: &mut Requirements) {
+        requirements.states.push(state_factory(StateParameter::DurableMap, Versions::<T>::default()));
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        Self(Entities::take(supply).start())
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self(Entities::take(inputs).start())
     }
 }
 
 impl<T: EntityState> Parameter for Durable<T> {
-    fn declare(needs: &mut Needs) {
-        needs.states.push(maker(StateParameter::Durable, Versions::<T>::default()));
+    fn declare(requirements: &mut Requirements) {
+        requirements.states.push(state_factory(StateParameter::Durable, Versions::<T>::default()));
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        Self(DurableMap::take(supply))
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self(DurableMap::take(inputs))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Defines [`Entities`], the parameter by which a module gets a state for each key.
+//! The [`Entities`] factory parameter, which gives a module per-key state.
 
 use std::{any::TypeId, fmt, sync::Arc, time::Duration};
 
@@ -7,26 +7,33 @@ use outpost_placement::StateClass;
 use tokio::sync::Mutex;
 
 use super::{
-    import, live::LiveEntities, memory::NodeMemory, storage::Storage, table::Table, value::EntityState,
+    import, live::EntityRuntime, memory::NodeMemory, storage::EntityStorage, table::EntityTable, value::EntityState,
     versions::Versions,
 };
 use crate::{
-    broadcast::hub::Hub,
+    broadcast::hub::BroadcastHub,
     delivery::{events::Dispatcher, reminders::Reminders},
-    module::{Context, Module, Needs, Parameter, RestartPolicy, StateMaker, StateParameter, Supply},
+    module::{Context, FactoryInputs, Module, Parameter, Requirements, RestartPolicy, StateFactory, StateParameter},
     state::snapshot::{ErasedState, State},
     store::shard_store::ShardStore,
 };
 
-/// The entities of one shard, each with a state `T`. A parameter of the module's factory, in place of a [`State`].
+/// A collection of entities (virtual actors), each identified by a key and holding a state of type `T`.
 ///
-/// The service sets `option (outpost.v1.entities) = true;`, and `outpost-build` generates the trait `KeyedFoo` for it.
-/// The factory returns `FooServer::new(entities.serve(methods))`.
+/// To use entities:
 ///
-/// Each method that may change its entity is a transaction: see [`Entity`](crate::Entity).
+/// 1. Add `option (outpost.v1.entities) = true;` to the service definition. For a service named `Foo`, `outpost-build`
+///    then generates a `KeyedFoo` trait whose methods receive the entity for the request's key.
+/// 2. Add an `Entities<T>` parameter to the module's factory, instead of a [`State`]. In a sharded module, each shard
+///    receives its own collection.
+/// 3. Return `FooServer::new(entities.serve(methods))` from the factory, where `methods` implements `KeyedFoo`.
 ///
-/// The entities of a [durable](crate::Module::durable) module are in the node's store. An entity is then loaded by its first
-/// call, and each change is committed before its call is answered.
+/// Every method with mutable access to its entity runs as a transaction. See [`Entity`](crate::Entity) for details.
+///
+/// If the module is [durable](crate::Module::durable), its entities are persisted in the node's store. They are loaded
+/// on first use, and every change is committed before the response is sent.
+///
+/// # Examples
 ///
 /// ```
 /// # use std::time::Duration;
@@ -40,13 +47,13 @@ use crate::{
 /// let module = Module::new("counter", new).sharded(Shards::default()).durable();
 /// ```
 pub struct Entities<T> {
-    table: State<Table<T>>,
+    table: State<EntityTable<T>>,
     context: Context,
     class: StateClass,
-    /// The shard's rows in the node's store, if the module is durable.
+    /// The shard's view of the node's store, if the module is durable.
     rows: Option<Arc<ShardStore>>,
     dispatcher: Option<Arc<Dispatcher>>,
-    topics: Arc<Hub>,
+    topics: Arc<BroadcastHub>,
     store_timeout: Duration,
     idle: Option<Duration>,
     memory: u64,
@@ -55,54 +62,54 @@ pub struct Entities<T> {
     reminder_rate: u32,
 }
 
-/// The time without a call after which an entity with a store leaves memory.
-const IDLE: Duration = Duration::from_secs(15 * 60);
+/// Default idle timeout for durable entities.
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Returns the maker of a module's tables.
-pub(super) fn maker<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateMaker {
+/// Returns a [`StateFactory`] that creates an empty entity table for each instance.
+pub(super) fn state_factory<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateFactory {
     let described = versions.clone();
     let schema = Arc::new(move || Some(described.schema().clone()));
     let make = Arc::new(move || {
-        let table = Arc::new(Table::new(versions.clone(), parameter));
+        let table = Arc::new(EntityTable::new(versions.clone(), parameter));
         ErasedState::of(Arc::clone(&table), Some(table))
     });
-    StateMaker { parameter, entity_type: Some(TypeId::of::<T>()), make, schema }
+    StateFactory { parameter, entity_type: Some(TypeId::of::<T>()), make, schema }
 }
 
 impl Module {
-    /// Declares the forms that the state of the module's entities has had, and how each becomes the next: see [`Versions`].
+    /// Declares the version history of the module's entity state, along with the upgrades between versions.
     ///
-    /// The start fails unless the factory takes [`Entities`], [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap) of
-    /// the type `T`.
+    /// See [`Versions`] for details. The module fails to start unless its factory has an [`Entities`],
+    /// [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap) parameter with the state type `T`.
     #[must_use]
     pub fn versions<T: EntityState>(mut self, versions: Versions<T>) -> Self {
         self.declare_versions::<T>(format!(".versions({versions:?})"));
         for state in self.states.iter_mut().filter(|state| state.entity_type == Some(TypeId::of::<T>())) {
-            *state = maker(state.parameter, versions.clone());
+            *state = state_factory(state.parameter, versions.clone());
         }
         self
     }
 }
 
 impl<T: EntityState> Parameter for Entities<T> {
-    fn declare(needs: &mut Needs) {
-        needs.states.push(maker(StateParameter::Entities, Versions::<T>::default()));
+    fn declare(requirements: &mut Requirements) {
+        requirements.states.push(state_factory(StateParameter::Entities, Versions::<T>::default()));
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        let table: State<Table<T>> = State::take(supply);
-        if supply.rows.is_some() {
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let table: State<EntityTable<T>> = State::take(inputs);
+        if inputs.rows.is_some() {
             table.become_cache();
         }
         Self {
             table,
-            context: supply.context.clone(),
-            class: supply.class,
-            rows: supply.rows.clone(),
-            dispatcher: Dispatcher::of(supply),
-            topics: Arc::clone(&supply.topics),
+            context: inputs.context.clone(),
+            class: inputs.class,
+            rows: inputs.rows.clone(),
+            dispatcher: Dispatcher::of(inputs),
+            topics: Arc::clone(&inputs.topics),
             store_timeout: Duration::from_secs(10),
-            idle: supply.rows.is_some().then_some(IDLE),
+            idle: inputs.rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT),
             memory: 256 << 20,
             max_wait: Duration::from_secs(5),
             max_loads: 64,
@@ -112,73 +119,94 @@ impl<T: EntityState> Parameter for Entities<T> {
 }
 
 impl<T: EntityState> Entities<T> {
-    /// Limits how long a load or a save may take. The default is 10 seconds.
+    /// Sets the timeout for loading or saving an entity. Defaults to 10 seconds.
     ///
-    /// A save that is given up may still arrive. The entity's next call finds out whether it has.
+    /// A save that times out may still be committed. The next call reloads the entity from the store and sees the
+    /// actual outcome.
     #[must_use]
     pub fn store_timeout(self, limit: Duration) -> Self {
         Self { store_timeout: limit, ..self }
     }
 
-    /// Ends an entity that has had no call for this long, or up to a quarter and a second longer. The time begins again
-    /// after a move. With a store, the default is 15 minutes.
+    /// Sets how long an entity can go without being called before it is evicted from memory.
     ///
-    /// Without a store, the entity's state is then gone, as suits a session. So there is no default, and an entity with
-    /// reminders stays.
+    /// Idle entities are collected periodically, so eviction can be late by up to 25% of the timeout plus one second.
+    /// The timer restarts when the shard is moved.
+    ///
+    /// In a durable module, the default is 15 minutes, and evicted entities are reloaded from the store on demand.
+    ///
+    /// In any other module, eviction **discards the entity's state**, which is useful for short-lived data such as
+    /// sessions. For this reason there is no timeout by default, and entities with pending reminders are never evicted.
     #[must_use]
     pub fn idle_timeout(self, after: Duration) -> Self {
         Self { idle: Some(after), ..self }
     }
 
-    /// Limits the memory of the module's entities on a node, in bytes, for all its shards together. The default is 256 MiB.
-    /// Each other module has a limit of its own. An entity counts with its fixed size and the length of its encoding, which
-    /// is measured within a second of a change.
+    /// Sets the maximum amount of memory used by the module's entities on each node, in bytes. Defaults to 256 MiB.
     ///
-    /// Without a store, calls with new keys fail with RESOURCE_EXHAUSTED at the limit. With a store, each shard with more
-    /// than an equal share then evicts its least recently used entities, within a second. Its new keys fail only if
-    /// all its entities are in use. The other shards may still grow to their share meanwhile, so new keys
-    /// can take the node to about twice the limit.
+    /// The limit is shared by all of the module's shards on a node, and is independent of other modules' limits. An
+    /// entity's size is estimated as a fixed overhead plus its serialized length, and is updated within a second of
+    /// each change.
     ///
-    /// A shard that moves to the node brings all its entities along, even beyond the limit.
+    /// What happens when the limit is reached depends on whether the module is durable:
+    ///
+    /// - In a non-durable module, calls for new keys fail with `RESOURCE_EXHAUSTED`.
+    /// - In a durable module, every shard that uses more than an equal share of the limit evicts its least recently
+    ///   used entities within a second. Calls for new keys fail only if all of the shard's entities are in use. Since
+    ///   the other shards can keep growing up to their share in the meantime, total usage can reach about twice the
+    ///   limit.
+    ///
+    /// A shard that is moved to the node keeps all of its entities, even if that exceeds the limit.
     #[must_use]
     pub fn memory_limit(self, bytes: u64) -> Self {
         Self { memory: bytes, ..self }
     }
 
-    /// Limits how long a call waits for a busy entity, and for its turn to load one. The default is 5 seconds.
+    /// Sets how long a call waits for a busy entity or for a free load slot. Defaults to 5 seconds.
+    ///
+    /// A call that times out fails with `ABORTED` if it was waiting for the entity, or with `RESOURCE_EXHAUSTED` if it
+    /// was waiting for a [load slot](Self::max_loads).
     #[must_use]
     pub fn max_wait(self, wait: Duration) -> Self {
         Self { max_wait: wait, ..self }
     }
 
-    /// Limits the loads that run at once on a node, for all shards of the module together. The default is 64.
+    /// Sets the maximum number of entities that are loaded from the store concurrently. Defaults to 64.
+    ///
+    /// The limit is shared by all of the module's shards on a node. A value of 0 is treated as 1.
     #[must_use]
     pub fn max_loads(self, loads: u16) -> Self {
         Self { max_loads: loads.max(1), ..self }
     }
 
-    /// Limits the reminders that fire in a second on a node, for all shards of the module together. The default is 1,000.
+    /// Sets the maximum number of reminders fired per second. Defaults to 1,000.
+    ///
+    /// The limit is shared by all of the module's shards on a node, and reminders that exceed it are delayed. A value
+    /// of 0 is treated as 1.
     #[must_use]
     pub fn reminder_rate(self, per_second: u32) -> Self {
         Self { reminder_rate: per_second.max(1), ..self }
     }
 
-    /// Joins the entities with their methods. The result implements tonic's trait of the service.
+    /// Creates a service that dispatches each call to `methods`, along with the entity for the call's key.
+    ///
+    /// The returned [`KeyedService`] implements the service trait generated by tonic, so it can be passed to
+    /// `FooServer::new`.
     pub fn serve<S>(self, methods: S) -> KeyedService<S, T> {
         KeyedService(Arc::new(KeyedParts { methods, entities: self.start() }))
     }
 
-    /// Registers the hooks and the tasks of the entities.
-    pub(super) fn start(self) -> Arc<LiveEntities<T>> {
+    /// Registers the activation hook and background tasks, and returns the entities' runtime state.
+    pub(super) fn start(self) -> Arc<EntityRuntime<T>> {
         let Self { table, context, class, rows, topics, .. } = self;
         let schedule = Arc::clone(&table.schedule);
         let has_methods = table.has_methods();
-        let entities = Arc::new(LiveEntities {
+        let entities = Arc::new(EntityRuntime {
             table,
             context: context.clone(),
             storage: rows
                 .clone()
-                .map(|rows| Storage::new(&context, rows, self.dispatcher, self.store_timeout, self.max_loads)),
+                .map(|rows| EntityStorage::new(&context, rows, self.dispatcher, self.store_timeout, self.max_loads)),
             memory: context.shared.get_or_insert_with(|| NodeMemory::new(self.memory)),
             idle: self.idle,
             max_wait: self.max_wait,
@@ -200,8 +228,11 @@ impl<T: EntityState> Entities<T> {
     }
 }
 
-/// Does the background work of the entities. Never returns.
-async fn maintain<T: EntityState>(entities: Arc<LiveEntities<T>>, topics: Arc<Hub>) -> Result<(), crate::BoxError> {
+/// Runs eviction, store monitoring and operator imports. Never returns.
+async fn maintain<T: EntityState>(
+    entities: Arc<EntityRuntime<T>>,
+    topics: Arc<BroadcastHub>,
+) -> Result<(), crate::BoxError> {
     let imports =
         entities.table.imports.serve(|order| import::run(Arc::clone(&entities), Arc::clone(&topics), order).boxed());
     tokio::join!(Arc::clone(&entities).maintain(), imports);
@@ -214,18 +245,21 @@ impl<T> fmt::Debug for Entities<T> {
     }
 }
 
-/// A service whose methods `S` each get the entity of their key. [`Entities::serve`] makes one.
+/// A gRPC service backed by entities.
+///
+/// For each call, the service looks up the entity for the request's key and passes it to the corresponding method of
+/// `S`. This type is created by [`Entities::serve`].
 #[derive(Debug)]
 pub struct KeyedService<S, T>(pub(super) Arc<KeyedParts<S, T>>);
 
 #[derive(Debug)]
 pub(super) struct KeyedParts<S, T> {
     methods: S,
-    pub(super) entities: Arc<LiveEntities<T>>,
+    pub(super) entities: Arc<EntityRuntime<T>>,
 }
 
 impl<S, T> KeyedService<S, T> {
-    /// Returns the methods.
+    /// Returns a reference to the value that was passed to [`Entities::serve`].
     #[inline]
     pub fn methods(&self) -> &S {
         &self.0.methods

@@ -1,4 +1,4 @@
-//! Defines the reasons why an entity can't be read, written, loaded or saved.
+//! Error types for encoding, decoding, loading and saving entities.
 
 use std::time::Duration;
 
@@ -6,29 +6,33 @@ use outpost_proto::text::with_causes;
 
 use crate::{BoxError, state::error::StateError};
 
-/// The reason why an entity can't be decoded or encoded.
+/// An error that occurred while encoding or decoding an entity.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EntityError {
     #[error(transparent)]
     State(#[from] StateError),
     #[error(transparent)]
     Reminders(#[from] prost::DecodeError),
-    #[error("its state has version {version}, and this program knows only up to {current}; run the newer program")]
+    #[error(
+        "state version {version} is newer than the latest supported version ({current}); run a newer version of the \
+         application"
+    )]
     NewerVersion { version: i64, current: i64 },
     #[error(
-        "its state has version {version}, and this program begins with {oldest}; keep its upgrade in `Module::versions`"
+        "state version {version} is older than the oldest supported version ({oldest}); add an upgrade for it to \
+         `Module::versions`"
     )]
     OlderVersion { version: i64, oldest: i64 },
-    #[error("it panicked: {0}")]
+    #[error("panicked while decoding or upgrading the state: {0}")]
     Panicked(String),
-    #[error("the entity is {size} bytes; the limit is {limit}; divide it among more keys")]
+    #[error("entity is {size} bytes, which exceeds the limit of {limit}; split its state across multiple keys")]
     TooLarge { size: usize, limit: usize },
 }
 
-/// The reason why a load or a save has failed.
+/// An error that occurred while loading or saving an entity.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RequestError {
-    #[error("it has not answered within {0:?} (`Entities::store_timeout`)")]
+pub(super) enum StoreRequestError {
+    #[error("store request timed out after {0:?} (`Entities::store_timeout`)")]
     Timeout(Duration),
     #[error("{}", with_causes(&**.0))]
     Failed(BoxError),

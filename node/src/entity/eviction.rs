@@ -1,7 +1,10 @@
-//! Takes entities out of memory: empty ones, idle ones, and the least recently used ones of a full node.
+//! Evicts entities from memory.
 //!
-//! **Invariant:** an entity leaves only while no call uses it. Without a store, state is dropped only where
-//! [`Entities::idle_timeout`](super::Entities::idle_timeout) asks for that (INV-11).
+//! Empty and idle entities are evicted periodically. When the memory limit is reached, the least recently used entities
+//! are evicted as well.
+//!
+//! **Invariant:** an entity is never evicted while a call is using it. Without a store, state is only discarded if
+//! [`Entities::idle_timeout`](super::Entities::idle_timeout) is set (INV-11).
 
 use std::{
     collections::VecDeque,
@@ -16,33 +19,35 @@ use tokio::{
 };
 
 use super::{
-    live::LiveEntities,
-    table::{Cell, Cells},
+    live::EntityRuntime,
+    table::{EntityCell, EntityCells},
     value::{Entity, EntityState},
 };
 use crate::{
     context::error::CallError,
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
     state::format::write_message_pack,
 };
 
-/// The longest time between two sweeps.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum interval between eviction sweeps.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-impl<T: EntityState> LiveEntities<T> {
-    /// Evicts entities. Never returns.
-    pub(super) async fn keep_evicting(&self) {
+impl<T: EntityState> EntityRuntime<T> {
+    /// Runs the eviction loop. Never returns.
+    pub(super) async fn eviction_loop(&self) {
         let idle = self.idle.unwrap_or(Duration::MAX);
-        // The number of uses at some past times. A cell without a later use has been idle since.
-        let mut marks: VecDeque<(Instant, u64)> = VecDeque::new();
+        // Cells record a use counter instead of a timestamp, so that calls don't have to read the clock. We sample the
+        // counter periodically. A cell whose last use is no later than a sample has been idle since that sample was
+        // taken.
+        let mut samples: VecDeque<(Instant, u64)> = VecDeque::new();
         loop {
-            if marks.back().is_none_or(|(at, _)| at.elapsed() >= idle / 4) {
-                marks.push_back((Instant::now(), self.table.cells().uses));
+            if samples.back().is_none_or(|(at, _)| at.elapsed() >= idle / 4) {
+                samples.push_back((Instant::now(), self.table.cells().uses));
             }
-            sleep(INTERVAL.min(idle / 4).max(INTERVAL / 100)).await;
-            self.make_room().await;
-            if let Some((_, until)) = marks.pop_front_if(|(at, _)| at.elapsed() >= idle) {
-                let unused = Cells::by_use(self.table.cells(), until);
+            sleep(SWEEP_INTERVAL.min(idle / 4).max(SWEEP_INTERVAL / 100)).await;
+            self.free_memory().await;
+            if let Some((_, until)) = samples.pop_front_if(|(at, _)| at.elapsed() >= idle) {
+                let unused = EntityCells::lru_keys(self.table.cells(), until);
                 for (used, key) in unused {
                     consume_budget().await;
                     self.evict_unused(used, &key);
@@ -51,44 +56,52 @@ impl<T: EntityState> LiveEntities<T> {
         }
     }
 
-    /// Returns the cell of a key, unless the key is new and the node is full.
+    /// Returns the cell for `key`, or `None` if the key is new and the memory limit has been reached.
     #[inline]
-    pub(super) fn try_open_cell(&self, key: &[u8]) -> Option<Arc<Cell<T>>> {
+    pub(super) fn try_open_cell(&self, key: &[u8]) -> Option<Arc<EntityCell<T>>> {
         self.table.open(key, &self.memory, self.storage.is_some())
     }
 
-    /// Returns the cell of a key. Makes room for it, if the key is new and the node is full.
-    pub(super) async fn open_cell(&self, key: Key) -> Result<Arc<Cell<T>>, CallError> {
+    /// Returns the cell for `key`, evicting other entities if necessary to stay within the memory limit.
+    pub(super) async fn open_cell(&self, key: Key) -> Result<Arc<EntityCell<T>>, CallError> {
         let open = async {
-            let mut has_room = true;
+            let mut has_capacity = true;
             loop {
                 match self.try_open_cell(key.as_bytes()) {
-                    // Other calls may take the room again.
-                    None if has_room => has_room = self.make_room().await,
+                    // Retry in a loop, since concurrent calls can use up the memory that we free.
+                    None if has_capacity => has_capacity = self.free_memory().await,
                     cell => return cell,
                 }
             }
         };
         timeout(self.max_wait, open).await.ok().flatten().ok_or_else(|| {
-            let why = if self.storage.is_some() { "are in use" } else { "have no store to go to" };
+            let reason = if self.storage.is_some() {
+                "all entities are in use"
+            } else {
+                "entities cannot be evicted without a store"
+            };
             CallError::EntityLimit(format!(
-                "`{}` has no room for another entity: the module's entities on this node take {} bytes (`Entities::memory_limit`), and {why}",
+                "`{}` cannot allocate another entity: the memory limit of {} bytes has been reached \
+                 (`Entities::memory_limit`) and {reason}",
                 self.context.module(),
                 self.memory.limit
             ))
         })
     }
 
-    /// Evicts this shard's part of what a full node has too much. Returns whether there was room, or some was made.
-    async fn make_room(&self) -> bool {
-        let _alone = self.evicting.lock().await;
+    /// Evicts this shard's share of the excess memory, if the limit has been reached.
+    ///
+    /// Returns `true` if memory was already available or some was freed.
+    async fn free_memory(&self) -> bool {
+        let _guard = self.evicting.lock().await;
         self.measure().await;
-        let has_room = self.table.cells().memory.has_room(&self.memory, self.storage.is_some());
-        if has_room || self.storage.is_none() {
-            return has_room;
+        let has_capacity = self.table.cells().memory.has_capacity(&self.memory, self.storage.is_some());
+        // Without a store, evicting an entity would discard its state (INV-11).
+        if has_capacity || self.storage.is_none() {
+            return has_capacity;
         }
         let excess = self.table.cells().memory.excess(&self.memory);
-        let oldest = Cells::by_use(self.table.cells(), u64::MAX);
+        let oldest = EntityCells::lru_keys(self.table.cells(), u64::MAX);
         let mut freed = 0;
         for (used, key) in oldest {
             if freed >= excess {
@@ -100,9 +113,12 @@ impl<T: EntityState> LiveEntities<T> {
         freed > 0
     }
 
-    /// Measures the entities that have changed, and removes those that hold nothing. Cancel safe.
+    /// Updates the recorded size of modified entities and evicts empty ones.
+    ///
+    /// This method is cancel safe.
     async fn measure(&self) {
         let mut encoded = Vec::new();
+        // Busy cells are pushed back onto the queue, so only process the entries that are there now.
         let count = self.table.cells().unmeasured.len();
         for _ in 0..count {
             consume_budget().await;
@@ -113,43 +129,48 @@ impl<T: EntityState> LiveEntities<T> {
                     let mut size = entity.row_size as usize;
                     if self.storage.is_none() {
                         encoded.clear();
-                        // The next move or checkpoint reports a state that can't be written.
+                        // Serialization errors are ignored here. They will be reported by the next move or checkpoint.
                         let _ = write_message_pack(&entity.state, &mut encoded);
                         size = encoded.len();
                     }
-                    self.table.cells().measured(&cell, size + entity.rare_size());
+                    self.table.cells().set_size(&cell, size + entity.extras_size());
                 }
                 Ok(_empty) if self.table.cells().evict(&cell) => {}
-                _ => self.table.cells().list(&cell),
+                // The cell is in use, so try again on the next sweep.
+                _ => self.table.cells().queue_for_measuring(&cell),
             }
         }
         self.table.cells().unmeasured.shrink_to_fit();
     }
 
-    /// Evicts an entity that has had no call since it was last `used`. Returns the bytes that are free now.
+    /// Evicts the entity for `key`, unless it has been accessed since its use counter was read as `used`. Returns the
+    /// number of bytes freed.
     fn evict_unused(&self, used: u64, key: &Key) -> u64 {
         let Some(cell) = self.table.cells().get(key) else { return 0 };
         if cell.used.load(Relaxed) == used && self.evict(&cell) {
             return cell.bytes();
         }
-        if probes::is_broken(Rule::EntityStaysWhileUsed) {
+        if probes::is_broken(SafetyRule::EntityStaysWhileUsed) {
             self.table.cells().remove(key);
         }
         0
     }
 
-    /// Removes an entity from memory, unless somebody else holds its cell, or its reminders have no store to go to.
-    pub(super) fn evict(&self, cell: &Arc<Cell<T>>) -> bool {
+    /// Tries to evict an entity from memory.
+    ///
+    /// Returns `false` if the cell is in use, or if the entity has reminders and there is no store to hold them.
+    pub(super) fn evict(&self, cell: &Arc<EntityCell<T>>) -> bool {
         let Ok(entity) = cell.entity.try_write() else { return false };
         let reminders = entity.as_ref().map_or(&[][..], Entity::reminders);
         if self.storage.is_none() && !reminders.is_empty() {
             return false;
         }
-        // The next call of the key may load the entity as soon as its cell is gone, and then sets its reminders.
+        // Hold the table lock until the schedule is updated. Otherwise, a new call could reload the entity and schedule
+        // its reminders just before we remove them.
         let mut cells = self.table.cells();
         let is_evicted = cells.evict(cell);
         if is_evicted {
-            self.table.schedule.leave_to_store(&cell.key, reminders);
+            self.table.schedule.defer_to_store(&cell.key, reminders);
         }
         is_evicted
     }

@@ -1,14 +1,14 @@
-//! Counts the bytes of a module's entities on a node, against one limit for all its shards.
+//! Memory accounting for entities. Each module has a single limit on each node.
 //!
-//! A shard can evict only its own entities. So while the node is full, each shard has a claim to an equal share: a shard
-//! below it takes new keys, and the shards above it make the room.
+//! A shard can only evict its own entities, so each shard is entitled to an equal share of the limit. Once the limit is
+//! reached, shards below their share continue to accept new keys while shards above it evict.
 
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// The memory of all shards of a module on this node.
+/// Combined memory usage of all of a module's shards on this node.
 #[derive(Debug)]
 pub(super) struct NodeMemory {
     pub(super) limit: u64,
@@ -26,8 +26,11 @@ impl NodeMemory {
     }
 }
 
-/// The memory of one shard. It counts for the node from the shard's first need of room, until it is dropped. So the copies
-/// that a move, a split or a restart prepares take no room from the shards that serve.
+/// Memory usage of a single shard.
+///
+/// A shard only starts counting toward the node's total the first time it checks for capacity, and stops when it is
+/// dropped. This keeps the copies prepared by a move, split or restart from taking capacity away from the active
+/// shards.
 #[derive(Debug, Default)]
 pub(super) struct ShardMemory {
     bytes: u64,
@@ -41,23 +44,25 @@ impl ShardMemory {
 
     pub(super) fn set_bytes(&mut self, bytes: u64) {
         if let Some(node) = &self.node {
-            // The sum wraps too, so this subtracts if the shard has shrunk.
+            // `fetch_add` wraps on overflow, so adding the wrapped difference also works when the shard shrinks.
             node.bytes.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
         }
         self.bytes = bytes;
     }
 
-    /// Returns whether the shard may take a new key.
-    pub(super) fn has_room(&mut self, node: &Arc<NodeMemory>, has_store: bool) -> bool {
+    /// Returns `true` if the shard has capacity for a new key.
+    pub(super) fn has_capacity(&mut self, node: &Arc<NodeMemory>, has_store: bool) -> bool {
         self.join(node);
         node.bytes.load(Relaxed) < node.limit || has_store && self.bytes < node.share()
     }
 
-    /// Returns the bytes that a shard without room should evict. It goes a tenth below the limit or its share, so that few
-    /// calls wait for an eviction.
+    /// Returns the number of bytes that a full shard should evict.
+    ///
+    /// Eviction aims for 10% below the limit or the shard's share. This headroom means that most calls don't have to
+    /// wait for an eviction.
     pub(super) fn excess(&mut self, node: &Arc<NodeMemory>) -> u64 {
         self.join(node);
-        above(node.bytes.load(Relaxed), node.limit).min(above(self.bytes, node.share()))
+        excess_bytes(node.bytes.load(Relaxed), node.limit).min(excess_bytes(self.bytes, node.share()))
     }
 
     fn join(&mut self, node: &Arc<NodeMemory>) {
@@ -78,8 +83,8 @@ impl Drop for ShardMemory {
     }
 }
 
-/// Returns the bytes that must go to get below nine tenths of a limit.
-fn above(bytes: u64, limit: u64) -> u64 {
+/// Returns the number of bytes that must be freed to drop below 90% of `limit`.
+fn excess_bytes(bytes: u64, limit: u64) -> u64 {
     bytes.saturating_sub(limit / 10 * 9) + 1
 }
 
@@ -88,30 +93,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_shard_of_a_full_node_makes_room_for_a_small_one() {
+    fn large_shard_evicts_in_favor_of_a_small_one_at_the_limit() {
         let node = Arc::new(NodeMemory::new(1000));
         let mut large = ShardMemory::default();
         let mut small = ShardMemory::default();
         large.set_bytes(990);
-        assert!(large.has_room(&node, true), "a shard may use what the others leave");
+        assert!(large.has_capacity(&node, true), "a shard should be able to use spare capacity beyond its share");
         small.set_bytes(10);
-        assert!(!small.has_room(&node, false));
-        assert!(small.has_room(&node, true));
-        assert!(!large.has_room(&node, true));
+        assert!(!small.has_capacity(&node, false));
+        assert!(small.has_capacity(&node, true));
+        assert!(!large.has_capacity(&node, true));
         assert_eq!(large.excess(&node), 101);
         large.set_bytes(889);
-        assert!(small.has_room(&node, false));
+        assert!(small.has_capacity(&node, false));
     }
 
     #[test]
-    fn shards_stop_at_their_share_while_a_large_one_evicts_nothing() {
+    fn shards_stop_at_their_share_when_a_large_shard_does_not_evict() {
         let node = Arc::new(NodeMemory::new(1000));
         let mut shards: [ShardMemory; 10] = Default::default();
         for shard in &mut shards {
             shard.join(&node);
         }
         for shard in &mut shards {
-            while shard.has_room(&node, true) {
+            while shard.has_capacity(&node, true) {
                 shard.set_bytes(shard.bytes() + 10);
             }
         }

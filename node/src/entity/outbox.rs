@@ -1,4 +1,4 @@
-//! Defines [`Outbox`] and [`Topic`], by which a module sends what is saved with its change.
+//! The sending side of the transactional outbox: [`Outbox`] for one-way calls and [`Topic`] for events.
 
 use std::{fmt::Write as _, marker::PhantomData, sync::Arc};
 
@@ -13,26 +13,39 @@ use crate::{
     call::shard::key_field,
     delivery::{
         call::Call,
-        events::{Dispatcher, Written},
-        routes::Routes,
+        events::{CommitNotification, Dispatcher},
+        routes::OutboxRoutes,
     },
-    module::{Broadcast, Context, Module, Needs, Parameter, Supply},
+    module::{Broadcast, Context, FactoryInputs, Module, Parameter, Requirements},
     store::dialect::Dialect,
 };
 
-/// The most bytes of a request.
-const MAX_REQUEST: usize = 256 << 10;
-/// The most bytes of requests that one change may send. All calls of a node wait for the batch that has them.
-const MAX_SENT: usize = 4 << 20;
-/// The bytes that a request counts with beside its own.
-const ENTRY_SIZE: usize = 256;
-
-/// Makes one-way calls, which are saved with an entity's change. A parameter of the factory of a
-/// [durable](crate::Module::durable) module whose state is in the node's store. Cheap to clone.
+/// Maximum size of a single request, in bytes.
+const MAX_REQUEST_BYTES: usize = 256 << 10;
+/// Maximum total size of the requests sent by one transaction, in bytes.
 ///
-/// A call is made after the commit, without holding the entity, and again until it succeeds. Calls from one key to one receiving
-/// key arrive in order, across methods and together with events. **At a durable entity, a call has its effect exactly once.** Any other method may get a call again,
-/// with the same metadata `idempotency-key`.
+/// Writes are group-committed, so one large transaction delays all other writes on the node.
+const MAX_SENT_BYTES: usize = 4 << 20;
+/// Per-request overhead counted toward [`MAX_SENT_BYTES`], in bytes.
+const ENTRY_OVERHEAD: usize = 256;
+
+/// A transactional outbox for sending one-way calls.
+///
+/// Calls are committed atomically with the sending entity's changes, so they are delivered only if the transaction
+/// commits. Delivery happens in the background, without holding the entity's lock, and is retried until it succeeds or
+/// the call is dead-lettered.
+///
+/// To obtain an outbox, add an `Outbox` parameter to the factory of a [durable](crate::Module::durable) module whose
+/// state is in the node's store. This type is cheap to clone.
+///
+/// # Delivery guarantees
+///
+/// - Calls and events from one sending key to one receiving key are delivered in order, even if they target different
+///   methods.
+/// - If the receiver is a durable entity, each call takes effect **exactly once**.
+/// - For any other receiver, delivery is at least once. Duplicates carry the same `idempotency-key` metadata.
+///
+/// # Examples
 ///
 /// ```
 /// use outpost::{Call, Entity, Outbox};
@@ -41,7 +54,7 @@ const ENTRY_SIZE: usize = 256;
 /// # impl WalletCall { fn deposit(cents: &u64) -> Call { Call::new("/a.Wallet/Deposit", Some("bob"), cents) } }
 ///
 /// fn transfer(outbox: &Outbox, wallet: &mut Entity<u64>, cents: u64) -> Result<(), Status> {
-///     let left = wallet.checked_sub(cents).ok_or_else(|| Status::failed_precondition("too little money"))?;
+///     let left = wallet.checked_sub(cents).ok_or_else(|| Status::failed_precondition("insufficient funds"))?;
 ///     outbox.send(wallet, WalletCall::deposit(&cents))?;
 ///     **wallet = left;
 ///     Ok(())
@@ -53,44 +66,53 @@ const ENTRY_SIZE: usize = 256;
 /// # Ok::<_, Status>(())
 /// ```
 #[derive(Debug, Clone)]
-pub struct Outbox(Option<Arc<Wiring>>);
+pub struct Outbox(Option<Arc<OutboxInner>>);
 
-/// The parts of a node that an instance sends by.
+/// Node resources that an instance needs in order to send calls and events.
 #[derive(Debug)]
-struct Wiring {
+struct OutboxInner {
     context: Context,
-    routes: Arc<Routes>,
-    /// `None` if the module has tables of its own.
+    routes: Arc<OutboxRoutes>,
+    /// The shard's dispatcher, or `None` if the module manages its own tables.
     dispatcher: Option<Arc<Dispatcher>>,
-    written: Broadcast<Written>,
+    written: Broadcast<CommitNotification>,
 }
 
 impl Outbox {
-    /// Creates an outbox outside of any node, for a module's own tests. [`Entity::sent`] has its calls.
+    /// Creates an outbox that is not connected to a node, for use in unit tests.
+    ///
+    /// Calls are never delivered, but can be inspected with [`Entity::sent`].
     #[must_use]
     pub fn detached() -> Self {
         Self(None)
     }
 
-    /// Sends a call with the entity's change. Waits for nobody.
+    /// Adds a one-way call to `entity`'s current transaction.
+    ///
+    /// This method returns immediately. The call is delivered after the transaction commits, and is discarded if it
+    /// rolls back.
     ///
     /// # Errors
-    /// RESOURCE_EXHAUSTED if the request is larger than 256 KiB, if the change has sent 4 MiB, or if the receiver's backlog is
-    /// full (`delivery.max_backlog`). PERMISSION_DENIED if the module may not call the method. INVALID_ARGUMENT unless the
-    /// receiver's key is 1 to 1,024 bytes long. FAILED_PRECONDITION if the receiver is checkpointed.
+    ///
+    /// - `RESOURCE_EXHAUSTED` if the request exceeds 256 KiB, the transaction would send more than 4 MiB in total, or
+    ///   the backlog for the receiver is full (`delivery.max_backlog`).
+    /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
+    /// - `INVALID_ARGUMENT` if the receiver's key is empty or longer than 1,024 bytes.
+    /// - `FAILED_PRECONDITION` if the receiving module is checkpointed.
     pub fn send<T>(&self, entity: &mut Entity<T>, call: Call) -> Result<(), Status> {
-        // The receiver would refuse each attempt.
+        // Validate the key up front, since the receiver would reject every attempt.
         if let Some(key) = &call.key {
             key_field::check("key", key.as_bytes()).map_err(|_| {
-                Status::invalid_argument(format!("the key of a call to {} must be 1 to 1,024 bytes long", call.method))
+                Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
             })?;
         }
-        if let Some(wiring) = &self.0 {
-            wiring.context.channel().check(&call.method)?;
-            if wiring.routes.is_checkpointed(&call.method) {
+        if let Some(inner) = &self.0 {
+            inner.context.channel().check(&call.method)?;
+            if inner.routes.is_checkpointed(&call.method) {
                 return Err(Status::failed_precondition(format!(
-                    "module `{}` is checkpointed, so a crash could lose a one-way call that it has acknowledged; make it durable",
-                    wiring.routes.module_of(&call.method)
+                    "cannot send a one-way call to checkpointed module `{}`, because a crash could lose the call \
+                     after it is acknowledged; make the module durable",
+                    inner.routes.module_of(&call.method)
                 )));
             }
         }
@@ -100,48 +122,54 @@ impl Outbox {
     fn send_all<T>(&self, entity: &mut Entity<T>, calls: Vec<Call>) -> Result<(), Status> {
         for call in &calls {
             check_size(call)?;
-            let Some(wiring) = &self.0 else { continue };
-            let dispatcher = wiring.dispatcher.as_ref().ok_or_else(|| Status::internal(NOT_STORED))?;
-            dispatcher.check_room(&call.method)?;
+            let Some(inner) = &self.0 else { continue };
+            let dispatcher = inner.dispatcher.as_ref().ok_or_else(|| Status::internal(NOT_DURABLE))?;
+            dispatcher.check_backlog(&call.method)?;
         }
-        let bytes: usize = entity.sent().iter().chain(&calls).map(|call| ENTRY_SIZE + call.request.len()).sum();
-        if bytes > MAX_SENT {
-            return Err(Status::resource_exhausted(format!("one change may send {MAX_SENT} bytes, and not {bytes}")));
+        let bytes: usize = entity.sent().iter().chain(&calls).map(|call| ENTRY_OVERHEAD + call.request.len()).sum();
+        if bytes > MAX_SENT_BYTES {
+            return Err(Status::resource_exhausted(format!(
+                "events and calls in this transaction total {bytes} bytes, which exceeds the limit of {MAX_SENT_BYTES}"
+            )));
         }
         entity.send(calls);
         Ok(())
     }
 }
 
-const NOT_STORED: &str = "the module's entities are not in the node's store; publish by `Topic::statement`";
+const NOT_DURABLE: &str = "cannot use the outbox because the module's entities are not durable; use `Topic::statement` to publish events \
+     instead";
 
 fn check_size(Call { method, request, .. }: &Call) -> Result<(), Status> {
     match request.len() {
-        0..=MAX_REQUEST => Ok(()),
+        0..=MAX_REQUEST_BYTES => Ok(()),
         size => Err(Status::resource_exhausted(format!(
-            "a saved request of {method} has {size} bytes, and may have {MAX_REQUEST}; send its id instead"
+            "message for `{method}` is {size} bytes, which exceeds the outbox limit of {MAX_REQUEST_BYTES}; store the \
+             payload elsewhere and send its ID instead"
         ))),
     }
 }
 
 impl Parameter for Outbox {
-    fn declare(needs: &mut Needs) {
-        needs.sends = true;
+    fn declare(requirements: &mut Requirements) {
+        requirements.sends = true;
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        Self(Some(Arc::new(Wiring {
-            context: supply.context.clone(),
-            routes: supply.context.shared.get().expect("a module that sends has routes"),
-            dispatcher: Dispatcher::of(supply),
-            written: Broadcast::of(&supply.topics),
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self(Some(Arc::new(OutboxInner {
+            context: inputs.context.clone(),
+            routes: inputs.context.shared.get().expect("every module with an outbox has a routing table"),
+            dispatcher: Dispatcher::of(inputs),
+            written: Broadcast::of(&inputs.topics),
         })))
     }
 }
 
 impl Module {
-    /// Returns the companion that delivers this module's events, if this one has its own tables. Whatever the hosts of the
-    /// publisher are, its events then have one owner with a lease and a fence.
+    /// Returns the companion module that delivers this module's events, if this module manages its own tables.
+    ///
+    /// The publisher may run on many hosts, but ordered delivery requires a single owner. The companion acts as that
+    /// owner, and is protected by a lease and fencing.
     pub(crate) fn dispatcher(&self) -> Option<Self> {
         if self.events.is_empty() || self.uses_store() {
             return None;
@@ -153,11 +181,18 @@ impl Module {
     }
 }
 
-/// Publishes events of the type `M`, which are saved with the publisher's change. A parameter of a module's factory. Cheap to
-/// clone.
+/// Publishes events of type `M` through the transactional outbox.
 ///
-/// A subscriber is any method of the program that takes `M`, and has `option (outpost.v1.subscribe) = true;`. Each gets each
-/// event as a [one-way call](Outbox), and none delays another.
+/// Events are committed atomically with the publisher's changes. Use [`publish`](Topic::publish) from a durable entity,
+/// or [`statement`](Topic::statement) if the module manages its own database tables.
+///
+/// To subscribe, add `option (outpost.v1.subscribe) = true;` to any method in the application whose request type is
+/// `M`. Every subscriber receives each event as a [one-way call](Outbox), with the same delivery guarantees.
+/// Subscribers are independent, so a slow subscriber does not delay the others.
+///
+/// To obtain a topic, add a `Topic<M>` parameter to a module's factory. This type is cheap to clone.
+///
+/// # Examples
 ///
 /// ```
 /// use outpost::{Entity, Topic};
@@ -177,34 +212,45 @@ impl Module {
 #[derive(Debug)]
 pub struct Topic<M> {
     outbox: Outbox,
-    /// The paths of the subscribers.
+    /// Method paths of the topic's subscribers.
     subscribers: Arc<[String]>,
     _events: PhantomData<fn(M)>,
 }
 
 impl<M: Name> Topic<M> {
-    /// Creates a topic outside of any node, for a module's own tests. [`Entity::sent`] has a call for each event, whose method
-    /// is the event's full name.
+    /// Creates a topic that is not connected to a node, for use in unit tests.
+    ///
+    /// Each published event appears in [`Entity::sent`] as a call whose method is the event's fully qualified message
+    /// name.
     #[must_use]
     pub fn detached() -> Self {
         Self { outbox: Outbox::detached(), subscribers: [M::full_name()].into(), _events: PhantomData }
     }
 
-    /// Publishes an event with the change of a durable entity. Waits for nobody.
+    /// Publishes an event as part of a durable entity's current transaction.
+    ///
+    /// This method returns immediately. The event is delivered after the transaction commits, and is discarded if it
+    /// rolls back.
     ///
     /// # Errors
-    /// RESOURCE_EXHAUSTED, as for [`Outbox::send`].
+    ///
+    /// Returns `RESOURCE_EXHAUSTED` if one of the size or backlog limits described in [`Outbox::send`] is exceeded.
     pub fn publish<T>(&self, entity: &mut Entity<T>, event: &M) -> Result<(), Status> {
         let call = Call::new("", None::<&str>, event);
         let calls = self.subscribers.iter().map(|method| Call { method: method.clone(), ..call.clone() });
         self.outbox.send_all(entity, calls.collect())
     }
 
-    /// Returns the SQL that publishes an event in a transaction of the module's own. Its tables must be in the PostgreSQL
-    /// database of `store.url`. The events of one `key` arrive in the order of their commits.
+    /// Builds a SQL statement that publishes an event as part of the module's own database transaction.
     ///
-    /// Keep the result until the commit. Dropping it tells the cluster to look for the event, which otherwise takes up to five
+    /// The module's tables must be in the PostgreSQL database specified by `store.url`. Events with the same `key` are
+    /// delivered in commit order.
+    ///
+    /// Keep the returned [`Publication`] alive until the transaction has committed. Dropping it notifies the dispatcher
+    /// of the new event. If it is dropped too early, the event is still delivered, but can be delayed by up to five
     /// seconds.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use outpost::{BoxError, Topic};
@@ -222,69 +268,81 @@ impl<M: Name> Topic<M> {
     /// ```
     ///
     /// # Errors
-    /// INVALID_ARGUMENT unless the key has 1 to 1,024 bytes. RESOURCE_EXHAUSTED if the event has more than 256 KiB.
-    /// FAILED_PRECONDITION if the node's store is not PostgreSQL, or has the module's entities.
+    ///
+    /// - `INVALID_ARGUMENT` if the key is empty or longer than 1,024 bytes.
+    /// - `RESOURCE_EXHAUSTED` if the event exceeds 256 KiB.
+    /// - `FAILED_PRECONDITION` if the node's store is not PostgreSQL, or if the module has durable entities.
+    /// - `UNAVAILABLE` if no node in the cluster has connected to the store yet.
     pub fn statement(&self, key: &(impl AsKey + ?Sized), event: &M) -> Result<Publication, Status> {
         let key = Key::new(key);
         key_field::check("key", key.as_bytes())?;
         let call = Call::new(&M::full_name(), None::<&str>, event);
         check_size(&call)?;
-        let Some(wiring) = &self.outbox.0 else { return Ok(Publication { sql: NOTHING.to_owned(), news: None }) };
-        if wiring.dispatcher.is_some() {
+        let Some(inner) = &self.outbox.0 else {
+            return Ok(Publication { sql: NOOP_SQL.to_owned(), notification: None });
+        };
+        if inner.dispatcher.is_some() {
             return Err(Status::failed_precondition(
-                "the module has entities in the node's store; use `Topic::publish`",
+                "cannot use `Topic::statement` in a module with durable entities; use `Topic::publish` instead",
             ));
         }
-        if wiring.routes.dialect != Some(Dialect::Postgres) {
+        if inner.routes.dialect != Some(Dialect::Postgres) {
             return Err(Status::failed_precondition(
-                "set `store.url` to the PostgreSQL database of the module's tables",
+                "`Topic::statement` requires a PostgreSQL store; set `store.url` to the database that contains the \
+                 module's tables",
             ));
         }
-        let store = wiring.context.recorded_store();
-        let store = store.ok_or_else(|| Status::unavailable("no node has reached the store yet"))?;
-        let receivers = self.subscribers.iter().map(|method| wiring.routes.module_of(method).to_owned()).collect();
-        let written = Written { hash: key.key_hash().into(), receivers };
-        let sql = insert(wiring, &store, &key, &call, &self.subscribers);
-        Ok(Publication { sql, news: Some((Arc::clone(wiring), written)) })
+        let store = inner.context.recorded_store();
+        let store = store.ok_or_else(|| Status::unavailable("no node has connected to the store yet"))?;
+        let receivers = self.subscribers.iter().map(|method| inner.routes.module_of(method).to_owned()).collect();
+        let written = CommitNotification { hash: key.key_hash().into(), receivers };
+        let sql = insert(inner, &store, &key, &call, &self.subscribers);
+        Ok(Publication { sql, notification: Some((Arc::clone(inner), written)) })
     }
 }
 
-/// The statement for an event without subscribers.
-const NOTHING: &str = "SELECT 1";
+/// No-op statement returned when an event has no subscribers.
+const NOOP_SQL: &str = "SELECT 1";
 
-/// Writes the statement of an event. Each value is a number, is in hexadecimal, or is a name that needs no quotes.
-fn insert(wiring: &Wiring, store: &str, key: &Key, call: &Call, methods: &[String]) -> String {
+/// Builds the `INSERT` statement for an event, with one row per subscriber.
+///
+/// Interpolating the values is safe because each is a number, a hex string or a name that requires no escaping.
+fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[String]) -> String {
     let mut rows = String::new();
     for method in methods {
         let comma = if rows.is_empty() { "" } else { ", " };
-        let receiver = wiring.routes.module_of(method);
-        let stream = HEXLOWER.encode(&wiring.routes.stream(key, &Call { method: method.clone(), ..call.clone() }));
+        let receiver = inner.routes.module_of(method);
+        let stream = HEXLOWER.encode(&inner.routes.stream(key, &Call { method: method.clone(), ..call.clone() }));
         let _ = write!(rows, "{comma}('{receiver}', '{stream}', '{method}', {})", rand::random::<i64>());
     }
     if rows.is_empty() {
-        return NOTHING.to_owned();
+        return NOOP_SQL.to_owned();
     }
-    let dispatcher = &wiring.routes.dispatcher;
+    let dispatcher = &inner.routes.dispatcher;
     let lock = XxHash3_64::oneshot(&[dispatcher.as_str().as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
     let hash = key.key_hash();
     let key = HEXLOWER.encode(key.as_bytes());
     let store = HEXLOWER.encode(store.as_bytes());
     let request = HEXLOWER.encode(&call.request);
     let trace = HEXLOWER.encode(call.trace.as_bytes());
-    let at_ms = wiring.context.clock.now().0;
-    // The lock lasts until the commit, so the numbers of a key have the order of its commits. In any other database than the
-    // cluster's store, the module is NULL, and the statement fails.
+    let at_ms = inner.context.clock.now().0;
+    // The advisory lock is held until commit, so the sequence numbers for a key are assigned in commit order. If this
+    // runs against a database other than the cluster's store, the module subquery yields NULL and the insert fails.
     format!(
-        "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) \
-         INSERT INTO outpost_outbox \
-         SELECT (SELECT '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), \
-         {hash}, receiver, decode(stream, 'hex'), nextval('outpost_outbox_numbers'), nonce, {at_ms}, \
-         decode('{request}', 'hex'), convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, decode('{key}', 'hex') \
-         FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce)"
+        "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) INSERT INTO outpost_outbox SELECT (SELECT \
+         '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), {hash}, receiver, \
+         decode(stream, 'hex'), nextval('outpost_outbox_numbers'), nonce, {at_ms}, decode('{request}', 'hex'), \
+         convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, decode('{key}', 'hex') FROM turn, (VALUES \
+         {rows}) AS subscriber(receiver, stream, method, nonce)"
     )
 }
 
-/// An event for a transaction of a module's own. [`Topic::statement`] returns one.
+/// An event that is ready to be published in a module's own database transaction.
+///
+/// This type is created by [`Topic::statement`]. Execute its [`sql`](Publication::sql) inside the transaction and drop
+/// it after committing.
+///
+/// # Examples
 ///
 /// ```
 /// # use outpost_docs::v1::Count;
@@ -298,12 +356,15 @@ fn insert(wiring: &Wiring, store: &str, key: &Key, call: &Call, methods: &[Strin
 #[must_use]
 pub struct Publication {
     sql: String,
-    news: Option<(Arc<Wiring>, Written)>,
+    notification: Option<(Arc<OutboxInner>, CommitNotification)>,
 }
 
 impl Publication {
-    /// Returns one statement without parameters, for any driver. Each is another text, so do not let the driver keep it
-    /// prepared: with sqlx, use `raw_sql`.
+    /// Returns the SQL that publishes the event.
+    ///
+    /// This is a single statement with no bind parameters, so it works with any PostgreSQL driver. The text is
+    /// different for every event, so it should not be cached as a prepared statement. With sqlx, execute it using
+    /// `raw_sql`.
     #[must_use]
     pub fn sql(&self) -> &str {
         &self.sql
@@ -312,21 +373,21 @@ impl Publication {
 
 impl Drop for Publication {
     fn drop(&mut self) {
-        if let Some((wiring, written)) = self.news.take() {
-            // The message is far below the limit of size.
-            let _ = wiring.written.send(wiring.routes.dispatcher.as_str(), written);
+        if let Some((inner, written)) = self.notification.take() {
+            // The notification is far below the message size limit, so the error can be ignored.
+            let _ = inner.written.send(inner.routes.dispatcher.as_str(), written);
         }
     }
 }
 
 impl<M: Name> Parameter for Topic<M> {
-    fn declare(needs: &mut Needs) {
-        needs.events.push(M::full_name());
+    fn declare(requirements: &mut Requirements) {
+        requirements.events.push(M::full_name());
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        let outbox = Outbox::take(supply);
-        let subscribers = outbox.0.iter().filter_map(|wiring| wiring.routes.subscribers.get(&M::full_name()));
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let outbox = Outbox::take(inputs);
+        let subscribers = outbox.0.iter().filter_map(|inner| inner.routes.subscribers.get(&M::full_name()));
         let subscribers = subscribers.flatten().cloned().collect();
         Self { outbox, subscribers, _events: PhantomData }
     }

@@ -1,13 +1,16 @@
-//! Lets a method that may change its entity run to its end, whoever hangs up.
+//! Ensures that mutating entity methods run to completion even if the caller goes away.
 //!
 //! ```text
-//! the caller's task: waits for the entity ─▶ has its turn: the method, the save ─▶ the answer
-//!                      │ dropped: the call ends            │ dropped: a task goes on, inside the gate
+//! caller's task: wait for the lock ─▶ run the method and commit ─▶ respond
+//!                │ if dropped: cancel │ if dropped: continue in a new task, inside the gate
 //! ```
 //!
-//! **Invariant:** only a panic or a forced cut ends a method half-way. The caller's deadline does not reach the method's own
-//! calls either, since their errors would end it just as early. A delivery is the exception: it is retried, so its
-//! timeout cancels the method, and only a commit that has started continues.
+//! **Invariant:** once a method has started, it can only be interrupted by a panic or a forced cancellation. For the
+//! same reason, the caller's deadline is not propagated to the method's outgoing calls, since a timeout in one of them
+//! would also abort the method.
+//!
+//! Deliveries are an exception. Since they are retried, their timeout does cancel the method, and only a commit that
+//! has already started is allowed to finish.
 
 use std::{
     cell::Cell,
@@ -22,50 +25,53 @@ use tokio::{runtime::Handle, time::timeout};
 use super::entities::KeyedService;
 use crate::{
     context::{CallContext, caller::BaggageGuard},
-    host::gate::Pass,
-    machine::probes::{self, Rule},
+    host::gate::GateGuard,
+    machine::probes::{self, SafetyRule},
     module::Tasks,
 };
 
-/// The time that a method may go on after its caller has gone. Then it is cut off, since it holds its entity.
-const RUN_ON: Duration = Duration::from_secs(30);
+/// How long a method can keep running after its caller has gone away. After this, it is cancelled to release the
+/// entity's lock.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(30);
 
 tokio::task_local! {
-    /// Whether the call that is being polled has got its turn in this poll.
-    static HAS_TURN: Cell<bool>;
+    /// Set once the call that is being polled can no longer be safely cancelled.
+    static MUST_COMPLETE: Cell<bool>;
 }
 
-/// Tells the [`RunToEnd`] around the current call that from now on the call must not end with its caller.
+/// Signals to the enclosing [`RunToEnd`] that the current call must keep running even if its caller is dropped.
 #[inline]
 pub(super) fn outlive_caller() {
-    // Generated code always has the value.
-    let _ = HAS_TURN.try_with(|has_turn| has_turn.set(!probes::is_broken(Rule::WriterRunsOn)));
+    // Generated code always wraps the call in `RunToEnd`, so the task-local is always set.
+    let _ = MUST_COMPLETE
+        .try_with(|must_complete| must_complete.set(!probes::is_broken(SafetyRule::WriterRunsToCompletion)));
 }
 
-/// A call of a method that may change its entity.
+/// Future returned by [`KeyedService::run_to_end`].
 #[derive(Debug)]
 pub struct RunToEnd<'a, F: Future + Send + 'static> {
     tasks: &'a Tasks,
-    /// `None` after its end, and after a panic.
+    /// The wrapped call, or `None` once it has completed or panicked.
     call: Option<Pin<Box<F>>>,
-    /// Set once the call has had to wait during its turn.
-    inside: Option<Box<DetachedCall>>,
+    /// State needed to detach the call. This is only captured if the call yields while holding the entity's lock.
+    detached: Option<Box<DetachedCall>>,
 }
 
-/// All that a call needs to outlive its caller.
+/// The state that a call needs in order to continue without its caller.
 #[derive(Debug)]
 struct DetachedCall {
-    pass: Pass,
+    gate_guard: GateGuard,
     context: CallContext,
     baggage: Option<BaggageGuard>,
 }
 
 impl<S, T> KeyedService<S, T> {
-    /// Runs a call in the caller's task. If the result is dropped during the call's turn, the call goes on by itself.
+    /// Runs `call` in the caller's task, moving it to a background task if the returned future is dropped after the
+    /// method has started.
     #[doc(hidden)]
     #[inline]
     pub fn run_to_end<F: Future + Send + 'static>(&self, call: F) -> RunToEnd<'_, F> {
-        RunToEnd { tasks: &self.0.entities.context.tasks, call: Some(Box::pin(call)), inside: None }
+        RunToEnd { tasks: &self.0.entities.context.tasks, call: Some(Box::pin(call)), detached: None }
     }
 }
 
@@ -75,12 +81,13 @@ impl<F: Future + Send + 'static> Future for RunToEnd<'_, F> {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
-        let mut call = this.call.take().expect("a future is not polled after its end");
+        // Take the call out while polling, so that `drop` doesn't try to resume it after a panic.
+        let mut call = this.call.take().expect("`RunToEnd` polled after completion");
         let polled = CallContext::without_deadline(|| {
-            HAS_TURN.sync_scope(Cell::new(false), || {
+            MUST_COMPLETE.sync_scope(Cell::new(false), || {
                 let polled = call.as_mut().poll(cx);
-                if polled.is_pending() && HAS_TURN.with(Cell::get) {
-                    this.inside = Some(DetachedCall::current(this.tasks));
+                if polled.is_pending() && MUST_COMPLETE.with(Cell::get) {
+                    this.detached = Some(DetachedCall::current(this.tasks));
                 }
                 polled
             })
@@ -97,8 +104,8 @@ impl DetachedCall {
     fn current(tasks: &Tasks) -> Box<Self> {
         let context = CallContext::current();
         let baggage = BaggageGuard::again(context.baggage);
-        let context = context.started_by(baggage.as_ref().map(BaggageGuard::id));
-        Box::new(Self { pass: tasks.gate().part(), context, baggage })
+        let context = context.with_baggage(baggage.as_ref().map(BaggageGuard::id));
+        Box::new(Self { gate_guard: tasks.gate().part(), context, baggage })
     }
 }
 
@@ -106,18 +113,19 @@ impl<F: Future + Send + 'static> Drop for RunToEnd<'_, F> {
     #[inline]
     fn drop(&mut self) {
         let Some(call) = self.call.take() else { return };
-        match self.inside.take() {
-            Some(inside) if !inside.pass.is_cut() && Handle::try_current().is_ok() => {
-                let DetachedCall { pass, context, baggage } = *inside;
+        match self.detached.take() {
+            Some(detached) if !detached.gate_guard.is_cancelled() && Handle::try_current().is_ok() => {
+                let DetachedCall { gate_guard, context, baggage } = *detached;
                 let rest = async move {
                     let _baggage = baggage;
-                    // Nobody waits for the answer. The turn itself reports a cut.
-                    let _ = timeout(RUN_ON, call).await;
+                    // The caller is gone, so discard the response. If the timeout elapses, the call logs its own
+                    // rollback.
+                    let _ = timeout(DETACHED_TIMEOUT, call).await;
                 };
-                self.tasks.finish("a call without a caller", pass, context, rest.boxed());
+                self.tasks.finish("detached call", gate_guard, context, rest.boxed());
             }
-            // The call releases its entity before it leaves the gate.
-            inside => drop((call, inside)),
+            // Drop the call first, so that it releases the entity's lock before leaving the gate.
+            detached => drop((call, detached)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Enforces the size limit of stored entities, and shows those that are near it in `outpost status`.
+//! Enforces the size limit for stored entities, and reports entities that approach it in `outpost status`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,50 +10,54 @@ use tokio::{
 };
 
 use super::error::EntityError;
-use crate::{module::Context, store::batch::Change, supervision::Problem};
+use crate::{module::Context, store::batch::EntityChange, supervision::Problem};
 
-/// The most bytes of a state with its reminders. All calls of a node wait for the batch that has it.
+/// Maximum size of an entity's state and reminders, in bytes.
+///
+/// Writes are group-committed, so one large row delays all other writes on the node.
 const MAX_ROW: usize = 2 << 20;
-/// An entity of this size is reported.
+/// Size at which an entity is reported as approaching the limit.
 const LARGE_ROW: usize = MAX_ROW / 4 * 3;
-/// The most large entities that a shard remembers.
+/// Maximum number of large entities tracked per shard.
 const MAX_KEYS: usize = 16;
-/// How long a refused change is reported. The entity itself may be small, and may never be saved again.
-const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(60);
+/// How long a rejected write continues to be reported as a problem.
+///
+/// The report has to expire on a timer, because the stored entity may be small and may never be written again.
+const REJECTION_REPORT_DURATION: Duration = Duration::from_secs(60);
 
-pub(super) fn row_size(change: &Change) -> usize {
+pub(super) fn row_size(change: &EntityChange) -> usize {
     change.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len())
 }
 
-/// Checks that a change is within the size limit.
-pub(super) fn check(change: &Change) -> Result<(), EntityError> {
+/// Returns an error if `change` exceeds the size limit.
+pub(super) fn check(change: &EntityChange) -> Result<(), EntityError> {
     match row_size(change) {
         0..=MAX_ROW => Ok(()),
         size => Err(EntityError::TooLarge { size, limit: MAX_ROW }),
     }
 }
 
-/// The large entities of one shard, among those that this instance has loaded or saved.
+/// Tracks unusually large entities among those that this instance has loaded or saved.
 #[derive(Debug)]
-pub(super) struct Sizes {
+pub(super) struct SizeTracker {
     context: Context,
     known: Mutex<KnownSizes>,
-    has_refused: Notify,
+    on_rejection: Notify,
 }
 
 #[derive(Debug, Default)]
 struct KnownSizes {
     large: BTreeMap<Key, usize>,
-    /// The last change that was over the limit: its key, its size and its time.
-    refused: Option<(Key, usize, Instant)>,
+    /// Key, size and time of the most recent write that exceeded the limit.
+    rejected: Option<(Key, usize, Instant)>,
 }
 
-impl Sizes {
+impl SizeTracker {
     pub(super) fn new(context: Context) -> Self {
-        Self { context, known: Mutex::default(), has_refused: Notify::new() }
+        Self { context, known: Mutex::default(), on_rejection: Notify::new() }
     }
 
-    /// Records the size of an entity's row; 0 if the entity is deleted.
+    /// Records the stored size of an entity. Deleted entities have a size of 0.
     pub(super) fn record(&self, key: &Key, size: usize) {
         let mut known = self.known.lock();
         if size >= LARGE_ROW {
@@ -66,30 +70,32 @@ impl Sizes {
         self.report(&known);
     }
 
-    /// Records the size of a row that is about to be saved.
+    /// Checks and records the size of a row that is about to be saved.
     ///
     /// # Errors
-    /// The row is over the limit.
-    pub(super) fn admit(&self, change: &Change) -> Result<(), EntityError> {
+    ///
+    /// Returns an error if the row exceeds the size limit.
+    pub(super) fn admit(&self, change: &EntityChange) -> Result<(), EntityError> {
         let Err(error) = check(change) else {
             self.record(&change.key, row_size(change));
             return Ok(());
         };
         let mut known = self.known.lock();
-        known.refused = Some((change.key.clone(), row_size(change), Instant::now()));
+        known.rejected = Some((change.key.clone(), row_size(change), Instant::now()));
         self.report(&known);
-        self.has_refused.notify_one();
+        self.on_rejection.notify_one();
         Err(error)
     }
 
-    /// Ends the report of each refused change in time. Never returns.
-    pub(super) async fn expire_refusals(&self) {
+    /// Clears reports of rejected writes as they expire. Never returns.
+    pub(super) async fn expire_rejections(&self) {
         loop {
-            self.has_refused.notified().await;
-            let Some((.., at)) = self.known.lock().refused.clone() else { continue };
-            sleep_until(at + REFUSAL_SHOWN_FOR).await;
+            self.on_rejection.notified().await;
+            let Some((.., at)) = self.known.lock().rejected.clone() else { continue };
+            sleep_until(at + REJECTION_REPORT_DURATION).await;
             let mut known = self.known.lock();
-            known.refused.take_if(|(.., last)| *last == at);
+            // Keep the report if there has been another rejection in the meantime.
+            known.rejected.take_if(|(.., last)| *last == at);
             self.report(&known);
         }
     }
@@ -98,12 +104,14 @@ impl Sizes {
         let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
         let largest = known.large.iter().max_by_key(|(_, size)| **size);
-        let what = match (&known.refused, largest) {
-            (Some((key, size, _)), _) => format!("a change of entity {key:?} to {} KiB was refused", size >> 10),
+        let summary = match (&known.rejected, largest) {
+            (Some((key, size, _)), _) => {
+                format!("rejected a write that would grow entity {key:?} to {} KiB", size >> 10)
+            }
             (None, Some((key, size))) => format!("entity {key:?} is {} KiB", size >> 10),
-            (None, None) => return supervisor.problem_ends(Problem::LargeEntity, shard),
+            (None, None) => return supervisor.resolve_problem(Problem::LargeEntity, shard),
         };
-        let text = format!("{what}; the limit is {} KiB; divide it among more keys", MAX_ROW >> 10);
-        supervisor.problem_begins(Problem::LargeEntity, shard, &text);
+        let text = format!("{summary} (limit: {} KiB); split its state across multiple keys", MAX_ROW >> 10);
+        supervisor.report_problem(Problem::LargeEntity, shard, &text);
     }
 }

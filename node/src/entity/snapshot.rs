@@ -1,13 +1,15 @@
-//! Writes and reads the entities of a shard, for moves, splits, restarts and checkpoints.
+//! Serializes a shard's entities for moves, splits, restarts and checkpoints.
 //!
 //! ```text
-//! │ MAGIC │ length: 4 bytes │ Record │ length │ Record │ ...        the least recently used first
+//! │ MAGIC │ length: 4 bytes │ Record │ length │ Record │ ...        least recently used first
 //! ```
 //!
-//! A snapshot never has half of a call. A checkpoint waits for the writer of each entity. A move copies the entities while
-//! the shard serves, and callers wait only for those that were busy or have changed meanwhile.
+//! A snapshot never contains the partial effects of a call. Checkpoints wait for each entity's write lock to be
+//! released. Moves pre-copy the entities while the shard is still serving, so callers are only blocked while the
+//! entities that were busy or have since changed are transferred.
 //!
-//! Entities that the node's store has stay out of a snapshot. Only a sample has them, as the store would give them.
+//! Entities that are already in the store are omitted from snapshots. The exception is a state sample, which includes
+//! them in the same format that the store uses.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -18,46 +20,47 @@ use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
     error::EntityError,
-    table::{Cells, Table},
+    table::{EntityCells, EntityTable},
     value::{Entity, EntityState},
 };
 use crate::{
     BoxError,
     delivery::reminders::reminder::SavedReminder,
     state::{
-        format::Format,
+        format::StateFormat,
         snapshot::{Snapshot, SnapshotReader, SnapshotWriter},
         unknown_fields::{self, Decoded},
     },
 };
 
 const MAGIC: &[u8; 8] = b"entity-2";
-/// The longest wait of a checkpoint for the writer of an entity.
+/// Maximum time that a checkpoint waits for an entity's write lock to be released.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
-/// All that a shard has of one key. A record replaces the earlier ones of its key.
+/// The snapshot record for a single key. A later record replaces any earlier record with the same key.
 #[derive(Message)]
-struct Record {
+struct EntityRecord {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
-    /// The encoded state. Empty if the entity is not in memory, or was deleted.
+    /// Encoded state, or empty if the entity was deleted or is not loaded.
     #[prost(bytes = "bytes", tag = "2")]
     state: Bytes,
     #[prost(message, repeated, tag = "4")]
     reminders: Vec<SavedReminder>,
-    /// The version of the state.
+    /// Version number of the encoded state.
     #[prost(uint32, tag = "6")]
     version: u32,
-    /// Whether the state is in JSON, and not in MessagePack.
+    /// Whether the state is encoded as JSON rather than MessagePack.
     #[prost(bool, tag = "7")]
     is_json: bool,
-    /// The fingerprint of the writer's schema, or 0 if the state has fields outside of it. A reader with the same fingerprint
-    /// need not look for unknown fields.
+    /// Fingerprint of the schema that the state was written with, or 0 if the state contains unknown fields.
+    ///
+    /// A reader with the same fingerprint can skip the check for unknown fields.
     #[prost(fixed32, tag = "8")]
     fingerprint: u32,
 }
 
-impl Record {
+impl EntityRecord {
     fn framed(&self) -> Result<Vec<u8>, BoxError> {
         let mut framed = Vec::with_capacity(4 + self.encoded_len());
         framed.extend(u32::try_from(self.encoded_len())?.to_le_bytes());
@@ -65,25 +68,27 @@ impl Record {
         Ok(framed)
     }
 
-    fn format(&self) -> Format {
-        if self.is_json { Format::Json } else { Format::MessagePack }
+    fn format(&self) -> StateFormat {
+        if self.is_json { StateFormat::Json } else { StateFormat::MessagePack }
     }
 }
 
-impl<T: EntityState> Table<T> {
-    /// Returns a record that has only a key and a state.
-    fn with_state(&self, key: Bytes, entity: &Entity<T>) -> Result<Record, BoxError> {
+impl<T: EntityState> EntityTable<T> {
+    /// Creates a record containing the entity's key and state, but not its reminders.
+    fn with_state(&self, key: Bytes, entity: &Entity<T>) -> Result<EntityRecord, BoxError> {
         let fingerprint = if entity.unknown().is_some() { 0 } else { self.versions.fingerprint() };
         let version = self.versions.current();
-        let mut record = Record { key, version, is_json: self.is_cache(), fingerprint, ..Record::default() };
+        let mut record =
+            EntityRecord { key, version, is_json: self.is_cache(), fingerprint, ..EntityRecord::default() };
         record.state = entity.with_unknown(record.format(), record.format().encode(&entity.state)?)?.into();
         Ok(record)
     }
 
-    fn decode(&self, record: &Record, is_sample: bool) -> Result<Decoded<T>, EntityError> {
+    fn decode(&self, record: &EntityRecord, is_sample: bool) -> Result<Decoded<T>, EntityError> {
         let format = record.format();
-        // The fingerprint does not cover opaque values, and the store must not lose a field of one.
-        let decoded = if format == Format::MessagePack && record.fingerprint == self.versions.fingerprint() {
+        // Always check JSON for unknown fields. The fingerprint doesn't cover opaque values, and their fields must not
+        // be lost from the store.
+        let decoded = if format == StateFormat::MessagePack && record.fingerprint == self.versions.fingerprint() {
             format.decode::<T>(&record.state)?.into()
         } else {
             self.versions.read(record.version.into(), format, &record.state)?
@@ -94,83 +99,92 @@ impl<T: EntityState> Table<T> {
         Ok(decoded)
     }
 
-    /// Returns a new entity, which stands in a sample for those that only the store has. It shows a field that has changed its
-    /// type, or is missing. Returns `None` if not even this version can read it.
-    fn specimen(&self) -> Option<Record> {
+    /// Creates a record for a default entity. State samples use this record as a stand-in for entities that are not
+    /// loaded.
+    ///
+    /// This lets another version detect missing fields and type changes. Returns `None` if the current version cannot
+    /// read the record back.
+    fn default_record(&self) -> Option<EntityRecord> {
         let key = "(any new one)";
-        let specimen = self.with_state(key.into(), &Entity::empty(Key::new(key))).ok()?;
-        self.decode(&specimen, false).is_ok().then_some(specimen)
+        let default_record = self.with_state(key.into(), &Entity::empty(Key::new(key))).ok()?;
+        self.decode(&default_record, false).is_ok().then_some(default_record)
     }
 
     async fn write(&self, mut keys: Vec<Key>, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         if self.is_cache() && !out.is_sample {
+            // The store already has every other entity, so the receiver can load those on demand.
             keys.retain(|key| self.cells().get(key).is_some_and(|cell| cell.is_unsaved.load(Relaxed)));
         }
         for key in keys {
             let record = self
                 .record(&key, out.is_precopy)
                 .await
-                .map_err(|error| format!("can't write entity {key:?}: {error}"))?;
+                .map_err(|error| format!("failed to serialize entity {key:?}: {error}"))?;
             out.write(record.framed()?).await?;
             consume_budget().await;
         }
         Ok(())
     }
 
-    async fn record(&self, key: &Key, is_precopy: bool) -> Result<Record, BoxError> {
-        let record = Record { key: Bytes::copy_from_slice(key.as_bytes()), ..Record::default() };
+    async fn record(&self, key: &Key, is_precopy: bool) -> Result<EntityRecord, BoxError> {
+        let record = EntityRecord { key: Bytes::copy_from_slice(key.as_bytes()), ..EntityRecord::default() };
         let cell = self.cells().get(key);
         let Some(cell) = cell else { return Ok(record) };
         let entity = match cell.entity.try_read() {
             Ok(entity) => entity,
             Err(_) if is_precopy => {
+                // Don't wait for a busy entity during the pre-copy. Mark it as changed so that the final pass picks it
+                // up.
                 cell.is_changed.store(true, Relaxed);
                 return Ok(record);
             }
-            Err(_) => {
-                timeout(MAX_WAIT, cell.entity.read()).await.map_err(|_| format!("it is busy for {MAX_WAIT:?}"))?
-            }
+            Err(_) => timeout(MAX_WAIT, cell.entity.read())
+                .await
+                .map_err(|_| format!("timed out after {MAX_WAIT:?} waiting for its lock"))?,
         };
         match &*entity {
             Some(entity) if entity.exists => {
-                Ok(Record { reminders: entity.reminders().to_vec(), ..self.with_state(record.key, entity)? })
+                Ok(EntityRecord { reminders: entity.reminders().to_vec(), ..self.with_state(record.key, entity)? })
             }
             _ => Ok(record),
         }
     }
 
-    fn put(&self, record: Record, is_sample: bool) -> Result<(), BoxError> {
+    fn put(&self, record: EntityRecord, is_sample: bool) -> Result<(), BoxError> {
         let key = Key::new(&record.key);
         self.schedule.set(&key, &record.reminders);
         self.cells().remove(&key);
+        // An empty state is a tombstone that only removes an earlier record for the key.
         if record.state.is_empty() {
             return Ok(());
         }
-        let remedy = "give new fields `#[serde(default)]`, or the state a new version";
-        let decoded =
-            self.decode(&record, is_sample).map_err(|error| format!("can't read entity {key:?}: {error}; {remedy}"))?;
+        let remedy = "add `#[serde(default)]` to new fields, or declare a new state version";
+        let decoded = self
+            .decode(&record, is_sample)
+            .map_err(|error| format!("failed to decode entity {key:?}: {error}; {remedy}"))?;
         let entity = Entity::restored(key.clone(), decoded, record.reminders);
-        let size = record.state.len() + entity.rare_size();
+        let size = record.state.len() + entity.extras_size();
         self.cells().insert(key, Some(entity), size).is_unsaved.store(true, Relaxed);
         Ok(())
     }
 }
 
-impl<T: EntityState> Snapshot for Table<T> {
+impl<T: EntityState> Snapshot for EntityTable<T> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         out.write(&MAGIC[..]).await?;
         if out.is_sample
-            && let Some(specimen) = self.specimen()
+            && let Some(default_record) = self.default_record()
         {
-            out.write(specimen.framed()?).await?;
+            out.write(default_record.framed()?).await?;
         }
-        let keys: Vec<Key> = Cells::by_use(self.cells(), u64::MAX).into_iter().map(|(_, key)| key).collect();
+        // The reader inserts entities in the order they arrive, so this preserves the LRU order.
+        let keys: Vec<Key> = EntityCells::lru_keys(self.cells(), u64::MAX).into_iter().map(|(_, key)| key).collect();
         self.write(keys, out).await
     }
 
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         if from.take(MAGIC.len()).await?.as_deref() != Some(MAGIC) {
-            return Err("the state was not written by `Entities`".into());
+            return Err("invalid snapshot header: the state was not written by `Entities`".into());
         }
         self.cells().retain(|_| false);
         self.schedule.retain(|_| false);
@@ -181,7 +195,8 @@ impl<T: EntityState> Snapshot for Table<T> {
         let mut cells = self.cells();
         cells.removed = track.then(Vec::new);
         if track {
-            // A writer that has set its mark already still holds its lock, or has ended. So the snapshot has its change.
+            // Clearing the flags can't lose an update. A writer that already set its flag has either finished or still
+            // holds the lock, so the snapshot will include its change.
             for cell in cells.iter() {
                 cell.is_changed.store(false, Relaxed);
             }
@@ -201,7 +216,9 @@ impl<T: EntityState> Snapshot for Table<T> {
     async fn apply(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         while let Some(mut length) = from.take(4).await? {
             let length = length.get_u32_le() as usize;
-            let record = Record::decode(from.take(length).await?.ok_or("the state ends within an entity")?)?;
+            let record = EntityRecord::decode(
+                from.take(length).await?.ok_or("snapshot is truncated in the middle of an entity")?,
+            )?;
             self.put(record, from.is_sample)?;
             consume_budget().await;
         }
@@ -226,8 +243,8 @@ mod tests {
     use crate::state::snapshot::ErasedState;
 
     #[tokio::test(start_paused = true)]
-    async fn snapshot_keeps_what_json_would_not_and_names_a_stuck_entity() {
-        let table = Arc::new(Table::default());
+    async fn snapshot_preserves_non_json_values_and_reports_a_stuck_entity() {
+        let table = Arc::new(EntityTable::default());
         let state = BTreeMap::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]);
         table.cells().insert(
             Key::new("ada"),
@@ -239,6 +256,9 @@ mod tests {
         let cell = table.cells().get(&Key::new("ada")).unwrap();
         let writer = cell.entity.write().await;
         assert_eq!(**writer.as_ref().unwrap(), state);
-        assert_eq!(held.save().await.unwrap_err().to_string(), r#"can't write entity "ada": it is busy for 10s"#);
+        assert_eq!(
+            held.save().await.unwrap_err().to_string(),
+            r#"failed to serialize entity "ada": timed out after 10s waiting for its lock"#
+        );
     }
 }

@@ -1,7 +1,7 @@
-//! Loads and saves the entities of a durable shard, in the node's store.
+//! Loads and saves the entities of a durable shard.
 //!
-//! **Invariant:** the loads and saves of one key never overlap, and a move waits for them. A save that may still reach the
-//! database is settled by a later batch before the next load.
+//! **Invariant:** loads and saves for the same key never overlap, and a move waits for them to finish. If the outcome
+//! of a save is unknown, it is resolved by a later batch before the key is loaded again.
 
 use std::{
     fmt::Display,
@@ -21,9 +21,9 @@ use tokio::{
 use tracing::{Instrument as _, Span, info_span};
 
 use super::{
-    error::{EntityError, RequestError},
-    sizes::Sizes,
-    store_health::{Access, StoreHealth},
+    error::{EntityError, StoreRequestError},
+    sizes::SizeTracker,
+    store_health::{StoreHealth, StoreOperation},
     value::{Entity, EntityState},
     versions::Versions,
 };
@@ -33,38 +33,38 @@ use crate::{
     delivery::{
         call::Call,
         events::{Dispatcher, StagedEntries},
-        reminders::reminder::{SavedReminders, wanted_from},
+        reminders::reminder::{SavedReminders, earliest_needed},
     },
     module::Context,
-    state::{format::Format, json},
+    state::{format::StateFormat, json},
     store::{
-        batch::{CallDigest, Change, Row, StoredResponse},
+        batch::{CallDigest, EntityChange, Row, StoredResponse},
         engine::StoreError,
         shard_store::ShardStore,
     },
     supervision::Problem,
 };
 
-/// The loads that all shards of a module may run at a time on this node.
+/// Limits concurrent loads across all of a module's shards on this node.
 #[derive(Debug)]
-struct Loads {
+struct LoadLimiter {
     limit: u16,
     permits: Semaphore,
 }
 
 #[derive(Debug)]
-pub(super) struct Storage {
+pub(super) struct EntityStorage {
     pub(super) rows: Arc<ShardStore>,
     pub(super) health: StoreHealth,
-    pub(super) sizes: Sizes,
+    pub(super) sizes: SizeTracker,
     context: Context,
-    /// `None` if the module sends nothing.
+    /// The outbox dispatcher, or `None` if the module doesn't send events or one-way calls.
     dispatcher: Option<Arc<Dispatcher>>,
     timeout: Duration,
-    loads: Arc<Loads>,
+    loads: Arc<LoadLimiter>,
 }
 
-impl Storage {
+impl EntityStorage {
     pub(super) fn new(
         context: &Context,
         rows: Arc<ShardStore>,
@@ -72,25 +72,36 @@ impl Storage {
         timeout: Duration,
         max_loads: u16,
     ) -> Self {
-        let loads =
-            context.shared.get_or_insert_with(|| Loads { limit: max_loads, permits: Semaphore::new(max_loads.into()) });
+        let loads = context
+            .shared
+            .get_or_insert_with(|| LoadLimiter { limit: max_loads, permits: Semaphore::new(max_loads.into()) });
         let health = StoreHealth::new(context.clone());
-        Self { rows, health, sizes: Sizes::new(context.clone()), context: context.clone(), dispatcher, timeout, loads }
+        Self {
+            rows,
+            health,
+            sizes: SizeTracker::new(context.clone()),
+            context: context.clone(),
+            dispatcher,
+            timeout,
+            loads,
+        }
     }
 
-    /// Fences off the shard's earlier owners, and finds the calls that they have left.
+    /// Fences off the shard's previous owners and picks up their undelivered outbox entries.
     pub(super) async fn activate(&self) -> Result<(), BoxError> {
         let fence = self.context.fence();
         let statements = fence.raise(self.rows.node.database.dialect());
         let raised = self.rows.raise(self.context.recorded_store().as_deref(), statements, fence.token()).await;
-        self.explain(raised).await?;
+        self.resolve_fence_error(raised).await?;
         if let Some(dispatcher) = &self.dispatcher {
             dispatcher.activate().await?;
         }
         Ok(())
     }
 
-    /// Loads an entity. Waits for its turn for `max_wait` at most. Cancel safe.
+    /// Loads an entity, waiting at most `max_wait` for a load permit.
+    ///
+    /// This method is cancel safe.
     pub(super) async fn load<T: EntityState>(
         &self,
         key: &Key,
@@ -98,52 +109,56 @@ impl Storage {
         max_wait: Duration,
     ) -> Result<Entity<T>, CallError> {
         let Some(Row { version, state, reminders }) = self.load_row(key, max_wait).await? else {
-            self.health.worked(key, Access::Load);
+            self.health.succeeded(key, StoreOperation::Load);
             return Ok(Entity::empty(key.clone()));
         };
         let size = state.len() + reminders.len();
         self.sizes.record(key, size);
-        // An upgrade is the module's own code.
-        let decoded = catch_unwind(AssertUnwindSafe(|| versions.read(version, Format::Json, &state)));
+        // Decoding runs the application's upgrade functions, which may panic.
+        let decoded = catch_unwind(AssertUnwindSafe(|| versions.read(version, StateFormat::Json, &state)));
         let decoded = decoded.unwrap_or_else(|panic| Err(EntityError::Panicked(panic_text(&*panic).to_string())));
-        let decoded = decoded.map_err(|error| self.not_loaded(key, Access::Load, &error))?;
+        let decoded = decoded.map_err(|error| self.load_error(key, StoreOperation::Load, &error))?;
         let reminders = SavedReminders::decode(&*reminders);
-        let reminders = reminders.map_err(|error| self.not_loaded(key, Access::Decode, &error))?.reminders;
-        self.health.worked(key, Access::Load);
+        let reminders = reminders.map_err(|error| self.load_error(key, StoreOperation::Decode, &error))?.reminders;
+        self.health.succeeded(key, StoreOperation::Load);
         Ok(Entity { row_size: size as u32, ..Entity::restored(key.clone(), decoded, reminders) })
     }
 
     async fn load_row(&self, key: &Key, max_wait: Duration) -> Result<Option<Row>, CallError> {
         let _permit = timeout(max_wait, self.loads.permits.acquire()).await.map_err(|_| {
             CallError::EntityLimit(format!(
-                "entity {key:?} has waited {max_wait:?} for its store; {} loads may run at once (`Entities::max_loads`)",
+                "timed out after {max_wait:?} waiting to load entity {key:?}: the limit of {} concurrent loads has \
+                 been reached (`Entities::max_loads`)",
                 self.loads.limit
             ))
         })?;
         let row = self.request(|| info_span!("store.load"), self.rows.load(key)).await;
-        row.map_err(|error| self.not_loaded(key, Access::Load, &error))
+        row.map_err(|error| self.load_error(key, StoreOperation::Load, &error))
     }
 
-    /// Returns the response of a `DEDUPE` call, if the call has changed the entity before. Cancel safe.
+    /// Looks up the stored response for a `DEDUPE` call that has already been applied to the entity.
+    ///
+    /// This method is cancel safe.
     pub(super) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, CallError> {
         let response = self.request(|| info_span!("store.recall"), self.rows.recall(key, call)).await;
-        response.map_err(|error| self.not_loaded(key, Access::Load, &error))
+        response.map_err(|error| self.load_error(key, StoreOperation::Load, &error))
     }
 
-    fn not_loaded(&self, key: &Key, access: Access, error: &dyn Display) -> CallError {
-        self.health.failed(key, access, error);
+    fn load_error(&self, key: &Key, operation: StoreOperation, error: &dyn Display) -> CallError {
+        self.health.failed(key, operation, error);
         CallError::LoadFailed { module: self.context.module().clone() }
     }
 
-    /// Encodes an entity for [`Storage::save`].
+    /// Encodes an entity for [`EntityStorage::save`].
     ///
     /// # Errors
-    /// The state would not be read back as it is, or is too large.
+    ///
+    /// Returns an error if the state is too large or would not survive a serialization round trip.
     pub(super) fn change<T: EntityState>(
         &self,
         entity: &mut Entity<T>,
         versions: &Versions<T>,
-    ) -> Result<Change, CallError> {
+    ) -> Result<EntityChange, CallError> {
         match encode(entity, versions).and_then(|change| self.sizes.admit(&change).map(|()| change)) {
             Ok(change) => {
                 entity.row_size = super::sizes::row_size(&change) as u32;
@@ -151,66 +166,81 @@ impl Storage {
             }
             Err(problem) => {
                 let module = self.context.module().clone();
-                tracing::warn!(%module, key = ?entity.key(), "a change was rolled back: {problem}");
+                tracing::warn!(%module, key = ?entity.key(), "rolled back an entity update that cannot be saved: {problem}");
                 Err(CallError::UnserializableState { module, problem: problem.to_string() })
             }
         }
     }
 
-    /// Commits a change with the calls that it has `sent`. Returns `false` if the store has left it out, since the event that
-    /// caused it has been delivered before.
-    pub(super) fn save(&self, mut change: Change, sent: Vec<Call>) -> impl Future<Output = Result<bool, CallError>> {
+    /// Commits `change` together with the outgoing calls in `sent`.
+    ///
+    /// Returns `false` if the store skipped the change because the event that triggered it was already delivered.
+    pub(super) fn save(
+        &self,
+        mut change: EntityChange,
+        sent: Vec<Call>,
+    ) -> impl Future<Output = Result<bool, CallError>> {
         let mut staged = None;
         if let Some(dispatcher) = &self.dispatcher
             && !sent.is_empty()
         {
             change.sent.clone_from(&staged.insert(dispatcher.stage(&change.key, sent)).entries);
         }
-        // This function is not `async`, so that its future holds a pointer and not the whole change.
+        // This function is deliberately not `async`, so that the future stores an `Arc` instead of the entire change.
         self.commit(Arc::new(change), staged)
     }
 
-    async fn commit(&self, change: Arc<Change>, mut staged: Option<StagedEntries<'_>>) -> Result<bool, CallError> {
+    async fn commit(
+        &self,
+        change: Arc<EntityChange>,
+        mut staged: Option<StagedEntries<'_>>,
+    ) -> Result<bool, CallError> {
         let key = change.key.clone();
-        let save = pin!(async { self.explain(self.rows.save(change).await).await });
+        let save = pin!(async { self.resolve_fence_error(self.rows.save(change).await).await });
         let saved = self.request(|| info_span!("store.save"), save);
         let is_applied = saved.await.map_err(|error| {
-            self.health.failed(&key, Access::Save, &error);
+            self.health.failed(&key, StoreOperation::Save, &error);
             CallError::CommitUnconfirmed { module: self.context.module().clone() }
         })?;
+        // On an error or cancellation, `is_saved` stays `false`, which makes the dispatcher look for the entries in the
+        // store.
         if let Some(staged) = &mut staged {
             staged.is_saved = is_applied;
         }
-        self.health.worked(&key, Access::Save);
+        self.health.succeeded(&key, StoreOperation::Save);
         Ok(is_applied)
     }
 
-    /// Names the owner that has fenced this one off. The check also reports it, and restarts an instance that serves.
-    async fn explain<R>(&self, result: Result<R, StoreError>) -> Result<R, BoxError> {
+    /// Converts a fencing error into an error that identifies the new owner.
+    ///
+    /// As a side effect, the fence check reports the conflict and restarts the instance if it is serving.
+    async fn resolve_fence_error<R>(&self, result: Result<R, StoreError>) -> Result<R, BoxError> {
         if matches!(result, Err(StoreError::Fenced)) {
-            // The future is boxed, so that a save does not carry its size.
+            // Box this rarely used future to keep it from inflating every save.
             let token = self.rows.stored_token().boxed().await?;
             self.context.fence().check(token.as_deref())?;
         }
         Ok(result?)
     }
 
-    /// Waits for the store's response, and counts the time.
+    /// Runs a store request with a timeout, recording a span and the time spent waiting.
     async fn request<R, E: Into<BoxError>>(
         &self,
         span: fn() -> Span,
         request: impl Future<Output = Result<R, E>>,
-    ) -> Result<R, RequestError> {
+    ) -> Result<R, StoreRequestError> {
         let limit = self.timeout;
         let span = if CallContext::is_recorded() { span() } else { Span::none() };
-        let began = Instant::now();
+        let started = Instant::now();
         let response = timeout(limit, request).instrument(span).await;
-        let metrics = &self.context.tasks.supervisor().facts.observer.metrics;
-        metrics.store_us.fetch_add(began.elapsed().as_micros() as u64, Relaxed);
-        response.map_err(|_| RequestError::Timeout(limit))?.map_err(|error| RequestError::Failed(error.into()))
+        let metrics = &self.context.tasks.supervisor().info.observer.metrics;
+        metrics.store_us.fetch_add(started.elapsed().as_micros() as u64, Relaxed);
+        response
+            .map_err(|_| StoreRequestError::Timeout(limit))?
+            .map_err(|error| StoreRequestError::Failed(error.into()))
     }
 
-    /// Reports an outage of the store, and restarts the shard if the store has gone back in time. Never returns.
+    /// Reports store outages, and restarts the shard if the store is restored from a backup or replaced. Never returns.
     pub(super) async fn watch(&self) {
         let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
@@ -218,35 +248,47 @@ impl Storage {
         loop {
             let condition = conditions.borrow_and_update().clone();
             if self.rows.era() != Some(condition.era) {
-                self.context.tasks.renew("its store was restored or replaced");
+                self.context.tasks.renew("the store was restored or replaced");
             }
             match &condition.outage {
                 Some(error) => {
-                    let place = &self.rows.node.database.place;
-                    let text = format!("the store at {place} is unreachable: {error}; check the database");
-                    supervisor.problem_begins(Problem::StoreAway, shard, &text);
+                    let display_url = &self.rows.node.database.display_url;
+                    let text = format!(
+                        "the store at {display_url} is unreachable: {error}; check that the database is running and \
+                         accessible"
+                    );
+                    supervisor.report_problem(Problem::StoreUnreachable, shard, &text);
                 }
-                None => supervisor.problem_ends(Problem::StoreAway, shard),
+                None => supervisor.resolve_problem(Problem::StoreUnreachable, shard),
             }
-            // `rows` keeps the channel open.
+            // This can't fail, because `self.rows` keeps the sender alive.
             let _ = conditions.changed().await;
         }
     }
 }
 
-/// Returns the change that writes an entity, or deletes it.
+/// Encodes an entity as a change that writes its row, or deletes the row if the entity no longer exists.
 ///
 /// # Errors
-/// The state would not be read back as it is.
-pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<Change, EntityError> {
+///
+/// Returns an error if the state would not survive a serialization round trip.
+pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<EntityChange, EntityError> {
     let reminders = entity.reminders();
     let mut row = None;
     if entity.exists {
-        let state = entity.with_unknown(Format::Json, json::encode_checked(&entity.state)?)?;
+        let state = entity.with_unknown(StateFormat::Json, json::encode_checked(&entity.state)?)?;
         let reminders = SavedReminders { reminders: reminders.to_vec() }.encode_to_vec();
         row = Some(Row { version: versions.current().into(), state, reminders });
     }
-    let due = wanted_from(reminders);
+    let due = earliest_needed(reminders);
     let reminder_count = reminders.len() as i64;
-    Ok(Change { key: entity.key().clone(), row, reminder_count, due, response: None, sent: Vec::new(), taken: None })
+    Ok(EntityChange {
+        key: entity.key().clone(),
+        row,
+        reminder_count,
+        due,
+        response: None,
+        sent: Vec::new(),
+        taken: None,
+    })
 }

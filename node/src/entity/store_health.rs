@@ -1,7 +1,8 @@
-//! Remembers the keys for which the store of a shard fails, shows them in `outpost status`, and tries them again.
+//! Tracks keys whose store operations are failing, reports them in `outpost status` and retries them periodically.
 //!
-//! An outage and one damaged row look the same from here: some keys fail. Each is dropped from the list when it works again,
-//! in a call or in a probe. So a problem ends even if nobody calls.
+//! At this level, an outage is indistinguishable from a single corrupt row, since both appear as failing keys. A key is
+//! removed from the list as soon as a call or a background probe succeeds, so problems clear even when there is no
+//! traffic.
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
@@ -11,47 +12,49 @@ use tokio::{sync::Notify, time::sleep};
 
 use crate::{module::Context, supervision::Problem};
 
-/// The most failing keys that a shard remembers.
+/// Maximum number of failing keys tracked per shard.
 const MAX_KEYS: usize = 16;
-/// The pause between two probes of a store that fails.
-const PROBE_PAUSE: Duration = Duration::from_secs(2);
+/// Delay between rounds of probing the failing keys.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The steps at which a store can fail.
+/// The store operation that succeeded or failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum StoreOperation {
     Load,
-    /// The store has returned reminders that Outpost has not written.
+    /// Decoding an entity's stored reminders. This can only fail if something other than Outpost wrote them.
     Decode,
     Save,
 }
 
-impl Access {
+impl StoreOperation {
     fn describe(self, key: &Key, error: &dyn Display) -> String {
         match self {
-            Self::Load => format!("the store can't load entity {key:?}: {error}"),
-            Self::Save => format!("the store can't save entity {key:?}: {error}"),
+            Self::Load => format!("failed to load entity {key:?} from the store: {error}"),
+            Self::Save => format!("failed to save entity {key:?} to the store: {error}"),
             Self::Decode => {
-                format!("the stored reminders of entity {key:?} are damaged; restore or empty them: {error}")
+                format!(
+                    "stored reminders for entity {key:?} are corrupt: {error}; restore or clear them in the database"
+                )
             }
         }
     }
 
     fn problem(self) -> Problem {
-        if self == Self::Decode { Problem::DamagedEntity } else { Problem::Store }
+        if self == Self::Decode { Problem::CorruptEntity } else { Problem::Store }
     }
 }
 
 #[derive(Debug)]
-struct Failure {
-    access: Access,
+struct KeyFailure {
+    operation: StoreOperation,
     text: String,
 }
 
-/// The present failures of one shard's store.
+/// The current store failures for one shard.
 #[derive(Debug)]
 pub(super) struct StoreHealth {
     context: Context,
-    failures: Mutex<BTreeMap<Key, Failure>>,
+    failures: Mutex<BTreeMap<Key, KeyFailure>>,
     has_failed: Notify,
 }
 
@@ -60,40 +63,45 @@ impl StoreHealth {
         Self { context, failures: Mutex::default(), has_failed: Notify::new() }
     }
 
-    /// Reports a failure. Callers do not get its text, which may tell of the database.
-    pub(super) fn failed(&self, key: &Key, access: Access, error: &dyn Display) {
-        let text = access.describe(key, error);
+    /// Records and reports a failure.
+    ///
+    /// The error text is only shown to operators, not to callers, because it may reveal details about the database.
+    pub(super) fn failed(&self, key: &Key, operation: StoreOperation, error: &dyn Display) {
+        let text = operation.describe(key, error);
         let mut failures = self.failures.lock();
         match failures.get(key) {
             Some(known) if known.text == text => {}
-            // More keys than are remembered would take turns, and fill the log.
+            // Don't log once the map is full. Keys would keep displacing each other and flood the log.
             None if failures.len() >= MAX_KEYS => drop(failures.pop_last()),
             _ => tracing::error!(module = %self.context.module(), "{text}"),
         }
-        failures.insert(key.clone(), Failure { access, text });
+        failures.insert(key.clone(), KeyFailure { operation, text });
         self.report(&failures);
         self.has_failed.notify_one();
     }
 
-    /// Notes a success. A load does not prove that a save would work.
-    pub(super) fn worked(&self, key: &Key, access: Access) {
+    /// Records a successful operation. A successful load does not clear a save failure.
+    pub(super) fn succeeded(&self, key: &Key, operation: StoreOperation) {
         let mut failures = self.failures.lock();
-        if failures.get(key).is_some_and(|failure| access == Access::Save || failure.access != Access::Save) {
+        if failures
+            .get(key)
+            .is_some_and(|failure| operation == StoreOperation::Save || failure.operation != StoreOperation::Save)
+        {
             failures.remove(key);
             self.report(&failures);
         }
     }
 
-    fn report(&self, failures: &BTreeMap<Key, Failure>) {
+    fn report(&self, failures: &BTreeMap<Key, KeyFailure>) {
         let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
-        for problem in [Problem::Store, Problem::DamagedEntity] {
-            let mut own = failures.values().filter(|failure| failure.access.problem() == problem);
-            match own.next() {
-                None => supervisor.problem_ends(problem, shard),
-                Some(first) if own.next().is_none() => supervisor.problem_begins(problem, shard, &first.text),
+        for problem in [Problem::Store, Problem::CorruptEntity] {
+            let mut matching = failures.values().filter(|failure| failure.operation.problem() == problem);
+            match matching.next() {
+                None => supervisor.resolve_problem(problem, shard),
+                Some(first) if matching.next().is_none() => supervisor.report_problem(problem, shard, &first.text),
                 Some(first) => {
-                    supervisor.problem_begins(problem, shard, &format!("{}; other keys fail too", first.text))
+                    supervisor.report_problem(problem, shard, &format!("{} (other keys are also failing)", first.text))
                 }
             }
         }
@@ -103,15 +111,16 @@ impl StoreHealth {
         self.failures.lock().contains_key(key)
     }
 
-    /// Tries the failing keys again and again. `probe` returns whether a key works. Never returns.
-    pub(super) async fn keep_probing<F: Future<Output = bool>>(&self, probe: impl Fn(Key) -> F) {
+    /// Periodically retries the failing keys using `probe`, which returns `true` on success. Never returns.
+    pub(super) async fn probe_loop<F: Future<Output = bool>>(&self, probe: impl Fn(Key) -> F) {
         let mut last: Option<Key> = None;
         loop {
             if self.failures.lock().is_empty() {
                 self.has_failed.notified().await;
             }
-            sleep(PROBE_PAUSE).await;
-            // A round ends at its first failure, and the next one begins behind that key.
+            sleep(PROBE_INTERVAL).await;
+            // Each round stops at its first failure, so resume after that key to make sure that every key is eventually
+            // probed.
             let mut keys: Vec<Key> = self.failures.lock().keys().cloned().collect();
             let tried = keys.partition_point(|key| Some(key) <= last.as_ref());
             keys.rotate_left(tried);

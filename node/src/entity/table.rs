@@ -1,7 +1,7 @@
-//! Keeps the entities of one shard in memory, and counts their bytes.
+//! The in-memory table of a shard's entities.
 //!
-//! **Invariant:** a key has at most one cell, and so one lock (INV-8). A cell is handed out only under the table's lock,
-//! and removed only while nobody else holds it.
+//! **Invariant:** each key has at most one cell, and therefore one lock (INV-8). Cells are only handed out while the
+//! table is locked, and only removed when there are no other references to them.
 
 use std::{
     borrow::Borrow,
@@ -27,61 +27,63 @@ use super::{
 use crate::{
     delivery::reminders::schedule::Schedule,
     host::{
-        census::{Census, Import},
-        inbox::Inbox,
+        entity_admin::{EntityAdmin, Import},
+        inbox::CommandQueue,
     },
     module::StateParameter,
 };
 
-pub(super) struct Table<T> {
-    cells: Mutex<Cells<T>>,
+pub(super) struct EntityTable<T> {
+    cells: Mutex<EntityCells<T>>,
     pub(super) schedule: Arc<Schedule>,
-    pub(super) imports: Inbox<Import>,
+    pub(super) imports: CommandQueue<Import>,
     pub(super) versions: Versions<T>,
     parameter: StateParameter,
-    /// Whether the node's store has the entities. A snapshot then leaves them out.
+    /// Whether the table is only a cache in front of the store. If so, snapshots omit its entities.
     is_cache: AtomicBool,
 }
 
-pub(super) struct Cells<T> {
+pub(super) struct EntityCells<T> {
     all: HashSet<CellByKey<T>, FixedState>,
-    /// The number of uses so far. It orders the cells without a look at the clock.
+    /// Counter incremented on every access, which provides LRU ordering without reading the clock.
     pub(super) uses: u64,
     pub(super) memory: ShardMemory,
-    /// The keys whose size may have changed.
+    /// Keys whose size may have changed since it was last measured.
     pub(super) unmeasured: VecDeque<Key>,
-    /// The keys that were removed during a pre-copy.
+    /// Keys evicted since the pre-copy started, or `None` if changes are not being tracked.
     pub(super) removed: Option<Vec<Key>>,
 }
 
-/// The place of one entity.
+/// A table slot that holds one entity, its lock and its bookkeeping data.
 #[derive(Debug)]
-pub(super) struct Cell<T> {
+pub(super) struct EntityCell<T> {
     pub(super) key: Key,
-    /// `None` while only the store has the entity. The lock is fair, so readers can't starve a writer.
+    /// The entity, or `None` if it is not loaded. The lock is fair, so readers cannot starve a writer.
     pub(super) entity: RwLock<Option<Entity<T>>>,
-    /// The value of [`Cells::uses`] at the last call.
+    /// Value of [`EntityCells::uses`] when the entity was last accessed.
     pub(super) used: AtomicU64,
     bytes: AtomicU32,
-    /// Whether the entity has changed since a pre-copy began.
+    /// Whether the entity has changed since the pre-copy started.
     pub(super) is_changed: AtomicBool,
-    /// Whether the entity came in a snapshot, and no store has it yet. That happens when a module becomes durable.
+    /// Whether the entity was restored from a snapshot and is not in the store yet, as happens when a module is made
+    /// durable.
     pub(super) is_unsaved: AtomicBool,
-    /// Whether the key is in [`Cells::unmeasured`].
-    is_listed: AtomicBool,
-    /// The method and the baggage of the call that has taken the lock last.
+    /// Whether the key is queued in [`EntityCells::unmeasured`].
+    needs_measuring: AtomicBool,
+    /// Index of the method that most recently acquired the lock. Together with `baggage`, this identifies the holder in
+    /// error messages.
     pub(super) method: AtomicU16,
     pub(super) baggage: AtomicU64,
 }
 
-impl<T> Cell<T> {
-    /// Returns the bytes that the entity was last measured at.
+impl<T> EntityCell<T> {
+    /// Returns the entity's most recently measured size, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed).into()
     }
 }
 
-struct CellByKey<T>(Arc<Cell<T>>);
+struct CellByKey<T>(Arc<EntityCell<T>>);
 
 impl<T> Borrow<[u8]> for CellByKey<T> {
     #[inline]
@@ -104,18 +106,18 @@ impl<T> PartialEq for CellByKey<T> {
 
 impl<T> Eq for CellByKey<T> {}
 
-impl<T: EntityState> Default for Table<T> {
+impl<T: EntityState> Default for EntityTable<T> {
     fn default() -> Self {
         Self::new(Versions::default(), StateParameter::Entities)
     }
 }
 
-impl<T: EntityState> Table<T> {
+impl<T: EntityState> EntityTable<T> {
     pub(super) fn new(versions: Versions<T>, parameter: StateParameter) -> Self {
-        // Callers choose the keys, and must not know which ones collide.
+        // Keys are chosen by callers, so use a random seed to resist HashDoS attacks.
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
-        let cells = Mutex::new(Cells {
+        let cells = Mutex::new(EntityCells {
             all,
             uses: 0,
             memory: ShardMemory::default(),
@@ -125,7 +127,7 @@ impl<T: EntityState> Table<T> {
         Self {
             cells,
             schedule: Arc::default(),
-            imports: Inbox::default(),
+            imports: CommandQueue::default(),
             versions,
             parameter,
             is_cache: AtomicBool::new(false),
@@ -140,92 +142,98 @@ impl<T: EntityState> Table<T> {
         self.is_cache.load(Relaxed)
     }
 
-    /// Returns whether the entities are those of a service. Only they have reminders and answers.
+    /// Returns `true` if the table backs [`Entities`](super::Entities) rather than a durable value.
+    ///
+    /// Reminders and cached responses are only supported for entities, because durable values have no methods.
     pub(super) fn has_methods(&self) -> bool {
         !self.parameter.needs_store()
     }
 
     #[inline]
-    pub(super) fn cells(&self) -> MutexGuard<'_, Cells<T>> {
+    pub(super) fn cells(&self) -> MutexGuard<'_, EntityCells<T>> {
         self.cells.lock()
     }
 
-    /// Returns the cell of a key for a call. Returns `None` if the key is new, and the node has no room for it.
+    /// Returns the cell for `key`, creating it if necessary, and marks it as recently used.
+    ///
+    /// Returns `None` if the key is new and the memory limit has been reached.
     #[inline]
-    pub(super) fn open(&self, key: &[u8], node: &Arc<NodeMemory>, has_store: bool) -> Option<Arc<Cell<T>>> {
+    pub(super) fn open(&self, key: &[u8], node: &Arc<NodeMemory>, has_store: bool) -> Option<Arc<EntityCell<T>>> {
         let mut cells = self.cells();
         cells.uses += 1;
         if let Some(CellByKey(cell)) = cells.all.get(key) {
             cell.used.store(cells.uses, Relaxed);
             return Some(Arc::clone(cell));
         }
-        if !cells.memory.has_room(node, has_store) {
+        if !cells.memory.has_capacity(node, has_store) {
             return None;
         }
         let key = Key::new(key);
         let entity = if has_store { None } else { Some(Entity::empty(key.clone())) };
         let cell = cells.insert(key, entity, 0);
-        cells.list(&cell);
+        // Queue the new cell for measuring, so that it is evicted again if the call leaves it empty.
+        cells.queue_for_measuring(&cell);
         Some(cell)
     }
 
-    /// Notes a change of an entity. The caller must hold the entity's lock.
+    /// Marks an entity as modified. The caller must hold the entity's lock.
     #[inline]
-    pub(super) fn changed(&self, cell: &Cell<T>) {
+    pub(super) fn changed(&self, cell: &EntityCell<T>) {
         cell.is_changed.store(true, Relaxed);
-        if !cell.is_listed.load(Relaxed) {
-            self.cells().list(cell);
+        if !cell.needs_measuring.load(Relaxed) {
+            self.cells().queue_for_measuring(cell);
         }
     }
 }
 
-impl<T> Cells<T> {
-    /// The bytes of an entity without its key and its encoding: the cell, its counts, and its share of the set.
-    const FIXED: usize = size_of::<Cell<T>>() + 40;
+impl<T> EntityCells<T> {
+    /// Fixed overhead per entity in bytes, covering the cell, its reference counts and its slot in the set.
+    const OVERHEAD: usize = size_of::<EntityCell<T>>() + 40;
 
-    pub(super) fn get(&self, key: &Key) -> Option<Arc<Cell<T>>> {
+    pub(super) fn get(&self, key: &Key) -> Option<Arc<EntityCell<T>>> {
         self.all.get(key.as_bytes()).map(|CellByKey(cell)| Arc::clone(cell))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Cell<T>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &EntityCell<T>> {
         self.all.iter().map(|CellByKey(cell)| &**cell)
     }
 
-    /// Adds an entity whose key has no cell. `size` is the length of its encoding.
-    pub(super) fn insert(&mut self, key: Key, entity: Option<Entity<T>>, size: usize) -> Arc<Cell<T>> {
+    /// Inserts a cell for `key`, which must not already have one. `size` is the entity's encoded length.
+    pub(super) fn insert(&mut self, key: Key, entity: Option<Entity<T>>, size: usize) -> Arc<EntityCell<T>> {
         self.uses += 1;
-        let cell = Arc::new(Cell {
+        let cell = Arc::new(EntityCell {
             key,
             entity: RwLock::new(entity),
             used: AtomicU64::new(self.uses),
             bytes: AtomicU32::new(0),
             is_changed: AtomicBool::new(false),
             is_unsaved: AtomicBool::new(false),
-            is_listed: AtomicBool::new(false),
+            needs_measuring: AtomicBool::new(false),
             method: AtomicU16::new(0),
             baggage: AtomicU64::new(0),
         });
-        self.measured(&cell, size);
+        self.set_size(&cell, size);
         self.all.insert(CellByKey(Arc::clone(&cell)));
         cell
     }
 
-    /// Asks for an entity to be measured.
-    pub(super) fn list(&mut self, cell: &Cell<T>) {
-        cell.is_listed.store(true, Relaxed);
+    /// Queues an entity to have its size measured.
+    pub(super) fn queue_for_measuring(&mut self, cell: &EntityCell<T>) {
+        cell.needs_measuring.store(true, Relaxed);
         self.unmeasured.push_back(cell.key.clone());
     }
 
-    /// Sets the length of an entity's encoding. The caller must hold the entity's lock.
-    pub(super) fn measured(&mut self, cell: &Cell<T>, size: usize) {
-        let bytes = u32::try_from(Self::FIXED + cell.key.as_bytes().len() + size).unwrap_or(u32::MAX);
+    /// Records an entity's encoded length. The caller must hold the entity's lock.
+    pub(super) fn set_size(&mut self, cell: &EntityCell<T>, size: usize) {
+        let bytes = u32::try_from(Self::OVERHEAD + cell.key.as_bytes().len() + size).unwrap_or(u32::MAX);
         let before = cell.bytes.swap(bytes, Relaxed);
         self.memory.set_bytes((self.memory.bytes() + u64::from(bytes)).saturating_sub(before.into()));
-        cell.is_listed.store(false, Relaxed);
+        cell.needs_measuring.store(false, Relaxed);
     }
 
-    /// Removes a cell, unless somebody else holds it. The caller must hold the entity's lock.
-    pub(super) fn evict(&mut self, cell: &Arc<Cell<T>>) -> bool {
+    /// Removes a cell if no other task is using it. The caller must hold the entity's lock.
+    pub(super) fn evict(&mut self, cell: &Arc<EntityCell<T>>) -> bool {
+        // One reference belongs to the table and the other to the caller.
         let is_unused = Arc::strong_count(cell) == 2;
         if is_unused {
             if let Some(removed) = &mut self.removed {
@@ -236,30 +244,31 @@ impl<T> Cells<T> {
         is_unused
     }
 
-    /// Removes a cell while no call runs.
+    /// Removes a cell unconditionally. No call may be using it.
     pub(super) fn remove(&mut self, key: &Key) {
         let bytes = self.all.take(key.as_bytes()).map_or(0, |CellByKey(cell)| cell.bytes.load(Relaxed));
         self.memory.set_bytes(self.memory.bytes().saturating_sub(bytes.into()));
     }
 
-    /// Removes cells while no call runs.
-    pub(super) fn retain(&mut self, keep: impl Fn(&Cell<T>) -> bool) {
+    /// Retains only the cells for which `keep` returns `true`. No calls may be in progress.
+    pub(super) fn retain(&mut self, keep: impl Fn(&EntityCell<T>) -> bool) {
         self.all.retain(|CellByKey(cell)| keep(cell));
         self.all.shrink_to_fit();
-        self.memory.set_bytes(self.iter().map(Cell::bytes).sum());
+        self.memory.set_bytes(self.iter().map(EntityCell::bytes).sum());
     }
 
-    /// Returns the last use and the key of each cell that was last used at `until` or before, the oldest first.
-    pub(super) fn by_use(cells: MutexGuard<'_, Self>, until: u64) -> Vec<(u64, Key)> {
+    /// Returns the use counter and key of each cell that has not been used since `until`, in LRU order (oldest first).
+    pub(super) fn lru_keys(cells: MutexGuard<'_, Self>, until: u64) -> Vec<(u64, Key)> {
         let old = cells.iter().filter(|cell| cell.used.load(Relaxed) <= until);
         let mut old: Vec<_> = old.map(|it| (it.used.load(Relaxed), it.key.clone())).collect();
+        // Release the table lock before sorting, since every call needs it.
         drop(cells);
         old.sort_unstable_by_key(|(used, _)| *used);
         old
     }
 }
 
-impl<T: EntityState> Census for Table<T> {
+impl<T: EntityState> EntityAdmin for EntityTable<T> {
     fn entities(&self) -> u64 {
         self.cells().all.len() as u64
     }
@@ -268,13 +277,13 @@ impl<T: EntityState> Census for Table<T> {
         self.has_methods()
     }
 
-    fn imports(&self) -> &Inbox<Import> {
+    fn imports(&self) -> &CommandQueue<Import> {
         &self.imports
     }
 }
 
-impl<T> fmt::Debug for Table<T> {
+impl<T> fmt::Debug for EntityTable<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Table").finish_non_exhaustive()
+        f.debug_struct("EntityTable").finish_non_exhaustive()
     }
 }

@@ -1,85 +1,102 @@
-//! Changes one entity as a whole, or not at all.
+//! Atomic updates to a single entity.
 //!
-//! **Invariant (INV-15):** a method works on a copy of its entity, which also collects what the method sends. Only a commit
-//! replaces the entity. So an error, a panic and a cut all roll back in the same way: the copy is dropped.
+//! **Invariant (INV-15):** a method operates on a copy of its entity, which also buffers the method's outgoing
+//! messages. The original is only replaced on commit. Errors, panics and cancellation therefore all roll back in the
+//! same way, by dropping the copy.
 
 use futures_util::FutureExt as _;
 use tonic::Status;
 
 use super::{
-    live::{LiveEntities, Locked},
-    storage::Storage,
-    table::Cell,
+    live::{EntityRuntime, EntityWriteGuard},
+    storage::EntityStorage,
+    table::EntityCell,
     value::{Entity, EntityState},
 };
 use crate::{
     context::{
-        chain::{AfterCommit, Commit},
+        chain::{AfterCommit, CommitOutcome},
         error::CallError,
         error_marks::is_committed,
     },
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
     store::{
-        batch::{Change, StoredResponse},
+        batch::{EntityChange, StoredResponse},
         entry::EntryId,
     },
 };
 
-/// Returns whether a method's result commits.
+/// Returns `true` if a method that returned `result` should have its changes committed.
 #[inline]
 pub(super) fn commits<R>(result: &Result<R, Status>) -> bool {
     let Err(status) = result else { return true };
-    is_committed(status) || probes::is_broken(Rule::ErrorRollsBack)
+    is_committed(status) || probes::is_broken(SafetyRule::ErrorRollsBack)
 }
 
-/// The records by which the store recognizes a call that has had its effect. They are committed with the change.
+/// Records that are committed along with a change, so that a retry of the same call can be detected.
 #[derive(Debug, Default)]
-pub(super) struct Receipts {
-    /// The response of a `DEDUPE` call.
+pub(super) struct DedupeRecords {
+    /// Response to cache for a `DEDUPE` call.
     pub(super) response: Option<StoredResponse>,
-    /// The outbox entry that has made the call. The commit deletes it.
+    /// Outbox entry that triggered the call, which is deleted by the commit.
     pub(super) taken: Option<EntryId>,
 }
 
-/// A change of one entity. Dropping it rolls the change back.
-pub(super) struct Transaction<'a, T> {
-    entities: &'a LiveEntities<T>,
-    cell: &'a Cell<T>,
-    committed: Locked<'a, T>,
-    /// The copy that the method changes.
+/// An in-progress update to one entity. The update is rolled back if this is dropped without being committed.
+pub(super) struct EntityTransaction<'a, T> {
+    entities: &'a EntityRuntime<T>,
+    cell: &'a EntityCell<T>,
+    committed: EntityWriteGuard<'a, T>,
+    /// Working copy of the entity that the method modifies.
     pub(super) entity: Entity<T>,
 }
 
-impl<'a, T: EntityState> Transaction<'a, T> {
-    /// Starts a change of an entity that is loaded.
+impl<'a, T: EntityState> EntityTransaction<'a, T> {
+    /// Starts a transaction on an entity that has already been loaded.
     #[inline]
-    pub(super) fn begin(entities: &'a LiveEntities<T>, cell: &'a Cell<T>, committed: Locked<'a, T>) -> Self {
-        let entity = committed.as_ref().expect("the entity is loaded").working_copy();
+    pub(super) fn begin(
+        entities: &'a EntityRuntime<T>,
+        cell: &'a EntityCell<T>,
+        committed: EntityWriteGuard<'a, T>,
+    ) -> Self {
+        let entity =
+            committed.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
         Self { entities, cell, committed, entity }
     }
 
-    /// Starts a change that replaces an entity, even one that can't be loaded.
+    /// Starts a transaction that overwrites an entity. The existing entity does not need to be loaded, or even
+    /// readable.
     pub(super) fn replace(
-        entities: &'a LiveEntities<T>,
-        cell: &'a Cell<T>,
-        committed: Locked<'a, T>,
+        entities: &'a EntityRuntime<T>,
+        cell: &'a EntityCell<T>,
+        committed: EntityWriteGuard<'a, T>,
         mut entity: Entity<T>,
     ) -> Self {
         entity.is_changed = true;
         Self { entities, cell, committed, entity }
     }
 
-    /// Commits the change, and sends its broadcasts.
+    /// Commits the transaction and sends its broadcasts.
     ///
     /// # Errors
-    /// The state can't be saved, and the change is rolled back. Or the store has failed, and the next load shows whether it has
-    /// the change. The same holds if the future is dropped.
+    ///
+    /// If the state cannot be encoded, the transaction is rolled back. If the store request fails, the outcome is
+    /// unknown until the entity is next loaded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the outcome is unknown until the entity is next loaded.
     #[inline]
-    pub(super) async fn commit(mut self, receipts: Receipts, broadcasts: Vec<AfterCommit>) -> Result<(), CallError> {
-        if self.entity.has_effect() || receipts.taken.is_some() {
+    pub(super) async fn commit(
+        mut self,
+        dedupe_records: DedupeRecords,
+        broadcasts: Vec<AfterCommit>,
+    ) -> Result<(), CallError> {
+        // Even if the method changed nothing, a call from the outbox needs a commit to delete its entry.
+        if self.entity.has_effect() || dedupe_records.taken.is_some() {
             self.entity.prepare_commit(|| self.entities.context.clock.now());
             if let Some(storage) = &self.entities.storage {
-                return self.save(storage, receipts, broadcasts).boxed().await;
+                return self.save(storage, dedupe_records, broadcasts).boxed().await;
             }
             let has_reminders = self.committed.iter().chain([&self.entity]).any(|it| !it.reminders().is_empty());
             if has_reminders {
@@ -88,47 +105,55 @@ impl<'a, T: EntityState> Transaction<'a, T> {
             self.entities.table.changed(self.cell);
             *self.committed = Some(self.entity);
         }
-        // The lock is still held. So whoever reads the change next finds its messages sent.
+        // Send the broadcasts while still holding the lock, so that no reader can see the change before they are sent.
         for broadcast in broadcasts {
-            broadcast(Commit::Succeeded);
+            broadcast(CommitOutcome::Succeeded);
         }
         Ok(())
     }
 
-    async fn save(self, storage: &Storage, receipts: Receipts, broadcasts: Vec<AfterCommit>) -> Result<(), CallError> {
-        let Self { entities: LiveEntities { table, .. }, cell, mut committed, mut entity } = self;
-        let Receipts { response, taken } = receipts;
+    async fn save(
+        self,
+        storage: &EntityStorage,
+        dedupe_records: DedupeRecords,
+        broadcasts: Vec<AfterCommit>,
+    ) -> Result<(), CallError> {
+        let Self { entities: EntityRuntime { table, .. }, cell, mut committed, mut entity } = self;
+        let DedupeRecords { response, taken } = dedupe_records;
         let sent = entity.take_sent();
-        let change = Change { response, taken, ..storage.change(&mut entity, &table.versions)? };
+        let change = EntityChange { response, taken, ..storage.change(&mut entity, &table.versions)? };
 
-        // Until the store responds, it may have either version, and either version's reminders.
+        // Until the store responds, we don't know which version it holds. Unload the entity so that it is reloaded
+        // after a failure, and keep the reminders of both versions in the schedule.
         *committed = None;
-        let mut broadcasts = InDoubt(broadcasts);
+        let mut broadcasts = InDoubtBroadcasts(broadcasts);
         table.schedule.add(&cell.key, entity.reminders());
         table.changed(cell);
         let is_applied = storage.save(change, sent).await?;
         if !is_applied {
-            // The event's entry was gone. An earlier delivery may have deleted it, but so may this very change, if the store's
-            // response was lost and the write was retried. So only the next load can tell which version the store has.
+            // The outbox entry was already gone. It could have been deleted by an earlier delivery, or by this very
+            // commit if the response was lost and the write was retried. Leave the entity unloaded so that the next
+            // call reads whichever version is stored.
             return Ok(());
         }
 
         table.schedule.set(&cell.key, entity.reminders());
         *committed = Some(entity);
         for broadcast in broadcasts.0.drain(..) {
-            broadcast(Commit::Succeeded);
+            broadcast(CommitOutcome::Succeeded);
         }
         Ok(())
     }
 }
 
-/// The broadcasts of a change that the store may or may not have.
-struct InDoubt(Vec<AfterCommit>);
+/// Broadcasts that are waiting on a commit with an unknown outcome. Any that remain on drop are resolved as
+/// [`CommitOutcome::Unknown`].
+struct InDoubtBroadcasts(Vec<AfterCommit>);
 
-impl Drop for InDoubt {
+impl Drop for InDoubtBroadcasts {
     fn drop(&mut self) {
         for broadcast in self.0.drain(..) {
-            broadcast(Commit::Unknown);
+            broadcast(CommitOutcome::Unknown);
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Gives a call its turn at an entity. Generated code takes these steps for each method:
+//! Runs a method call against an entity.
+//!
+//! Generated code performs the following steps for read-only and mutating methods, respectively:
 //!
 //! ```text
 //!               visit ─▶ read ─────────────▶ run
 //! run_to_end ─▶ visit ─▶ write ─▶ recall ─▶ run ─▶ end
 //! ```
 //!
-//! The common case waits for nothing. All other cases are boxed, so that it does not carry them.
+//! In the common case, a call completes without waiting. The slow paths are boxed to keep the call's future small.
 
 use std::{
     future::poll_fn,
@@ -30,10 +32,10 @@ use tonic::{Response, Status, metadata::MetadataMap};
 
 use super::{
     entities::KeyedService,
-    live::{LiveEntities, Locked},
+    live::{EntityRuntime, EntityWriteGuard},
     run_to_end::outlive_caller,
-    table::Cell,
-    transaction::{Receipts, Transaction, commits},
+    table::EntityCell,
+    transaction::{DedupeRecords, EntityTransaction, commits},
     value::{Entity, EntityState},
 };
 use crate::{
@@ -41,12 +43,12 @@ use crate::{
     context::{
         CallContext,
         caller::BaggageId,
-        chain::{AfterCommit, Commit, Frame},
+        chain::{AfterCommit, CommitOutcome, EntityFrame},
         error::CallError,
-        headers::{ENTRY, TAKEN},
+        headers::{OUTBOX_ENTRY, OUTBOX_TAKEN},
     },
-    delivery::reminders::reminder::firing_of,
-    machine::probes::{self, Rule},
+    delivery::reminders::reminder::parse_firing_id,
+    machine::probes::{self, SafetyRule},
     store::{
         batch::{CallDigest, StoredResponse},
         entry::EntryId,
@@ -54,42 +56,43 @@ use crate::{
     supervision::Incident,
 };
 
-/// The largest response of a `DEDUPE` call that the store keeps, in bytes. A larger one leaves only its id.
+/// Maximum size of a `DEDUPE` response cached in the store, in bytes. For larger responses, only the call ID is
+/// recorded.
 const MAX_RESPONSE: usize = 256 << 10;
-/// The most calls that are at one entity at a time.
+/// Maximum number of calls that can be running or waiting on one entity.
 const MAX_WAITING: usize = 4096;
 
-/// The names in a service of entities.
+/// A static description of an entity service, emitted by generated code.
 #[derive(Debug)]
-#[expect(clippy::exhaustive_structs, reason = "generated code makes it, in a constant")]
+#[expect(clippy::exhaustive_structs, reason = "generated code constructs this in a constant")]
 pub struct EntityService {
-    /// The full name of the service.
+    /// The fully qualified service name.
     pub name: &'static str,
-    /// The name of each method, and the path of its key.
+    /// The name and key field path of each method.
     pub methods: &'static [(&'static str, &'static str)],
 }
 
-/// A call at an entity. The entity stays in memory while this exists.
-pub struct Visit<'a, T> {
-    entities: &'a LiveEntities<T>,
-    cell: Arc<Cell<T>>,
+/// An in-progress call to an entity. The entity cannot be evicted while this value is alive.
+pub struct EntityCall<'a, T> {
+    entities: &'a EntityRuntime<T>,
+    cell: Arc<EntityCell<T>>,
     service: &'static EntityService,
     method: u16,
     baggage: Option<BaggageId>,
-    /// Whether the call may change the entity.
-    is_turn: AtomicBool,
-    /// The messages that its method has sent.
+    /// Whether the call has write access to the entity.
+    is_write: AtomicBool,
+    /// Broadcasts sent by the method, which are held back until the commit.
     broadcasts: OnceLock<Box<Mutex<Vec<AfterCommit>>>>,
 }
 
-impl<T> std::fmt::Debug for Visit<'_, T> {
+impl<T> std::fmt::Debug for EntityCall<'_, T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Visit").field("key", &self.cell.key).finish_non_exhaustive()
+        f.debug_struct("EntityCall").field("key", &self.cell.key).finish_non_exhaustive()
     }
 }
 
 impl<S, T: EntityState> KeyedService<S, T> {
-    /// Finds the entity of a key.
+    /// Looks up the entity for `key` and starts a call to it.
     #[doc(hidden)]
     #[inline]
     pub async fn visit(
@@ -97,10 +100,10 @@ impl<S, T: EntityState> KeyedService<S, T> {
         service: &'static EntityService,
         method: u16,
         key: Option<&impl AsKey>,
-    ) -> Result<Visit<'_, T>, Status> {
+    ) -> Result<EntityCall<'_, T>, Status> {
         let entities = &self.0.entities;
         let (_, field) = service.methods[usize::from(method)];
-        let key = key.ok_or_else(|| key_field::fault(field, "is missing").into_inside_status())?;
+        let key = key.ok_or_else(|| key_field::fault(field, "is missing").into_sourced_status())?;
         let baggage = CallContext::current().baggage;
         let found = key.with_bytes(|key| {
             key_field::check(field, key)?;
@@ -109,23 +112,23 @@ impl<S, T: EntityState> KeyedService<S, T> {
             }
             Ok(entities.try_open_cell(key))
         });
-        let cell = match found.map_err(CallError::into_inside_status)? {
+        let cell = match found.map_err(CallError::into_sourced_status)? {
             Some(cell) => cell,
-            None => entities.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_inside_status)?,
+            None => entities.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_sourced_status)?,
         };
-        Ok(Visit {
+        Ok(EntityCall {
             entities,
             cell,
             service,
             method,
             baggage,
-            is_turn: AtomicBool::new(false),
+            is_write: AtomicBool::new(false),
             broadcasts: OnceLock::new(),
         })
     }
 }
 
-/// Refuses a call that is inside its entity already. It would wait for itself.
+/// Returns an error if the entity is already part of the current call chain, since the call would deadlock.
 fn reject_cycle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), CallError> {
     let chain = baggage.entities();
     let Some(start) = chain.iter().position(|entity| entity.service == service && entity.key == key) else {
@@ -138,7 +141,8 @@ fn describe<'a>(chain: impl Iterator<Item = &'a entity_chain::Entity>) -> String
     chain.map(|entity| format!("{} {:?}", entity.service, Key::new(&entity.key))).collect::<Vec<_>>().join(" -> ")
 }
 
-/// Returns the entities that a call has come through, after `prefix`. Returns nothing if there are none.
+/// Formats the chain of entities that led to a call, preceded by `prefix`. Returns an empty string if the chain is
+/// empty.
 fn describe_origin(prefix: &str, baggage: Option<BaggageId>) -> String {
     match baggage.map(BaggageId::entities) {
         Some(chain) if !chain.is_empty() => format!("{prefix} {}", describe(chain.iter())),
@@ -146,67 +150,72 @@ fn describe_origin(prefix: &str, baggage: Option<BaggageId>) -> String {
     }
 }
 
-impl<T: EntityState> Visit<'_, T> {
-    /// Waits for the entity's writer, and loads the entity if need be. Cancel safe.
+impl<T: EntityState> EntityCall<'_, T> {
+    /// Acquires shared access to the entity, loading it if necessary.
+    ///
+    /// This method is cancel safe.
     #[inline]
     pub async fn read(&self) -> Result<RwLockReadGuard<'_, Entity<T>>, Status> {
         let entity = match self.cell.entity.try_read().ok().filter(|entity| entity.is_some()) {
             Some(entity) => entity,
-            None => self.wait_to_read().await.map_err(CallError::into_inside_status)?,
+            None => self.wait_to_read().await.map_err(CallError::into_sourced_status)?,
         };
-        self.holds();
-        Ok(RwLockReadGuard::map(entity, |entity| entity.as_ref().expect("the entity is loaded")))
+        self.record_lock_holder();
+        Ok(RwLockReadGuard::map(entity, |entity| entity.as_ref().expect("the entity was loaded above")))
     }
 
-    /// Waits for all other calls of the entity, loads it if need be, and starts a transaction. Cancel safe.
+    /// Acquires exclusive access to the entity, loading it if necessary, and starts a transaction.
+    ///
+    /// This method is cancel safe.
     #[inline]
-    pub async fn write(&self, metadata: &MetadataMap) -> Result<Turn<'_, T>, Status> {
+    pub async fn write(&self, metadata: &MetadataMap) -> Result<EntityTurn<'_, T>, Status> {
         let locked = match self.cell.entity.try_write().ok().filter(|entity| entity.is_some()) {
             Some(locked) => locked,
-            None => self.wait_to_write().await.map_err(CallError::into_inside_status)?,
+            None => self.wait_to_write().await.map_err(CallError::into_sourced_status)?,
         };
-        self.holds();
-        self.entities.check_store().map_err(CallError::into_inside_status)?;
-        self.is_turn.store(true, Relaxed);
-        let transaction = Transaction::begin(self.entities, &self.cell, locked);
-        let mut turn = Turn { visit: self, transaction, origin: None, running: Running(None) };
+        self.record_lock_holder();
+        self.entities.check_store().map_err(CallError::into_sourced_status)?;
+        self.is_write.store(true, Relaxed);
+        let transaction = EntityTransaction::begin(self.entities, &self.cell, locked);
+        let mut turn = EntityTurn { visit: self, transaction, origin: None, running: InterruptGuard(None) };
         if !metadata.is_empty() {
-            turn.identify(metadata).map_err(CallError::into_inside_status)?;
+            turn.identify(metadata).map_err(CallError::into_sourced_status)?;
         }
-        // A delivery that times out is cancelled, and retried. If it ran on, it would hold the entity against its own retry.
+        // Deliveries must stay cancellable. If one kept running after its timeout, it would hold the lock and block its
+        // own retry.
         if turn.origin.is_none() {
             outlive_caller();
         }
         Ok(turn)
     }
 
-    /// Runs a method, so that its own calls know the entity.
+    /// Runs `method` with this entity added to the call chain, so that nested calls can detect cycles.
     #[inline]
     pub fn run<F: Future>(&self, mut method: Pin<&mut F>) -> impl Future<Output = F::Output> {
-        let mut frame = Frame::new(self.service.name, self.cell.key.clone());
+        let mut frame = EntityFrame::new(self.service.name, self.cell.key.clone());
         poll_fn(move |cx| {
-            let polled = Frame::enter(&mut frame, || method.as_mut().poll(cx));
+            let polled = EntityFrame::enter(&mut frame, || method.as_mut().poll(cx));
             if let Some(frame) = frame.as_mut().filter(|frame| !frame.after_commit.is_empty()) {
-                self.hold(&mut frame.after_commit);
+                self.defer_broadcasts(&mut frame.after_commit);
             }
             polled
         })
     }
 
-    /// Keeps broadcasts for the commit. A call that only reads has none to wait for.
+    /// Defers broadcasts until the commit, or sends them immediately if the call is read-only.
     #[cold]
-    fn hold(&self, broadcasts: &mut Vec<AfterCommit>) {
-        if self.is_turn.load(Relaxed) {
+    fn defer_broadcasts(&self, broadcasts: &mut Vec<AfterCommit>) {
+        if self.is_write.load(Relaxed) {
             self.broadcasts.get_or_init(Box::default).lock().append(broadcasts);
             return;
         }
         for broadcast in broadcasts.drain(..) {
-            broadcast(Commit::Succeeded);
+            broadcast(CommitOutcome::Succeeded);
         }
     }
 
     #[inline]
-    fn holds(&self) {
+    fn record_lock_holder(&self) {
         self.cell.method.store(self.method, Relaxed);
         self.cell.baggage.store(self.baggage.map_or(0, |id| id.0.get()), Relaxed);
     }
@@ -217,28 +226,35 @@ impl<T: EntityState> Visit<'_, T> {
             if entity.is_some() {
                 return Ok(entity);
             }
+            // Loading the entity requires the write lock.
             drop(entity);
             Ok(self.wait_to_write().await?.downgrade())
         })
     }
 
-    fn wait_to_write(&self) -> BoxFuture<'_, Result<Locked<'_, T>, CallError>> {
+    fn wait_to_write(&self) -> BoxFuture<'_, Result<EntityWriteGuard<'_, T>, CallError>> {
         Box::pin(async move {
             let mut entity = self.wait(self.cell.entity.write()).await?;
-            self.holds();
+            self.record_lock_holder();
             self.entities.load(&self.cell, &mut entity).await?;
             Ok(entity)
         })
     }
 
-    /// Waits for a lock, within bounds. So two calls that each hold what the other needs come to an end.
+    /// Waits for `lock`, subject to the queue limit and `max_wait`.
+    ///
+    /// The timeout breaks deadlocks between calls that each hold an entity that the other needs.
     async fn wait<G>(&self, lock: impl Future<Output = G>) -> Result<G, CallError> {
+        // Every running or waiting call holds a reference to the cell, so the reference count doubles as the queue
+        // length.
         if Arc::strong_count(&self.cell) > MAX_WAITING {
-            return Err(CallError::EntityLimit(self.busy(&format!("{MAX_WAITING} calls are waiting"))));
+            return Err(CallError::EntityLimit(
+                self.busy_message(&format!("the limit of {MAX_WAITING} waiting calls has been reached")),
+            ));
         }
         let wait = self.entities.max_wait;
         timeout(wait, lock).await.map_err(|_| {
-            let text = self.busy(&format!("this call has waited for {wait:?} (`Entities::max_wait`)"));
+            let text = self.busy_message(&format!("timed out after {wait:?} (`Entities::max_wait`)"));
             self.entities.context.tasks.supervisor().report(Incident::EntityBusy, "", &text);
             CallError::EntityBusy(text)
         })
@@ -248,82 +264,90 @@ impl<T: EntityState> Visit<'_, T> {
         self.service.methods[usize::from(self.method)].0
     }
 
-    /// Returns the entry of an outbox that makes this call. A method may have passed on the metadata of its own call.
+    /// Returns the ID of the outbox entry that this call is delivering, if any.
+    ///
+    /// Entries addressed to other methods are ignored, since an upstream method may have forwarded its own request
+    /// metadata.
     fn entry(&self, metadata: &MetadataMap) -> Option<EntryId> {
-        let entry = EntryId::decode(metadata.get_bin(ENTRY)?.to_bytes().ok()?).ok()?;
+        let entry = EntryId::decode(metadata.get_bin(OUTBOX_ENTRY)?.to_bytes().ok()?).ok()?;
         (entry.method.strip_prefix('/')?.split_once('/')? == (self.service.name, self.method_name())).then_some(entry)
     }
 
-    fn busy(&self, why: &str) -> String {
+    fn busy_message(&self, reason: &str) -> String {
         let EntityService { name, methods } = self.service;
-        let Cell { key, method, baggage, .. } = &*self.cell;
+        let EntityCell { key, method, baggage, .. } = &*self.cell;
         let holder = methods.get(usize::from(method.load(Relaxed))).map_or("a method", |(name, _)| name);
         let origin = describe_origin(" from", NonZeroU64::new(baggage.load(Relaxed)).map(BaggageId));
-        let own = describe_origin("; it comes from", self.baggage);
-        format!("{name} {key:?} is busy: a call of {holder}{origin} holds it, and {why}{own}")
+        let waiter_origin = describe_origin("; the waiting call came from", self.baggage);
+        format!("entity {name} {key:?} is busy with a call to {holder}{origin}: {reason}{waiter_origin}")
     }
 }
 
-/// The turn of the one call that may change an entity. Dropping it rolls the call back.
-pub struct Turn<'a, T: EntityState> {
-    visit: &'a Visit<'a, T>,
-    transaction: Transaction<'a, T>,
-    origin: Option<Box<Origin>>,
-    running: Running<'a, T>,
+/// Exclusive access to an entity for the duration of a mutating call. Dropping this value rolls back the call's
+/// changes.
+pub struct EntityTurn<'a, T: EntityState> {
+    visit: &'a EntityCall<'a, T>,
+    transaction: EntityTransaction<'a, T>,
+    origin: Option<Box<IdempotentCall>>,
+    running: InterruptGuard<'a, T>,
 }
 
-impl<T: EntityState> std::fmt::Debug for Turn<'_, T> {
+impl<T: EntityState> std::fmt::Debug for EntityTurn<'_, T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Turn").field("visit", self.visit).finish_non_exhaustive()
+        f.debug_struct("EntityTurn").field("visit", self.visit).finish_non_exhaustive()
     }
 }
 
-/// The identity of a call that must have its effect only once.
-enum Origin {
-    /// A reminder of the entity, with the id of its firing.
+/// Identifies a call that must take effect at most once.
+enum IdempotentCall {
+    /// A reminder, identified by its firing ID.
     Reminder(String),
-    /// An event or a one-way call.
+    /// An event or one-way call, identified by its outbox entry.
     Outbox(EntryId),
-    /// A call of a `DEDUPE` method, whose response the store keeps.
+    /// A call to a `DEDUPE` method, whose response is cached in the store.
     Dedupe(CallDigest),
 }
 
-impl<T: EntityState> Turn<'_, T> {
-    /// Returns the entity, for the method.
+impl<T: EntityState> EntityTurn<'_, T> {
+    /// Returns the working copy of the entity to pass to the method.
     #[inline]
     pub fn entity(&mut self) -> &mut Entity<T> {
+        // The method is about to run, so arm the guard that logs an interruption.
         self.running.0 = Some(self.visit);
         &mut self.transaction.entity
     }
 
-    /// Finds out whether a delivery makes this call.
+    /// Determines from the request metadata whether this call is a reminder or an outbox delivery.
     fn identify(&mut self, metadata: &MetadataMap) -> Result<(), CallError> {
-        let Visit { entities, cell, .. } = self.visit;
+        let EntityCall { entities, cell, .. } = self.visit;
         let entity = &mut self.transaction.entity;
         let id = metadata.get(CALL_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
-        if let Some(firing) = firing_of(id) {
-            // Only the schedule knows the id of the attempt. So nobody else can end a reminder.
+        if let Some(firing) = parse_firing_id(id) {
+            // The attempt's call ID is known only to the schedule, so other callers cannot complete a reminder by
+            // forging it.
             let is_pending = entity.reminders().iter().any(|reminder| reminder.firing() == firing);
             if !is_pending || !entities.table.schedule.expects(&cell.key, id) {
                 return Err(CallError::StaleReminder);
             }
             entity.set_idempotency_key(firing.to_owned());
-            self.origin = Some(Box::new(Origin::Reminder(firing.to_owned())));
+            self.origin = Some(Box::new(IdempotentCall::Reminder(firing.to_owned())));
         } else if let Some(entry) = self.visit.entry(metadata) {
             entity.set_idempotency_key(entry.idempotency_key());
-            self.origin = Some(Box::new(Origin::Outbox(entry)));
+            self.origin = Some(Box::new(IdempotentCall::Outbox(entry)));
         }
         Ok(())
     }
 
-    /// Returns the response of a `DEDUPE` call that has changed the entity before. If there is none, the commit keeps this
-    /// call's response.
+    /// Returns the cached response if this `DEDUPE` call has already been applied to the entity.
+    ///
+    /// Otherwise, this returns `None` and arranges for the response to be cached when the call commits.
     ///
     /// # Errors
-    /// The call has run, and its response was not kept. Or the store fails.
+    ///
+    /// Returns an error if the call was already applied but its response was not cached, or if the store lookup fails.
     pub async fn recall<R: Message + Default>(&mut self, metadata: &MetadataMap) -> Result<Option<R>, Status> {
-        let Visit { entities, cell, baggage, .. } = self.visit;
-        // A delivery has its own protection against duplicates.
+        let EntityCall { entities, cell, baggage, .. } = self.visit;
+        // Deliveries are deduplicated by their own mechanism.
         if self.origin.is_some() {
             return Ok(None);
         }
@@ -331,56 +355,60 @@ impl<T: EntityState> Turn<'_, T> {
         let Some(id) = metadata.get(CALL_ID) else { return Ok(None) };
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
         let call = digest(self.visit.method_name(), id.as_encoded_bytes(), &client);
-        let Some(stored) = storage.recall(&cell.key, call).boxed().await.map_err(CallError::into_inside_status)? else {
-            self.origin = Some(Box::new(Origin::Dedupe(call)));
+        let Some(stored) = storage.recall(&cell.key, call).boxed().await.map_err(CallError::into_sourced_status)?
+        else {
+            self.origin = Some(Box::new(IdempotentCall::Dedupe(call)));
             return Ok(None);
         };
         match stored.response.as_deref().map(R::decode) {
             Some(Ok(response)) => Ok(Some(response)),
             _ => {
                 Err(CallError::EntityResponseNotCached { module: entities.context.module().clone() }
-                    .into_inside_status())
+                    .into_sourced_status())
             }
         }
     }
 
-    /// Commits or rolls back, by the result of the method, and returns the call's response.
+    /// Commits or rolls back the transaction depending on the method's result, and returns the response.
     #[inline]
     pub async fn end<R: Message>(self, result: Result<R, Status>) -> Result<Response<R>, Status> {
         let Self { visit, mut transaction, origin, mut running } = self;
+        // The method has returned, so it can no longer be interrupted.
         running.0 = None;
         if !commits(&result) {
             return result.map(Response::new);
         }
+        // From here on, even a delivery must not be cancelled, because the commit is about to start.
         if origin.is_some() {
             outlive_caller();
         }
-        let mut receipts = Receipts::default();
+        let mut dedupe_records = DedupeRecords::default();
         match origin.map(|origin| *origin) {
             None => {}
-            Some(Origin::Reminder(firing)) => {
+            Some(IdempotentCall::Reminder(firing)) => {
                 let now = visit.entities.context.clock.now();
                 transaction.entity.reminders_mut().retain_mut(|it| it.firing() != firing || it.end_firing(now));
                 transaction.entity.is_changed = true;
             }
-            Some(Origin::Outbox(entry)) => {
-                let deletes_entry = visit.entities.storage.is_some() && !probes::is_broken(Rule::ReceiverTakesTheEntry);
-                receipts.taken = deletes_entry.then_some(entry);
+            Some(IdempotentCall::Outbox(entry)) => {
+                let deletes_entry =
+                    visit.entities.storage.is_some() && !probes::is_broken(SafetyRule::ReceiverDeletesEntry);
+                dedupe_records.taken = deletes_entry.then_some(entry);
             }
-            Some(Origin::Dedupe(call)) => {
+            Some(IdempotentCall::Dedupe(call)) => {
                 let response = result.as_ref().ok().filter(|response| response.encoded_len() <= MAX_RESPONSE);
-                receipts.response = Some(StoredResponse { call, response: response.map(Message::encode_to_vec) });
+                dedupe_records.response = Some(StoredResponse { call, response: response.map(Message::encode_to_vec) });
             }
         }
-        let nonce = receipts.taken.as_ref().map(|entry| entry.nonce);
+        let nonce = dedupe_records.taken.as_ref().map(|entry| entry.nonce);
         let broadcasts = visit.broadcasts.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default();
-        transaction.commit(receipts, broadcasts).await.map_err(CallError::into_inside_status)?;
+        transaction.commit(dedupe_records, broadcasts).await.map_err(CallError::into_sourced_status)?;
 
         let mut result = result.map(Response::new);
         if let Some(nonce) = nonce {
-            // The sender need not delete an entry that is gone.
+            // Tell the sender that we already deleted the entry, which saves it a write.
             let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
-            metadata.insert(TAKEN, nonce.into());
+            metadata.insert(OUTBOX_TAKEN, nonce.into());
         }
         result
     }
@@ -388,23 +416,23 @@ impl<T: EntityState> Turn<'_, T> {
 
 fn digest(method: &str, call_id: &[u8], client: &str) -> CallDigest {
     let mut hasher = blake3::Hasher::new();
-    // Neither a method nor an id has a space.
+    // A space is an unambiguous separator, because method names and call IDs cannot contain one.
     hasher.update(method.as_bytes()).update(b" ").update(call_id).update(b" ").update(client.as_bytes());
     let mut digest = CallDigest::default();
     hasher.finalize_xof().fill(&mut digest);
     digest
 }
 
-/// Reports a method that has started, and is dropped before it has returned.
-struct Running<'a, T: EntityState>(Option<&'a Visit<'a, T>>);
+/// Drop guard that logs a warning if a method is interrupted before it returns.
+struct InterruptGuard<'a, T: EntityState>(Option<&'a EntityCall<'a, T>>);
 
-impl<T: EntityState> Drop for Running<'_, T> {
+impl<T: EntityState> Drop for InterruptGuard<'_, T> {
     #[inline]
     fn drop(&mut self) {
         if let Some(visit) = self.0 {
-            let how = if std::thread::panicking() { "has panicked" } else { "was cut off" };
+            let cause = if std::thread::panicking() { "panicked" } else { "was cancelled" };
             let module = visit.entities.context.module();
-            tracing::warn!(%module, "a call of {} {how} in entity {:?}, and is rolled back", visit.method_name(), visit.cell.key);
+            tracing::warn!(%module, method = visit.method_name(), key = ?visit.cell.key, "entity method {cause}; its changes were rolled back");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Defines [`Entity`]: what a method gets of its key.
+//! The [`Entity`] type, through which methods access their per-key state.
 
 use std::ops::{Deref, DerefMut};
 
@@ -16,31 +16,53 @@ use crate::{
     },
     state::{
         error::StateError,
-        format::Format,
+        format::StateFormat,
         unknown_fields::{Decoded, UnknownFields},
     },
 };
 
-/// The most reminders of an entity. Each change of the entity compares them all with the schedule.
+/// Maximum number of reminders per entity. This is limited because every commit reconciles all of them with the
+/// schedule.
 const MAX_REMINDERS: usize = 128;
 
-/// A type that can be the state of an entity. It moves between nodes as MessagePack. With `#[serde(default)]`, the next
-/// version of a program reads what this one wrote. After a rollback, this one keeps the fields that it does not know.
+/// Types that can be used as the state of an entity.
 ///
-/// Each method that may change an entity works on a clone, so that an error can roll it back. Keep states small, or put a large
-/// part behind an `Arc`, and change it with `Arc::make_mut`.
+/// This trait is implemented automatically for every type that satisfies its bounds.
+///
+/// # Serialization
+///
+/// State is transferred between nodes as MessagePack and persisted in the store as JSON. Annotate the type with
+/// `#[serde(default)]` so that newer versions of the application can add fields and still read existing state. Unknown
+/// fields are preserved, so rolling back to an older version does not lose them. For other kinds of changes, see
+/// [`Versions`](crate::Versions).
+///
+/// Note that serde cannot deserialize 128-bit integers or numeric map keys inside a `flatten` struct or an enum with a
+/// `tag`.
+///
+/// # Performance
+///
+/// Every mutating method operates on a clone of the state, so that it can be rolled back on error. Keep the state
+/// small, or wrap large parts in an `Arc` and modify them with `Arc::make_mut`.
 pub trait EntityState: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> EntityState for T {}
 
-/// The state of one key, and its reminders. Dereferences to the state, which is `T::default()` for a new key.
+/// The state and reminders associated with a single key.
 ///
-/// **A method is a transaction.** If it returns `Ok`, its changes to the state and the reminders are committed, together with the
-/// events, one-way calls and broadcasts that it has sent. If it returns `Err` or panics, none of them is, whoever has called it.
-/// To commit and still return an error, use [`commit_anyway`](crate::commit_anyway).
+/// An `Entity<T>` dereferences to its state. Entities don't need to be created explicitly: the first call for a key
+/// sees `T::default()`. To remove an entity, call [`delete`](Entity::delete) from one of its methods.
 ///
-/// Calls through a handle are not part of the transaction. Neither is a change through a shared reference, such as one behind an
-/// `Arc<Mutex<_>>` in the state.
+/// # Transactions
+///
+/// Every method that receives `&mut Entity<T>` runs as a transaction. If it returns `Ok`, its changes to the state and
+/// reminders are committed atomically with any events, one-way calls and broadcasts that it sent. If it returns `Err`
+/// or panics, all of these are discarded, regardless of how the method was called. To commit the changes and still
+/// return an error, use [`commit_anyway`](crate::commit_anyway).
+///
+/// Calls made through a handle are not part of the transaction and are not rolled back. The same applies to changes
+/// made through interior mutability, such as an `Arc<Mutex<_>>` in the state.
+///
+/// # Examples
 ///
 /// ```
 /// use outpost::Entity;
@@ -63,31 +85,36 @@ impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> 
 pub struct Entity<T> {
     pub(super) key: Key,
     pub(super) state: T,
-    pub(super) rare: Option<Box<RareParts>>,
-    /// The size of the entity's row in the store, in bytes.
+    pub(super) extras: Option<Box<EntityExtras>>,
+    /// Size of the entity's row in the store, in bytes.
     pub(super) row_size: u32,
-    /// Whether a call has ever changed the entity, and none has deleted it since.
+    /// Whether the entity has been written at least once and has not been deleted since.
     pub(super) exists: bool,
-    /// Whether the current transaction has changed the entity.
+    /// Whether the current transaction has modified the entity.
     pub(super) is_changed: bool,
 }
 
-/// The parts that most entities lack.
+/// Fields that most entities don't need, stored out of line to keep [`Entity`] small.
 #[derive(Debug, Default, Clone)]
-pub(super) struct RareParts {
+pub(super) struct EntityExtras {
     reminders: Vec<SavedReminder>,
-    /// The fields of the state that only another version of the program knows.
+    /// State fields written by another version of the application that this version doesn't recognize.
     unknown: Option<Box<UnknownFields>>,
-    /// The id of the delivery that has started the current transaction.
+    /// Idempotency key of the delivery that started the current transaction.
     idempotency_key: Option<String>,
-    /// The calls that the current transaction has sent.
+    /// Events and one-way calls sent by the current transaction.
     sent: Vec<Call>,
 }
 
-/// An entity outside of any node, for a module's own tests. [`Entity::detached`] creates one.
+/// An entity that is not attached to a node, for use in unit tests.
 ///
-/// It dereferences to [`Entity`]. It has no transaction, so a method that fails leaves its changes in it. This is a separate type
-/// so that a method can't assign a new entity to its own, and lose what it has sent.
+/// This type is created by [`Entity::detached`] and dereferences to [`Entity`]. There is no transaction, so changes
+/// made by a failing method are not rolled back.
+///
+/// This is a separate type so that application code can never own an `Entity`. If it could, a method would be able to
+/// overwrite its entity with a new one and lose the messages it had already sent.
+///
+/// # Examples
 ///
 /// ```
 /// let mut visits = outpost::Entity::detached("ada", 1);
@@ -113,15 +140,31 @@ impl<T> DerefMut for DetachedEntity<T> {
 
 impl<T: Default> Entity<T> {
     pub(super) fn empty(key: Key) -> Self {
-        Self { key, state: T::default(), rare: None, row_size: 0, exists: false, is_changed: false }
+        Self { key, state: T::default(), extras: None, row_size: 0, exists: false, is_changed: false }
     }
 
-    /// Deletes the state and the reminders, from the store too. Unlike assigning `T::default()`, this also deletes the fields
-    /// that only another version of the program knows.
+    /// Deletes the entity, including its state and reminders.
+    ///
+    /// The state is reset to `T::default()` immediately, and the entity is removed from the store when the transaction
+    /// commits. Events and one-way calls sent in the same transaction are still delivered.
+    ///
+    /// Mutably accessing the state or scheduling a reminder afterwards recreates the entity, so this should be the last
+    /// change that a method makes.
+    ///
+    /// Simply assigning `T::default()` is not equivalent. That keeps the entity in the store, along with its reminders
+    /// and any unknown fields written by other versions of the application.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let mut visits = outpost::Entity::detached("ada", 3_u32);
+    /// visits.delete();
+    /// assert_eq!(**visits, 0);
+    /// ```
     pub fn delete(&mut self) {
-        if let Some(rare) = &mut self.rare {
-            rare.reminders.clear();
-            rare.unknown = None;
+        if let Some(extras) = &mut self.extras {
+            extras.reminders.clear();
+            extras.unknown = None;
         }
         self.state = T::default();
         self.exists = false;
@@ -130,133 +173,141 @@ impl<T: Default> Entity<T> {
 }
 
 impl<T> Entity<T> {
-    /// Creates an entity outside of any node, for a module's own tests.
+    /// Creates an entity that is not attached to a node, for use in unit tests.
     pub fn detached(key: &(impl AsKey + ?Sized), state: T) -> DetachedEntity<T> {
         DetachedEntity(Self::restored(Key::new(key), state.into(), Vec::new()))
     }
 
-    /// Returns an entity as a store or a snapshot has it.
+    /// Creates an entity from state that was read from the store or a snapshot.
     pub(super) fn restored(key: Key, Decoded { state, unknown }: Decoded<T>, reminders: Vec<SavedReminder>) -> Self {
-        let has_rare_parts = unknown.is_some() || !reminders.is_empty();
-        let rare = has_rare_parts.then(|| Box::new(RareParts { reminders, unknown, ..RareParts::default() }));
-        Self { key, state, rare, row_size: 0, exists: true, is_changed: false }
+        let has_extras = unknown.is_some() || !reminders.is_empty();
+        let extras = has_extras.then(|| Box::new(EntityExtras { reminders, unknown, ..EntityExtras::default() }));
+        Self { key, state, extras, row_size: 0, exists: true, is_changed: false }
     }
 
-    /// Returns the key.
+    /// Returns the key that identifies this entity.
     pub fn key(&self) -> &Key {
         &self.key
     }
 
-    /// Asks for a later call of one of this entity's methods. Replaces the reminder of the same name.
+    /// Schedules a [`Reminder`] that calls one of this entity's methods at a later time.
     ///
-    /// A reminder is part of the entity: it moves with it, and survives a crash if the state does.
+    /// Any existing reminder with the same name is replaced. Reminders are stored as part of the entity, so they move
+    /// with it and are exactly as durable as its state.
     ///
     /// # Errors
-    /// INTERNAL if the reminder's request has another key, or if its period is under a millisecond. RESOURCE_EXHAUSTED if
-    /// the entity has 128 other reminders.
+    ///
+    /// - `INTERNAL` if the key in the reminder's request is not this entity's key, or if the period is shorter than one
+    ///   millisecond.
+    /// - `RESOURCE_EXHAUSTED` if the entity already has 128 other reminders.
     pub fn remind(&mut self, name: &str, reminder: impl Into<Reminder>) -> Result<(), Status> {
-        let kept = reminder.into().keep(name, &self.key)?;
+        let saved = reminder.into().into_saved(name, &self.key)?;
+        // Cancel first, so that a reminder can be replaced even when the entity is at the limit.
         self.cancel_reminder(name);
         if self.reminders().len() >= MAX_REMINDERS {
             return Err(Status::resource_exhausted(format!(
-                "entity {:?} has {MAX_REMINDERS} reminders already",
+                "entity {:?} has reached the limit of {MAX_REMINDERS} reminders",
                 self.key
             )));
         }
-        self.rare.get_or_insert_default().reminders.push(kept);
+        self.extras.get_or_insert_default().reminders.push(saved);
         self.exists = true;
         self.is_changed = true;
         Ok(())
     }
 
-    /// Cancels a reminder, and returns whether there was one. Its method does not run after this.
+    /// Cancels the reminder with the given name, returning `true` if it existed.
+    ///
+    /// Once the transaction commits, the reminder is guaranteed not to run.
     pub fn cancel_reminder(&mut self, name: &str) -> bool {
-        let Some(rare) = &mut self.rare else { return false };
-        let cancelled = rare.reminders.extract_if(.., |it| it.name == name).count() > 0;
+        let Some(extras) = &mut self.extras else { return false };
+        let cancelled = extras.reminders.extract_if(.., |it| it.name == name).count() > 0;
         self.is_changed |= cancelled;
         cancelled
     }
 
-    /// Returns the one-way calls and the events of the current change, for a module's own tests.
+    /// Returns the events and one-way calls sent by the current transaction. This is mainly useful in unit tests.
     pub fn sent(&self) -> &[Call] {
-        self.rare.as_ref().map_or(&[], |rare| &rare.sent)
+        self.extras.as_ref().map_or(&[], |extras| &extras.sent)
     }
 
     pub(super) fn send(&mut self, calls: Vec<Call>) {
-        self.rare.get_or_insert_default().sent.extend(calls);
+        self.extras.get_or_insert_default().sent.extend(calls);
     }
 
     pub(super) fn take_sent(&mut self) -> Vec<Call> {
-        let sent = self.rare.as_mut().map(|rare| std::mem::take(&mut rare.sent)).unwrap_or_default();
+        let sent = self.extras.as_mut().map(|extras| std::mem::take(&mut extras.sent)).unwrap_or_default();
         self.shrink();
         sent
     }
 
-    /// Returns an id if a reminder, a one-way call or an event makes the current call. The id stays the same when that call is
-    /// made again, on any node. Pass it on as the idempotency key of an effect elsewhere.
+    /// Returns the idempotency key of the current call if it was triggered by a reminder, event or one-way call.
+    ///
+    /// The key stays the same across retries, even on other nodes. Pass it to external systems so that they can
+    /// deduplicate side effects.
     pub fn idempotency_key(&self) -> Option<&str> {
-        self.rare.as_ref()?.idempotency_key.as_deref()
+        self.extras.as_ref()?.idempotency_key.as_deref()
     }
 
     pub(super) fn set_idempotency_key(&mut self, key: String) {
-        self.rare.get_or_insert_default().idempotency_key = Some(key);
+        self.extras.get_or_insert_default().idempotency_key = Some(key);
     }
 
     pub(super) fn reminders(&self) -> &[SavedReminder] {
-        self.rare.as_ref().map_or(&[], |rare| &rare.reminders)
+        self.extras.as_ref().map_or(&[], |extras| &extras.reminders)
     }
 
     pub(super) fn reminders_mut(&mut self) -> &mut Vec<SavedReminder> {
-        &mut self.rare.get_or_insert_default().reminders
+        &mut self.extras.get_or_insert_default().reminders
     }
 
     pub(super) fn unknown(&self) -> Option<&UnknownFields> {
-        self.rare.as_ref()?.unknown.as_deref()
+        self.extras.as_ref()?.unknown.as_deref()
     }
 
-    /// Adds the unknown fields to the encoded state.
-    pub(super) fn with_unknown(&self, format: Format, encoded: Vec<u8>) -> Result<Vec<u8>, StateError> {
+    /// Merges the preserved unknown fields into the encoded state.
+    pub(super) fn with_unknown(&self, format: StateFormat, encoded: Vec<u8>) -> Result<Vec<u8>, StateError> {
         match self.unknown() {
             Some(unknown) => unknown.merge(format, &encoded),
             None => Ok(encoded),
         }
     }
 
-    /// Frees the rare parts if they are empty.
+    /// Frees the [`EntityExtras`] allocation if it is no longer needed.
     fn shrink(&mut self) {
-        self.rare.take_if(|rare| rare.reminders.is_empty() && rare.unknown.is_none() && rare.sent.is_empty());
+        self.extras.take_if(|extras| extras.reminders.is_empty() && extras.unknown.is_none() && extras.sent.is_empty());
     }
 
-    /// Returns about how many bytes the rare parts take.
-    pub(super) fn rare_size(&self) -> usize {
+    /// Returns the approximate size of the reminders and unknown fields, in bytes.
+    pub(super) fn extras_size(&self) -> usize {
         let reminders: usize = self.reminders().iter().map(SavedReminder::size).sum();
         reminders + self.unknown().map_or(0, UnknownFields::size)
     }
 }
 
 impl<T: EntityState> Entity<T> {
-    /// Returns the copy that a transaction changes.
+    /// Returns a copy of the entity for a transaction to modify.
     #[inline]
     pub(super) fn working_copy(&self) -> Self {
-        Self { key: self.key.clone(), state: self.state.clone(), rare: self.rare.clone(), ..*self }
+        Self { key: self.key.clone(), state: self.state.clone(), extras: self.extras.clone(), ..*self }
     }
 
-    /// Returns whether a transaction has anything to commit.
+    /// Returns `true` if the current transaction has anything to commit.
     #[inline]
     pub(super) fn has_effect(&self) -> bool {
         self.is_changed || !self.sent().is_empty()
     }
 
-    /// Turns a working copy into the entity that is committed. `now` returns the cluster's time.
+    /// Finalizes a working copy before it is committed. `now` must return the cluster time.
     #[inline]
     pub(super) fn prepare_commit(&mut self, now: impl Fn() -> Timestamp) {
         self.is_changed = false;
-        let Some(rare) = &mut self.rare else { return };
-        rare.idempotency_key = None;
-        for reminder in &mut rare.reminders {
-            reminder.begin_delay(&now);
+        let Some(extras) = &mut self.extras else { return };
+        extras.idempotency_key = None;
+        for reminder in &mut extras.reminders {
+            reminder.resolve_delay(&now);
         }
-        UnknownFields::follow(&mut rare.unknown, &self.state);
+        UnknownFields::follow(&mut extras.unknown, &self.state);
         self.shrink();
     }
 }
@@ -273,6 +324,7 @@ impl<T> Deref for Entity<T> {
 impl<T> DerefMut for Entity<T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
+        // We can't tell whether the caller modifies the state, so any mutable access counts as a change.
         self.exists = true;
         self.is_changed = true;
         &mut self.state
@@ -284,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_entity_replaces_a_reminder_and_takes_no_new_one() {
+    fn reminder_limit_allows_replacing_but_not_adding() {
         let mut entity = Entity::<u8>::empty(Key::new(&7));
         let mut remind = |name: usize| entity.remind(&name.to_string(), Call::new("/a.B/C", Some(&7), &())).is_ok();
         assert!((0..MAX_REMINDERS).all(&mut remind) && remind(0) && !remind(MAX_REMINDERS));

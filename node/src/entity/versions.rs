@@ -1,4 +1,4 @@
-//! Defines [`Versions`]: the forms that a state has had, and how each becomes the next. Pure.
+//! Versioning and upgrades for entity state. This module performs no I/O.
 
 use std::{
     fmt,
@@ -17,21 +17,44 @@ use crate::{
     BoxError,
     state::{
         error::StateError,
-        format::Format,
+        format::StateFormat,
         schema,
         unknown_fields::{self, Decoded},
     },
 };
 
-type Reader<T> = Arc<dyn Fn(Format, &[u8]) -> Result<T, StateError> + Send + Sync>;
+type VersionReader<T> = Arc<dyn Fn(StateFormat, &[u8]) -> Result<T, StateError> + Send + Sync>;
 
-/// The versions of an entity's state, whose present form is `T`. The argument of [`Module::versions`](crate::Module::versions).
+/// The version history of an entity state type, ending with the current type `T`.
 ///
-/// Each state is stored with the number of its version, which is 1 for a module that declares none. An older state is
-/// upgraded when it is loaded, and stored in its new form with its next change. A newer state is refused, and stays as it is.
+/// Register the history with [`Module::versions`](crate::Module::versions).
 ///
-/// A field with `#[serde(default)]` can come or go without a new version: a program keeps the fields that it does not know. A
-/// field that changes its name or its type needs one. A new version can't be rolled back, so its rollout needs an override.
+/// Every state is stored with a version number, which is 1 if the module doesn't declare any versions. A state with an
+/// older version is upgraded when it is loaded, and is written back in the new format the next time it changes. A state
+/// with a newer version fails to load and is left untouched.
+///
+/// # When to add a version
+///
+/// Fields marked `#[serde(default)]` can be added or removed without a new version, because unknown fields are
+/// preserved. Renaming a field or changing its type requires a new version. Since a new version cannot be rolled back,
+/// deploying it requires an explicit override.
+///
+/// # Limitations of the schema check
+///
+/// The cluster detects incompatible changes by comparing schemas that it infers from the state's `Deserialize`
+/// implementation. This also applies to [`SerdeState`](crate::SerdeState). The comparison does not cover:
+///
+/// - Structs with `flatten`, enums with `tag` or `untagged`, and tuple elements after the first. Unknown fields inside
+///   these types are not preserved, and a change is only detected if it appears in the state that a new node samples
+///   from a running one.
+/// - The `skip_serializing`, `skip_deserializing` and `rename(serialize = "...")` attributes.
+/// - Changes to the values that a type accepts, except for common string formats such as UUIDs, dates and IP addresses.
+/// - A new field without a default that follows a required field for which no placeholder value can be generated, such
+///   as a tuple of mixed types.
+///
+/// A debug build that restarts with the same version number is only checked for renamed fields.
+///
+/// # Examples
 ///
 /// ```
 /// use outpost::Versions;
@@ -51,37 +74,41 @@ type Reader<T> = Arc<dyn Fn(Format, &[u8]) -> Result<T, StateError> + Send + Syn
 ///     Versions::since(1).then(|old: MoneyV1| Money { cents: old.euros * 100 })
 /// }
 ///
-/// // A test reads what `outpost entity export` has written with the last release.
+/// // In a test, check that data exported from the previous release can still be read.
 /// let wallets = versions().read_export(r#"{"key": "ada", "version": 1, "state": {"euros": 5}}"#)?;
 /// assert_eq!(wallets[0].1.cents, 500);
 /// # Ok::<_, outpost::BoxError>(())
 /// ```
 pub struct Versions<T> {
-    /// The number of the oldest version that can be read.
+    /// Oldest version number that can be read.
     oldest: u32,
-    /// A reader for each version before the present one, the oldest first.
-    earlier: Vec<Reader<T>>,
-    /// The schema of `T`, and its fingerprint.
+    /// Functions that decode and upgrade each previous version, oldest first.
+    earlier: Vec<VersionReader<T>>,
+    /// Schema of `T` and its fingerprint, computed on first use.
     traced: Arc<OnceLock<(StateSchema, u32)>>,
 }
 
 impl<T: DeserializeOwned + 'static> Versions<T> {
-    /// Begins with the oldest version that may still be stored, whose form is `T`.
+    /// Starts a version history in which `version` is the oldest supported version and has the type `T`.
+    ///
+    /// States stored with an earlier version will fail to load.
     #[must_use]
     pub fn since(version: u32) -> Self {
         Self { oldest: version, earlier: Vec::new(), traced: Arc::default() }
     }
 
-    /// Adds the next version. `upgrade` may run many times for one entity, so it must have no effect. A panic fails the calls
-    /// of that entity.
+    /// Appends the next version, using `upgrade` to convert from the previous type.
+    ///
+    /// `upgrade` may be called more than once for the same entity, so it must not have side effects. If it panics,
+    /// calls to that entity fail.
     #[must_use]
     pub fn then<N: 'static>(self, upgrade: impl Fn(T) -> N + Send + Sync + 'static) -> Versions<N> {
         let upgrade = Arc::new(upgrade);
-        let own: Reader<T> = Arc::new(|format: Format, encoded: &[u8]| format.decode(encoded));
-        let mut earlier: Vec<Reader<N>> = Vec::new();
+        let own: VersionReader<T> = Arc::new(|format: StateFormat, encoded: &[u8]| format.decode(encoded));
+        let mut earlier: Vec<VersionReader<N>> = Vec::new();
         for read in self.earlier.into_iter().chain([own]) {
             let upgrade = Arc::clone(&upgrade);
-            earlier.push(Arc::new(move |format: Format, encoded: &[u8]| read(format, encoded).map(&*upgrade)));
+            earlier.push(Arc::new(move |format: StateFormat, encoded: &[u8]| read(format, encoded).map(&*upgrade)));
         }
         Versions { oldest: self.oldest, earlier, traced: Arc::default() }
     }
@@ -94,10 +121,14 @@ impl<T> Versions<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Versions<T> {
-    /// Reads the lines of `outpost entity export` as a node would read their rows. For a program's own tests.
+    /// Decodes and upgrades the output of `outpost entity export` in the same way that a node loads stored entities.
+    ///
+    /// Use this in tests to verify that existing data is compatible with the current state type.
     ///
     /// # Errors
-    /// The first entity that a node would refuse, with its line and its field. A text without entities is an error too.
+    ///
+    /// Returns an error for the first entity that cannot be decoded, including its line number and the offending field.
+    /// An export with no entities is also an error, so that a test cannot pass vacuously.
     pub fn read_export(&self, lines: &str) -> Result<Vec<(Key, T)>, BoxError> {
         let mut entities = Vec::new();
         for (number, line) in (1..).zip(lines.lines()) {
@@ -105,7 +136,7 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
                 entities.push(self.read_line(line).map_err(|error| format!("line {number}: {error}"))?);
             }
         }
-        if entities.is_empty() { Err("the export has no entity, so it proves nothing".into()) } else { Ok(entities) }
+        if entities.is_empty() { Err("the export does not contain any entities".into()) } else { Ok(entities) }
     }
 
     fn read_line(&self, line: &str) -> Result<(Key, T), BoxError> {
@@ -123,14 +154,14 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
             Some(text) => Key::new(&text),
             None => Key::new(&BASE64.decode(key_base64.as_bytes())?),
         };
-        match self.read(version, Format::Json, state.get().as_bytes()) {
+        match self.read(version, StateFormat::Json, state.get().as_bytes()) {
             Ok(decoded) => Ok((key, decoded.state)),
-            Err(error) => Err(format!("can't read entity {key:?}: {error}").into()),
+            Err(error) => Err(format!("failed to decode entity {key:?}: {error}").into()),
         }
     }
 
-    /// Reads a state of any version that this program knows.
-    pub(super) fn read(&self, version: i64, format: Format, encoded: &[u8]) -> Result<Decoded<T>, EntityError> {
+    /// Decodes a state stored with the given version, upgrading it if necessary.
+    pub(super) fn read(&self, version: i64, format: StateFormat, encoded: &[u8]) -> Result<Decoded<T>, EntityError> {
         let oldest = i64::from(self.oldest);
         let current = i64::from(self.current());
         if version > current {
@@ -143,8 +174,8 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
             return Ok(self.earlier[(version - oldest) as usize](format, encoded)?.into());
         }
         match format {
-            Format::Json => Ok(unknown_fields::decode_whole(self.schema(), encoded)?),
-            Format::MessagePack => Ok(unknown_fields::decode(self.schema(), format, encoded)?),
+            StateFormat::Json => Ok(unknown_fields::decode_lossless(self.schema(), encoded)?),
+            StateFormat::MessagePack => Ok(unknown_fields::decode(self.schema(), format, encoded)?),
         }
     }
 
@@ -152,7 +183,7 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
         &self.traced().0
     }
 
-    /// Returns a number that is not 0, and that two programs share if their states have the same version and form.
+    /// Returns a non-zero hash of the state's version and schema.
     pub(super) fn fingerprint(&self) -> u32 {
         self.traced().1
     }
@@ -161,12 +192,13 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
         self.traced.get_or_init(|| {
             let schema = StateSchema { version: self.current(), ..schema::of::<T>() };
             let fingerprint = XxHash3_64::oneshot(format!("{schema:?}").as_bytes()) as u32;
+            // Snapshots reserve a fingerprint of 0 for states that contain unknown fields.
             (schema, fingerprint.max(1))
         })
     }
 }
 
-/// A state that has had only one form: version 1.
+/// Creates a history with a single version, numbered 1.
 impl<T> Default for Versions<T> {
     fn default() -> Self {
         Self { oldest: 1, earlier: Vec::new(), traced: Arc::default() }
@@ -190,23 +222,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_known_version_is_upgraded_and_any_other_is_refused() {
+    fn upgrades_known_versions_and_rejects_others() {
         let versions = Versions::since(2).then(|flag: bool| u8::from(flag)).then(|count: u8| vec![count]);
         let read = |version, text: &str| {
-            versions.read(version, Format::Json, text.as_bytes()).map(|it| it.state).map_err(|error| error.to_string())
+            versions
+                .read(version, StateFormat::Json, text.as_bytes())
+                .map(|it| it.state)
+                .map_err(|error| error.to_string())
         };
         assert_eq!([read(2, "true"), read(3, "7"), read(4, "[8]")], [Ok(vec![1]), Ok(vec![7]), Ok(vec![8])]);
-        assert!(read(1, "[8]").unwrap_err().contains("begins with 2"));
-        assert!(read(5, "[8]").unwrap_err().contains("only up to 4"));
+        assert!(read(1, "[8]").unwrap_err().contains("oldest supported version (2)"));
+        assert!(read(5, "[8]").unwrap_err().contains("latest supported version (4)"));
     }
 
     #[test]
-    fn export_that_would_be_refused_names_its_line_and_key() {
+    fn export_error_includes_line_and_key() {
         let lines = r#"{"key_base64": "/w==", "version": 1, "state": 1}
 
 {"key": "bob", "version": 1, "state": "x"}"#;
         let error = Versions::<u8>::default().read_export(lines).unwrap_err().to_string();
-        assert!(error.starts_with(r#"line 3: can't read entity "bob": invalid type"#), "{error}");
+        assert!(error.starts_with(r#"line 3: failed to decode entity "bob": invalid type"#), "{error}");
         Versions::<u8>::default().read_export("").unwrap_err();
     }
 }

@@ -1,54 +1,57 @@
-//! The task that a call runs in: its own, or that of its connection. [`quickness`](super::inline_tracker) decides between them.
+//! Tracks whether a call runs on its own task or on the task of its connection.
+//!
+//! The decision is made by [`inline_tracker`](super::inline_tracker).
 
 use std::mem;
 
-use super::{StreamExecutor, StreamPlace};
+use super::{StreamExecutor, StreamPlacement};
 use crate::util::requeue;
 
-/// The place in which a call runs.
+/// The task on which a call is currently running.
 #[derive(Debug, Default)]
 pub(crate) enum CallTask {
-    /// The call has a task of its own, as each call of its door has.
+    /// The call runs on its own task and is not a candidate for inlining.
     #[default]
     Own,
-    /// The call has a task of its own, and its time counts for the next calls of its method.
-    OnTrial,
-    /// The call is in the task of its connection until it first waits, and may run its module there.
-    Aside,
-    /// The call is a part of the connection that has these streams, and may only be forwarded there.
+    /// The call runs on its own task, and is timed to decide whether later calls to the method can run inline.
+    Timed,
+    /// The call runs inline on the connection's task until it first yields. Module code is allowed to run here.
+    Inline,
+    /// The call is polled together with its connection. It can be forwarded from here, but must not run module code.
     WithConnection(StreamExecutor),
 }
 
 impl CallTask {
-    /// Places the stream that a connection begins next.
-    pub(crate) fn of_stream(streams: &StreamExecutor, place: StreamPlace) -> Self {
+    /// Sets the placement of the connection's next stream and returns the corresponding state.
+    pub(crate) fn of_stream(streams: &StreamExecutor, place: StreamPlacement) -> Self {
         streams.place_next(place);
         match place {
-            StreamPlace::OwnTask => Self::OnTrial,
-            StreamPlace::Aside => Self::Aside,
-            StreamPlace::WithConnection => Self::WithConnection(streams.clone()),
+            StreamPlacement::OwnTask => Self::Timed,
+            StreamPlacement::Inline => Self::Inline,
+            StreamPlacement::WithConnection => Self::WithConnection(streams.clone()),
         }
     }
 
-    /// Returns whether the call has to be timed.
+    /// Returns `true` if the call should be timed.
     pub(crate) fn is_watched(&self) -> bool {
         !matches!(self, Self::Own)
     }
 
-    /// Goes to a place where a quick method may run.
-    pub(crate) async fn step_aside(&mut self) {
+    /// Detaches the call from its connection so that it can run module code inline.
+    pub(crate) async fn run_inline(&mut self) {
         if let Self::WithConnection(streams) = self {
-            streams.clone().move_to(StreamPlace::Aside).await;
-            *self = Self::Aside;
+            streams.clone().move_to(StreamPlacement::Inline).await;
+            *self = Self::Inline;
         }
     }
 
-    /// Gives the call a task of its own, unless it has one.
+    /// Moves the call to its own task, if it does not already have one.
     pub(crate) async fn leave(&mut self) {
         match mem::take(self) {
-            Self::Own | Self::OnTrial => {}
-            Self::Aside => requeue().await,
-            Self::WithConnection(streams) => streams.move_to(StreamPlace::OwnTask).await,
+            Self::Own | Self::Timed => {}
+            // An inline stream is spawned as soon as it returns `Pending`, so yielding once is enough to move it.
+            Self::Inline => requeue().await,
+            Self::WithConnection(streams) => streams.move_to(StreamPlacement::OwnTask).await,
         }
     }
 }

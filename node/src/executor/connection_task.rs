@@ -1,13 +1,14 @@
-//! Runs a connection and its streams in one task.
+//! Runs a connection and its streams on a single task.
 //!
-//! hyper makes a task of each stream. If one stream carries nearly all that a connection does, each message between the
-//! two tasks would pass through the scheduler, which wakes another thread to share the work. That is twice the work, on
-//! two cores. Here, the connection and its streams are polled in turns, until none of them has anything to do.
+//! By default, hyper spawns a task per stream. When a single stream carries nearly all of a connection's traffic, every
+//! message between the two tasks goes through the scheduler, which wakes another thread to share the load. This doubles
+//! the CPU cost and occupies two cores. Instead, we poll the connection and its streams alternately until none of them
+//! can make progress.
 //!
 //! ```text
 //! scheduler ─▶ PollLoop ─▶ ConnectionTask ─┬─▶ connection
 //!                 ▲                        └─▶ streams
-//!                 └── woken by one of them while they are polled: polls once more, at once
+//!                 └── woken during the poll: polls again immediately
 //! ```
 
 use std::{
@@ -33,52 +34,55 @@ use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use tokio::{task::coop, time::Instant};
 
-use super::{Relocation, stream_end::EndableStream};
+use super::{Relocation, stream_end::ResettableStream};
 use crate::machine::Threads;
 
-/// Maximum number of polls of a future that wakes itself, before other tasks have their turn.
-const MAX_TURNS: usize = 64;
-/// Maximum time for which a future that wakes itself is polled, before other tasks have their turn.
+/// Maximum number of consecutive polls of a self-waking future before yielding to the scheduler.
+const MAX_POLLS: usize = 64;
+/// Maximum time spent polling a self-waking future before yielding to the scheduler.
 const MAX_TIME: Duration = Duration::from_micros(500);
-/// Maximum number of polls of a future that itself waits for other tasks to have their turn.
-const TURNS_AWAITING: usize = 4;
-/// Once this many streams have ended, their answers go out. So the client has something to do while the others run.
-const SLICE: usize = 32;
+/// Maximum number of consecutive polls once the future has requested a yield.
+const MAX_POLLS_BEFORE_YIELD: usize = 4;
+/// Number of streams to complete before flushing their responses.
+///
+/// Flushing in batches lets the client start processing responses while the remaining streams run.
+const BATCH_SIZE: usize = 32;
 
-/// Polls a future again at once if it was woken while it was polled, without the scheduler.
+/// Re-polls a future immediately, bypassing the scheduler, if it was woken while being polled.
 pub(crate) struct PollLoop {
-    bell: Arc<WakeFlag>,
+    flag: Arc<WakeFlag>,
     waker: Waker,
     turn: YieldOnce,
 }
 
-/// A turn of other tasks, for which a future inside a [`PollLoop`] can wait. Cheap to clone.
+/// A cloneable handle that lets a future inside a [`PollLoop`] yield to other tasks once.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct YieldOnce(Arc<YieldState>);
 
 #[derive(Debug, Default)]
 struct YieldState {
-    none: AtomicBool,
-    /// Whether the next wait is left out.
-    is_in_a_hurry: AtomicBool,
+    disabled: AtomicBool,
+    /// Whether to skip the next yield.
+    skip_next: AtomicBool,
     awaited: AtomicBool,
     waiter: AtomicWaker,
 }
 
 impl YieldOnce {
-    /// Makes [`YieldOnce::wait`] return false from now on: there is nobody to wait for.
+    /// Disables yielding, so that all future calls to [`YieldOnce::wait`] return `false`.
     pub(crate) fn skip(&self) {
-        self.0.none.store(true, Ordering::Relaxed);
+        self.0.disabled.store(true, Ordering::Relaxed);
     }
 
-    /// Makes the next [`YieldOnce::wait`] return false: no other task has a part in what is to be sent.
-    pub(crate) fn hurry(&self) {
-        self.0.is_in_a_hurry.store(true, Ordering::Relaxed);
+    /// Makes the next call to [`YieldOnce::wait`] return `false`, because no other task will add to the pending write.
+    pub(crate) fn skip_once(&self) {
+        self.0.skip_next.store(true, Ordering::Relaxed);
     }
 
-    /// Lets other tasks run before the calling future is polled again. Returns false if there is nobody to wait for.
+    /// Requests that other tasks run before the calling future is polled again. Returns `false` if the yield is
+    /// skipped.
     pub(crate) fn wait(&self, cx: &Context<'_>) -> bool {
-        if self.0.none.load(Ordering::Relaxed) || self.0.is_in_a_hurry.swap(false, Ordering::Relaxed) {
+        if self.0.disabled.load(Ordering::Relaxed) || self.0.skip_next.swap(false, Ordering::Relaxed) {
             return false;
         }
         self.0.waiter.register(cx.waker());
@@ -86,29 +90,29 @@ impl YieldOnce {
         true
     }
 
-    /// Whether other tasks have yet to have their turn.
+    /// Returns `true` if a yield has been requested but has not happened yet.
     pub(crate) fn is_awaited(&self) -> bool {
         self.0.awaited.load(Ordering::Acquire)
     }
 
-    fn has_come(&self) {
+    fn complete(&self) {
         if self.0.awaited.swap(false, Ordering::AcqRel) {
             self.0.waiter.wake();
         }
     }
 }
 
-/// A flag that stays set after a wake-up, even if the listening task is polled for another reason meanwhile.
+/// A waker that records wakeups, so that they are not lost if the task is polled for another reason in the meantime.
 #[derive(Default)]
 struct WakeFlag {
-    /// `QUIET`, `POLLED` or `RUNG`.
+    /// Current state: `IDLE`, `POLLING` or `NOTIFIED`.
     state: AtomicU8,
     listener: AtomicWaker,
 }
 
-const QUIET: u8 = 0;
-const POLLED: u8 = 1;
-const RUNG: u8 = 2;
+const IDLE: u8 = 0;
+const POLLING: u8 = 1;
+const NOTIFIED: u8 = 2;
 
 impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
@@ -116,7 +120,8 @@ impl Wake for WakeFlag {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.state.swap(RUNG, Ordering::AcqRel) == QUIET {
+        // There is no need to wake the task during a poll, because the poll loop checks the state afterwards.
+        if self.state.swap(NOTIFIED, Ordering::AcqRel) == IDLE {
             self.listener.wake();
         }
     }
@@ -127,127 +132,135 @@ impl PollLoop {
         Self::with(YieldOnce::default())
     }
 
-    /// Makes a loop for a future that waits for `turn`.
+    /// Creates a poll loop for a future that yields through `turn`.
     pub(crate) fn with(turn: YieldOnce) -> Self {
-        let bell = Arc::new(WakeFlag::default());
-        Self { waker: Waker::from(Arc::clone(&bell)), bell, turn }
+        let flag = Arc::new(WakeFlag::default());
+        Self { waker: Waker::from(Arc::clone(&flag)), flag, turn }
     }
 
-    /// Registers the task that is to be woken.
+    /// Registers the waker of the current task.
     pub(crate) fn listen(&self, cx: &Context<'_>) {
-        self.bell.listener.register(cx.waker());
+        self.flag.listener.register(cx.waker());
     }
 
-    /// Whether something has woken the future since its last poll.
-    pub(crate) fn is_rung(&self) -> bool {
-        self.bell.state.load(Ordering::Acquire) == RUNG
+    /// Returns `true` if the future has been woken since it was last polled.
+    pub(crate) fn is_notified(&self) -> bool {
+        self.flag.state.load(Ordering::Acquire) == NOTIFIED
     }
 
-    /// Polls once. [`PollLoop::is_rung`] tells whether something has woken the future since.
+    /// Polls `body` once. Use [`PollLoop::is_notified`] to check whether it has been woken since.
     pub(crate) fn poll_once<T>(&self, cx: &Context<'_>, body: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         self.listen(cx);
-        self.bell.state.swap(QUIET, Ordering::AcqRel);
+        self.flag.state.swap(IDLE, Ordering::AcqRel);
         body(&mut Context::from_waker(&self.waker))
     }
 
-    /// Polls `body` until it stops waking itself, or until other tasks must have their turn. Uses the current task's
-    /// cooperative budget.
+    /// Polls `body` until it stops waking itself or has to yield to other tasks.
+    ///
+    /// This respects the current task's cooperative scheduling budget.
     pub(crate) fn poll<T>(&self, cx: &mut Context<'_>, mut body: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         self.listen(cx);
-        let state = &self.bell.state;
-        state.swap(POLLED, Ordering::AcqRel);
-        let mut began = None;
-        // A task that wakes itself is queued behind the others, and further wake-ups do not move it up. So the others
-        // have had their turn.
-        self.turn.has_come();
-        for turns in 1..=MAX_TURNS {
-            // This swap synchronizes with the wake-ups that it clears, so `body` sees what happened before them.
-            state.swap(POLLED, Ordering::AcqRel);
+        let state = &self.flag.state;
+        state.swap(POLLING, Ordering::AcqRel);
+        let mut started_at = None;
+        // A task that wakes itself goes to the back of the run queue, and later wakeups do not move it forward. By the
+        // time we are polled again, the other tasks have therefore had a chance to run.
+        self.turn.complete();
+        for turns in 1..=MAX_POLLS {
+            // This swap synchronizes with the wakeups that it clears, so `body` observes everything that happened
+            // before them.
+            state.swap(POLLING, Ordering::AcqRel);
             if let Poll::Ready(ended) = body(&mut Context::from_waker(&self.waker)) {
                 return Poll::Ready(ended);
             }
-            if state.compare_exchange(POLLED, QUIET, Ordering::AcqRel, Ordering::Acquire).is_ok() {
+            // If the state is still `POLLING`, nothing woke the future during the poll, so there is no need to poll
+            // again.
+            if state.compare_exchange(POLLING, IDLE, Ordering::AcqRel, Ordering::Acquire).is_ok() {
                 if self.turn.is_awaited() {
                     break;
                 }
                 return Poll::Pending;
             }
-            let too_long = began.get_or_insert_with(Instant::now).elapsed() >= MAX_TIME;
-            if too_long || !coop::has_budget_remaining() || (turns >= TURNS_AWAITING && self.turn.is_awaited()) {
+            // The clock is read lazily, so a future that needs only one poll never pays for it.
+            let too_long = started_at.get_or_insert_with(Instant::now).elapsed() >= MAX_TIME;
+            if too_long || !coop::has_budget_remaining() || (turns >= MAX_POLLS_BEFORE_YIELD && self.turn.is_awaited())
+            {
                 break;
             }
         }
+        // There is still work to do, so reschedule the task behind the others.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Polls a future in this loop until it ends.
+    /// Drives a future to completion using this loop.
     pub(crate) async fn around<F: Future>(self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| self.poll(cx, |cx| future.as_mut().poll(cx))).await
     }
 }
 
-/// The places in which a stream can run.
+/// Specifies where a stream is polled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum StreamPlace {
+pub(crate) enum StreamPlacement {
     #[default]
     OwnTask,
-    /// The stream is a part of its connection, so it must not compute.
+    /// The stream is polled together with its connection, so it must not do CPU-intensive work.
     WithConnection,
-    /// The task of the connection polls the stream once, while a [`Standby`](super::Standby) has the connection. A stream
-    /// that then waits gets a task of its own.
-    Aside,
+    /// The stream is polled once on the connection's task, while the connection is parked in a
+    /// [`Standby`](super::Standby). If the stream is still pending, it is spawned onto its own task.
+    Inline,
 }
 
-/// The executor to which hyper gives its streams. Each gets one of the [`StreamPlace`]s. Cheap to clone.
+/// A hyper executor that runs each stream according to its [`StreamPlacement`]. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StreamExecutor(Arc<Executor>);
+pub(crate) struct StreamExecutor(Arc<ExecutorState>);
 
 #[derive(Default)]
-struct Executor {
-    /// The place of a stream for which nobody asks.
-    usual: StreamPlace,
-    streams: Mutex<Streams>,
-    /// The place of a connection that begins on the control threads.
+struct ExecutorState {
+    /// Placement used for streams that do not request one.
+    default_place: StreamPlacement,
+    streams: Mutex<PendingStreams>,
+    /// Relocation state, if the connection started on the control threads.
     relocation: Option<Arc<Relocation>>,
     turn: YieldOnce,
 }
 
-debug_fields!(Executor { usual });
+debug_fields!(ExecutorState { default_place });
 
-/// The streams that are on their way to a place.
+/// Streams and placement requests that have not been processed yet.
 #[derive(Default)]
-struct Streams {
-    /// The place of the stream that hyper begins next.
-    next: Option<StreamPlace>,
-    /// The place that the stream asks for which is polled with its connection now.
-    asked: Option<StreamPlace>,
+struct PendingStreams {
+    /// Placement for the next stream that hyper starts.
+    next: Option<StreamPlacement>,
+    /// Placement requested by the stream that is currently being polled with the connection.
+    requested: Option<StreamPlacement>,
     started: Vec<BoxFuture<'static, ()>>,
-    aside: VecDeque<BoxFuture<'static, ()>>,
-    /// Whether a stream has held up the connection, and has yet to return. The next one might do the same.
-    is_held: bool,
+    inline: VecDeque<BoxFuture<'static, ()>>,
+    /// Whether an inline stream is still blocking a task that previously drove this connection. If so, other streams
+    /// might block too.
+    is_blocked: bool,
 }
 
 impl StreamExecutor {
-    /// Makes an executor whose streams all stay with their connection.
-    pub(crate) fn staying() -> Self {
-        Self(Arc::new(Executor { usual: StreamPlace::WithConnection, ..Executor::default() }))
+    /// Creates an executor that polls all streams together with their connection.
+    pub(crate) fn attached() -> Self {
+        Self(Arc::new(ExecutorState { default_place: StreamPlacement::WithConnection, ..ExecutorState::default() }))
     }
 
-    /// Makes an executor whose streams follow their connection to the workers.
+    /// Creates an executor whose streams move to the worker threads along with their connection.
     pub(crate) fn following(relocation: Option<Arc<Relocation>>) -> Self {
-        Self(Arc::new(Executor { relocation, ..Executor::default() }))
+        Self(Arc::new(ExecutorState { relocation, ..ExecutorState::default() }))
     }
 
-    /// Moves the connection to the workers before its next stream begins, unless it is there already.
+    /// Moves the connection to the worker threads before its next stream starts, if it has not moved already.
     pub(crate) fn leave_control(&self) {
         if let Some(relocation) = &self.0.relocation {
             relocation.request();
         }
     }
 
-    /// Returns the turn that the connection's writes wait for.
+    /// Returns the handle that the connection uses to yield before flushing writes.
     pub(crate) fn turn(&self) -> &YieldOnce {
         &self.0.turn
     }
@@ -256,18 +269,22 @@ impl StreamExecutor {
         self.0.relocation.as_ref()?.destination()
     }
 
-    /// Chooses the place of the next stream. hyper starts a stream right after it calls the connection's service for it.
-    pub(crate) fn place_next(&self, place: StreamPlace) {
+    /// Sets the placement of the next stream.
+    ///
+    /// This relies on hyper starting each stream immediately after calling the connection's service for it.
+    pub(crate) fn place_next(&self, place: StreamPlacement) {
         self.0.streams.lock().next = Some(place);
     }
 
-    /// Moves the calling stream away from its connection. Only a stream that is with its connection may call it.
-    pub(crate) async fn move_to(self, place: StreamPlace) {
-        let mut asked = Some(place);
-        // Each new place polls the stream, so nobody has to wake it.
-        poll_fn(|_| match asked.take() {
+    /// Moves the calling stream to `place`.
+    ///
+    /// This must only be called from a stream that is being polled together with its connection.
+    pub(crate) async fn move_to(self, place: StreamPlacement) {
+        let mut requested = Some(place);
+        // No waker is registered, because the stream is always polled after it has been moved.
+        poll_fn(|_| match requested.take() {
             Some(place) => {
-                self.0.streams.lock().asked = Some(place);
+                self.0.streams.lock().requested = Some(place);
                 Poll::Pending
             }
             None => Poll::Ready(()),
@@ -275,41 +292,44 @@ impl StreamExecutor {
         .await;
     }
 
-    pub(super) fn has_aside(&self) -> bool {
-        !self.0.streams.lock().aside.is_empty()
+    pub(super) fn has_inline(&self) -> bool {
+        !self.0.streams.lock().inline.is_empty()
     }
 
-    /// Notes that a stream holds a former task of the connection, or does so no longer. Meanwhile no stream runs aside.
-    pub(super) fn set_held(&self, is_held: bool) {
-        self.0.streams.lock().is_held = is_held;
+    /// Records whether a stream is blocking a task that previously drove this connection. Inlining is disabled until
+    /// that task is unblocked.
+    pub(super) fn set_blocked(&self, is_blocked: bool) {
+        self.0.streams.lock().is_blocked = is_blocked;
     }
 
-    /// Polls a [`SLICE`] of the streams that are aside. Wakes the connection if there may be more.
-    pub(super) fn run_aside(&self, connection: &Context<'_>) {
-        for _ in 0..SLICE {
+    /// Polls up to [`BATCH_SIZE`] inline streams, and wakes the connection if more may be queued.
+    pub(super) fn poll_inline(&self, connection: &Context<'_>) {
+        for _ in 0..BATCH_SIZE {
             let mut streams = self.0.streams.lock();
-            let Some(mut stream) = streams.aside.pop_front() else { return };
-            let is_held = streams.is_held;
+            let Some(mut stream) = streams.inline.pop_front() else { return };
+            let is_blocked = streams.is_blocked;
+            // Release the lock before polling, because the stream may use the executor itself.
             drop(streams);
-            if is_held {
+            if is_blocked {
                 self.spawn(stream);
                 continue;
             }
-            // A task polls its stream again at once, with a waker of its own.
+            // A no-op waker is sufficient, because a pending stream is spawned and polled again with the new task's
+            // waker.
             match stream.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(()) => self.0.turn.hurry(),
+                Poll::Ready(()) => self.0.turn.skip_once(),
                 Poll::Pending => self.spawn(stream),
             }
         }
         connection.waker().wake_by_ref();
     }
 
-    /// Begins a stream, or other work of the connection.
-    pub(crate) fn put(&self, stream: impl Future<Output = ()> + Send + 'static, place: StreamPlace) {
+    /// Starts a stream, or other work belonging to the connection, with the given placement.
+    pub(crate) fn put(&self, stream: impl Future<Output = ()> + Send + 'static, place: StreamPlacement) {
         match place {
-            StreamPlace::OwnTask => self.spawn(stream),
-            StreamPlace::WithConnection => self.0.streams.lock().started.push(Box::pin(stream)),
-            StreamPlace::Aside => self.0.streams.lock().aside.push_back(Box::pin(stream)),
+            StreamPlacement::OwnTask => self.spawn(stream),
+            StreamPlacement::WithConnection => self.0.streams.lock().started.push(Box::pin(stream)),
+            StreamPlacement::Inline => self.0.streams.lock().inline.push_back(Box::pin(stream)),
         }
     }
 
@@ -323,27 +343,27 @@ impl StreamExecutor {
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        let place = self.0.streams.lock().next.take().unwrap_or(self.0.usual);
-        self.put(EndableStream::new(stream), place);
+        let place = self.0.streams.lock().next.take().unwrap_or(self.0.default_place);
+        self.put(ResettableStream::new(stream), place);
     }
 }
 
-/// A stream that is with its connection, until it asks for another place.
-struct InlineStream {
+/// A stream that is polled together with its connection until it requests a different placement.
+struct AttachedStream {
     streams: StreamExecutor,
     stream: Option<BoxFuture<'static, ()>>,
 }
 
-impl Future for InlineStream {
+impl Future for AttachedStream {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Some(stream) = &mut self.stream else { return Poll::Ready(()) };
         let polled = stream.as_mut().poll(cx);
-        // Streams of a connection are polled one after the other, so this stream has asked.
-        let asked = self.streams.0.streams.lock().asked.take();
+        // The streams of a connection are polled sequentially, so any pending request must have come from this stream.
+        let requested = self.streams.0.streams.lock().requested.take();
         if polled.is_pending()
-            && let Some(place) = asked
+            && let Some(place) = requested
             && let Some(stream) = self.stream.take()
         {
             self.streams.put(stream, place);
@@ -353,16 +373,16 @@ impl Future for InlineStream {
     }
 }
 
-/// A connection, and the streams that stay with it. Dropping it drops them.
+/// A future that drives a connection and its attached streams. Dropping it drops all of them.
 pub(crate) struct ConnectionTask<C: Future> {
-    /// The connection, until it ends. Its streams notice when it is dropped.
+    /// The connection, which is dropped as soon as it completes so that its streams notice.
     connection: Option<Pin<Box<C>>>,
     streams: StreamExecutor,
-    running: FuturesUnordered<InlineStream>,
+    running: FuturesUnordered<AttachedStream>,
     ended: Option<C::Output>,
 }
 
-// All pinned values are in boxes.
+// Everything that needs to be pinned is boxed.
 impl<C: Future> Unpin for ConnectionTask<C> {}
 
 impl<C: Future> ConnectionTask<C> {
@@ -370,14 +390,14 @@ impl<C: Future> ConnectionTask<C> {
         Self { connection: Some(Box::pin(connection)), streams, running: FuturesUnordered::new(), ended: None }
     }
 
-    /// Returns the connection, unless it has ended.
+    /// Returns the connection, or `None` if it has completed.
     pub(crate) fn connection(&mut self) -> Option<Pin<&mut C>> {
         self.connection.as_mut().map(Pin::as_mut)
     }
 
-    /// Polls the streams until none is ready, or a [`SLICE`] of them has ended. Returns whether a whole slice has.
-    fn poll_slice(&mut self, cx: &mut Context<'_>) -> bool {
-        for _ in 0..SLICE {
+    /// Polls streams until none are ready or [`BATCH_SIZE`] of them have completed. Returns `true` in the latter case.
+    fn poll_batch(&mut self, cx: &mut Context<'_>) -> bool {
+        for _ in 0..BATCH_SIZE {
             if self.running.poll_next_unpin(cx) != Poll::Ready(Some(())) {
                 return false;
             }
@@ -388,7 +408,7 @@ impl<C: Future> ConnectionTask<C> {
 
 impl<C: Future> Drop for ConnectionTask<C> {
     fn drop(&mut self) {
-        // A stream may hold its executor, and would keep itself alive.
+        // A queued stream may hold a reference to its executor, so drain the queues to break the cycle.
         let unplaced = mem::take(&mut *self.streams.0.streams.lock());
         drop(unplaced);
     }
@@ -397,28 +417,30 @@ impl<C: Future> Drop for ConnectionTask<C> {
 impl<C: Future> Future for ConnectionTask<C> {
     type Output = C::Output;
 
-    /// Completes once the connection and its streams have ended.
+    /// Resolves once the connection and all of its streams have completed.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Output> {
         let this = &mut *self;
         loop {
-            // The connection comes first, because the output of its streams waits there to be sent.
+            // Poll the connection first, since it may have stream output waiting to be sent.
             if let Some(connection) = &mut this.connection
                 && let Poll::Ready(ended) = connection.as_mut().poll(cx)
             {
                 this.connection = None;
                 this.ended = Some(ended);
             }
-            // The workers poll the connection next.
+            // The connection is being relocated and will next be polled on the worker threads.
             if this.streams.destination().is_some() {
                 return Poll::Pending;
             }
             for stream in this.streams.0.streams.lock().started.drain(..) {
-                this.running.push(InlineStream { streams: this.streams.clone(), stream: Some(stream) });
+                this.running.push(AttachedStream { streams: this.streams.clone(), stream: Some(stream) });
             }
-            if this.poll_slice(cx) {
+            if this.poll_batch(cx) {
+                // The batch is full. Stop here so that the next poll lets the connection flush the responses.
                 cx.waker().wake_by_ref();
                 break;
             }
+            // Polling a stream can start new ones, which need their first poll before we return.
             if this.streams.0.streams.lock().started.is_empty() {
                 break;
             }
@@ -442,7 +464,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Counts how often a task is woken.
+    /// A waker that counts how many times it is woken.
     #[derive(Default)]
     pub(crate) struct WakeCount(pub(crate) AtomicUsize);
 
@@ -460,9 +482,9 @@ pub(crate) mod tests {
     #[test]
     fn self_waking_future_is_repolled_without_waking_task() {
         let (woken, waker) = task();
-        let inward = PollLoop::new();
+        let poll_loop = PollLoop::new();
         let mut polls = 0;
-        let polled = inward.poll(&mut Context::from_waker(&waker), |cx| {
+        let polled = poll_loop.poll(&mut Context::from_waker(&waker), |cx| {
             polls += 1;
             if polls < 3 {
                 cx.waker().wake_by_ref();
@@ -476,8 +498,8 @@ pub(crate) mod tests {
     #[test]
     fn endlessly_self_waking_future_yields_to_other_tasks() {
         let (woken, waker) = task();
-        let inward = PollLoop::new();
-        let polled = inward.poll(&mut Context::from_waker(&waker), |cx| {
+        let poll_loop = PollLoop::new();
+        let polled = poll_loop.poll(&mut Context::from_waker(&waker), |cx| {
             cx.waker().wake_by_ref();
             Poll::<()>::Pending
         });
@@ -488,23 +510,23 @@ pub(crate) mod tests {
     #[test]
     fn wakes_between_two_polls_wake_the_task_once() {
         let (woken, waker) = task();
-        let inward = PollLoop::new();
+        let poll_loop = PollLoop::new();
         let mut inner = None;
         let cx = &mut Context::from_waker(&waker);
         let mut poll = |inner: &mut Option<Waker>| {
-            let polled = inward.poll(cx, |cx| {
+            let polled = poll_loop.poll(cx, |cx| {
                 *inner = Some(cx.waker().clone());
                 Poll::<()>::Pending
             });
             assert!(polled.is_pending());
         };
         poll(&mut inner);
-        assert!(!inward.is_rung());
+        assert!(!poll_loop.is_notified());
         for times in 1..3 {
             let inner_waker = inner.clone().unwrap();
             inner_waker.wake_by_ref();
             inner_waker.wake();
-            assert!(inward.is_rung());
+            assert!(poll_loop.is_notified());
             assert_eq!(woken.0.load(Ordering::Relaxed), times);
             poll(&mut inner);
         }
@@ -514,10 +536,10 @@ pub(crate) mod tests {
     fn yield_to_other_tasks_ends_with_the_next_poll() {
         let (woken, waker) = task();
         let turn = YieldOnce::default();
-        let inward = PollLoop::with(turn.clone());
+        let poll_loop = PollLoop::with(turn.clone());
         let mut polls = 0;
         let mut poll = || {
-            let polled = inward.poll(&mut Context::from_waker(&waker), |cx| {
+            let polled = poll_loop.poll(&mut Context::from_waker(&waker), |cx| {
                 polls += 1;
                 if polls == 1 {
                     assert!(turn.wait(cx));
@@ -527,7 +549,7 @@ pub(crate) mod tests {
             assert!(polled.is_pending());
             (turn.is_awaited(), woken.0.load(Ordering::Relaxed))
         };
-        assert_eq!(poll(), (true, 1), "it is in line again");
+        assert_eq!(poll(), (true, 1), "the task should be rescheduled");
         assert_eq!(poll(), (false, 1));
         turn.skip();
         assert!(!turn.wait(&Context::from_waker(Waker::noop())));
@@ -537,52 +559,52 @@ pub(crate) mod tests {
     #[test]
     fn poll_once_reports_a_wake_without_repolling() {
         let (woken, waker) = task();
-        let inward = PollLoop::new();
+        let poll_loop = PollLoop::new();
         let mut polls = 0;
-        let polled = inward.poll_once(&Context::from_waker(&waker), |cx| {
+        let polled = poll_loop.poll_once(&Context::from_waker(&waker), |cx| {
             polls += 1;
             cx.waker().wake_by_ref();
             Poll::<()>::Pending
         });
-        assert!(polled.is_pending() && inward.is_rung());
+        assert!(polled.is_pending() && poll_loop.is_notified());
         assert_eq!((polls, woken.0.load(Ordering::Relaxed)), (1, 1));
     }
 
     #[test]
-    fn streams_outlive_an_ended_but_not_a_dropped_connection() {
-        let streams = StreamExecutor::staying();
+    fn streams_outlive_a_completed_but_not_a_dropped_connection() {
+        let streams = StreamExecutor::attached();
         let (end, ended) = oneshot::channel::<i32>();
         let (over, is_over) = oneshot::channel::<()>();
         let (dropped, mut is_dropped) = oneshot::channel::<()>();
-        let mut together = ConnectionTask::new(ended, streams.clone());
+        let mut connection_task = ConnectionTask::new(ended, streams.clone());
         streams.execute(is_over.map(drop));
         let mut cx = Context::from_waker(Waker::noop());
-        assert!(together.poll_unpin(&mut cx).is_pending());
+        assert!(connection_task.poll_unpin(&mut cx).is_pending());
         end.send(7).unwrap();
-        assert!(together.poll_unpin(&mut cx).is_pending(), "one of its streams goes on");
-        assert!(together.connection().is_none());
+        assert!(connection_task.poll_unpin(&mut cx).is_pending(), "a stream should still be running");
+        assert!(connection_task.connection().is_none());
         streams.execute(async move {
             let _dropped = dropped;
             pending().await
         });
         over.send(()).unwrap();
-        assert!(together.poll_unpin(&mut cx).is_pending());
+        assert!(connection_task.poll_unpin(&mut cx).is_pending());
         assert!(is_dropped.try_recv() == Err(oneshot::error::TryRecvError::Empty));
-        drop(together);
+        drop(connection_task);
         assert!(is_dropped.try_recv() == Err(oneshot::error::TryRecvError::Closed));
 
-        let mut together = ConnectionTask::new(std::future::ready(7), StreamExecutor::staying());
-        assert_eq!(together.poll_unpin(&mut cx), Poll::Ready(7));
+        let mut connection_task = ConnectionTask::new(std::future::ready(7), StreamExecutor::attached());
+        assert_eq!(connection_task.poll_unpin(&mut cx), Poll::Ready(7));
     }
 
     #[tokio::test]
-    async fn leaving_stream_continues_in_its_own_task() {
-        let streams = StreamExecutor::staying();
+    async fn detached_stream_continues_on_its_own_task() {
+        let streams = StreamExecutor::attached();
         let [(first, is_first), (second, is_second), (third, mut is_third)] = [(); 3].map(|()| oneshot::channel());
         let leaving = streams.clone();
         streams.execute(async move {
             first.send(()).unwrap();
-            leaving.move_to(StreamPlace::OwnTask).await;
+            leaving.move_to(StreamPlacement::OwnTask).await;
             second.send(()).unwrap();
         });
         let (end, ended) = oneshot::channel::<()>();
@@ -590,30 +612,30 @@ pub(crate) mod tests {
             let _ = ended.await;
             third.send(()).unwrap();
         });
-        let mut together = ConnectionTask::new(std::future::ready(()), streams);
+        let mut connection_task = ConnectionTask::new(std::future::ready(()), streams);
         let cx = &mut Context::from_waker(Waker::noop());
-        assert!(together.poll_unpin(cx).is_pending());
+        assert!(connection_task.poll_unpin(cx).is_pending());
         is_first.await.unwrap();
         is_second.await.unwrap();
         end.send(()).unwrap();
         tokio::task::yield_now().await;
-        assert!(is_third.try_recv().is_err(), "nobody has polled the connection");
-        assert!(together.poll_unpin(cx).is_ready());
+        assert!(is_third.try_recv().is_err(), "the attached stream should not run until the connection is polled");
+        assert!(connection_task.poll_unpin(cx).is_ready());
         is_third.await.unwrap();
     }
 
     #[tokio::test]
     async fn only_one_stream_stays_in_the_connection_task() {
         let streams = StreamExecutor::default();
-        streams.place_next(StreamPlace::WithConnection);
+        streams.place_next(StreamPlacement::WithConnection);
         let [(first, is_first), (second, is_second)] = [oneshot::channel(), oneshot::channel()];
         streams.execute(async move { first.send(()).unwrap() });
         streams.execute(async move { second.send(()).unwrap() });
         is_second.await.unwrap();
         let mut is_first = pin!(is_first);
         assert!(is_first.as_mut().now_or_never().is_none());
-        let mut together = ConnectionTask::new(std::future::ready(()), streams);
-        assert!(together.poll_unpin(&mut Context::from_waker(Waker::noop())).is_ready());
+        let mut connection_task = ConnectionTask::new(std::future::ready(()), streams);
+        assert!(connection_task.poll_unpin(&mut Context::from_waker(Waker::noop())).is_ready());
         is_first.await.unwrap();
     }
 }

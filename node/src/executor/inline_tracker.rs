@@ -1,15 +1,17 @@
-//! Decides whether the calls of a method begin in the task of their connection.
+//! Decides whether calls to a method run inline on the task of their connection.
 //!
-//! That saves a task, and often the waking of another thread. But while a call computes there, its connection reads and
-//! writes nothing. So a method has to earn the place by quick calls, and loses it by slow ones.
+//! Inlining saves spawning a task and often avoids waking another thread. However, the connection cannot read or write
+//! while an inline call is running. A method is therefore only inlined after a series of fast calls, and is demoted
+//! again if its calls become slow.
 //!
 //! ```text
-//! on trial ─ has made the quick calls that it owes ─▶ in doubt ─ as many more ─▶ trusted
-//!    ▲                                                  │  ▲                        │
-//!    └─────────── slow by the stopwatch ────────────────┘  └── slow by the clock ───┘
+//! spawned ─ enough fast calls ─▶ probation ─ as many again ─▶ trusted
+//!    ▲                             │  ▲                          │
+//!    └───── slow (stopwatch) ──────┘  └──── slow (wall clock) ───┘
 //! ```
-//! The clock also counts the time in which the thread only waited for a core. The stopwatch does not, but it costs two
-//! system calls. So the calls of a trusted method are only timed by the clock.
+//!
+//! Wall-clock time includes any time that the thread spent waiting for a CPU. The stopwatch excludes that time but
+//! costs two system calls, so it is skipped for methods that have reached the trusted state.
 
 use std::{
     future::poll_fn,
@@ -25,39 +27,47 @@ use tokio::time::Instant;
 
 use super::stopwatch::Stopwatch;
 
-/// A method is slow after a single call that takes this many times the limit.
-const FAR_TOO_SLOW: u32 = 10;
-/// The quick calls that a method owes at first.
-const TRIAL: u64 = 16;
-/// The quick calls that a slow method owes, for each limit's length that its call took. So in the long run, its slow calls
-/// hold up a connection for less than a hundredth of the limit for each of its calls.
+/// A single call that exceeds the limit by this factor demotes the method immediately.
+const VERY_SLOW_FACTOR: u32 = 10;
+/// Number of fast calls required before a method is first inlined.
+const WARMUP_CALLS: u64 = 16;
+/// Number of fast calls required to make up for a slow call that took as long as the limit. The penalty scales with the
+/// call's duration.
+///
+/// Amortized over all calls, this keeps the delay caused by slow calls below 1% of the limit per call.
 const PENALTY: u64 = 128;
 
-/// The record of one method on this node. All connections share it.
+/// Tracks whether a method is fast enough to run inline. Shared by all connections on this node.
 #[derive(Debug)]
 pub(crate) struct InlineTracker {
-    /// A method is slow after two calls in a row that hold their thread for this long before they first wait.
+    /// A call is considered slow if its first poll takes at least this long. Two consecutive slow calls demote the
+    /// method.
     limit: Duration,
-    /// The quick calls that the method has yet to make in tasks of their own.
-    owed: AtomicU64,
-    /// The quick calls after those, until the method is trusted.
-    doubted: AtomicU64,
-    /// Whether the last call was slow.
-    is_suspect: AtomicBool,
+    /// Number of fast calls remaining before the method is inlined.
+    until_inline: AtomicU64,
+    /// Number of fast inline calls remaining before the method is trusted.
+    until_trusted: AtomicU64,
+    /// Whether the previous call was slow.
+    last_was_slow: AtomicBool,
 }
 
 impl InlineTracker {
-    /// Returns the record of a method that has yet to be called. `limit` must not be zero.
+    /// Creates a tracker for a method that has not been called yet. `limit` must be nonzero.
     pub(crate) fn new(limit: Duration) -> Self {
-        Self { limit, owed: AtomicU64::new(TRIAL), doubted: AtomicU64::new(TRIAL), is_suspect: AtomicBool::new(false) }
+        Self {
+            limit,
+            until_inline: AtomicU64::new(WARMUP_CALLS),
+            until_trusted: AtomicU64::new(WARMUP_CALLS),
+            last_was_slow: AtomicBool::new(false),
+        }
     }
 
     #[inline]
     pub(crate) fn runs_inline(&self) -> bool {
-        self.owed.load(Relaxed) == 0
+        self.until_inline.load(Relaxed) == 0
     }
 
-    /// Runs a call, and judges the method by its first poll.
+    /// Wraps a call so that the duration of its first poll is recorded.
     pub(crate) fn around<F: Future + Unpin>(self: Arc<Self>, mut call: F) -> impl Future<Output = F::Output> {
         let mut first = Some(self);
         poll_fn(move |cx| match first.take() {
@@ -66,17 +76,20 @@ impl InlineTracker {
         })
     }
 
-    /// Judges the method by the first poll of a call.
+    /// Runs the first poll of a call and records its duration.
     #[inline]
     pub(crate) fn watch<T>(&self, poll: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let stopwatch = if self.is_trusted() { None } else { Some(Stopwatch::start(began)) };
+        let started_at = Instant::now();
+        let stopwatch = if self.is_trusted() { None } else { Some(Stopwatch::start(started_at)) };
         let polled = poll();
-        let elapsed = began.elapsed();
+        let elapsed = started_at.elapsed();
         match stopwatch {
-            Some(stopwatch) => self.judge(if elapsed < self.limit { elapsed } else { stopwatch.held() }),
-            None if elapsed >= self.limit => self.suspect(elapsed),
-            // The call of a trusted method writes nothing that threads share.
+            // Busy time never exceeds wall-clock time, so the stopwatch only has to be read if the call appears slow.
+            Some(stopwatch) => self.record(if elapsed < self.limit { elapsed } else { stopwatch.busy_time() }),
+            // The thread may just have been waiting for a CPU, so don't demote the method yet. Probation makes the
+            // following calls use the stopwatch.
+            None if elapsed >= self.limit => self.start_probation(elapsed),
+            // Fast calls to a trusted method avoid writing to shared state, so threads do not contend on it.
             None => {}
         }
         polled
@@ -84,24 +97,24 @@ impl InlineTracker {
 
     #[inline]
     fn is_trusted(&self) -> bool {
-        self.doubted.load(Relaxed) == 0 && self.runs_inline()
+        self.until_trusted.load(Relaxed) == 0 && self.runs_inline()
     }
 
     #[cold]
-    fn suspect(&self, took: Duration) {
-        self.doubted.fetch_max(self.penalty(took), Relaxed);
+    fn start_probation(&self, took: Duration) {
+        self.until_trusted.fetch_max(self.penalty(took), Relaxed);
     }
 
-    fn judge(&self, took: Duration) {
+    fn record(&self, took: Duration) {
         let is_slow = took >= self.limit;
-        let was_suspect = self.is_suspect.swap(is_slow, Relaxed);
+        let last_was_slow = self.last_was_slow.swap(is_slow, Relaxed);
         if !is_slow {
-            if !count_down(&self.owed) {
-                count_down(&self.doubted);
+            if !count_down(&self.until_inline) {
+                count_down(&self.until_trusted);
             }
-        } else if was_suspect || took / FAR_TOO_SLOW >= self.limit {
-            self.owed.fetch_max(self.penalty(took), Relaxed);
-            self.suspect(took);
+        } else if last_was_slow || took / VERY_SLOW_FACTOR >= self.limit {
+            self.until_inline.fetch_max(self.penalty(took), Relaxed);
+            self.start_probation(took);
         }
     }
 
@@ -111,7 +124,7 @@ impl InlineTracker {
     }
 }
 
-/// Subtracts one call. Returns `false` if there were none left.
+/// Decrements the counter. Returns `false` if it was already zero.
 fn count_down(calls: &AtomicU64) -> bool {
     calls.try_update(Relaxed, Relaxed, |calls| calls.checked_sub(1)).is_ok()
 }
@@ -122,45 +135,45 @@ mod tests {
 
     const SLOW: Duration = Duration::from_micros(100);
 
-    /// Makes quick calls until the method is quick, and returns their number.
-    fn earn(method: &InlineTracker) -> u64 {
-        (0..).take_while(|_| !method.runs_inline()).map(|_| method.judge(Duration::ZERO)).count() as u64
+    /// Records fast calls until the method is inlined, and returns how many were needed.
+    fn warm_up(method: &InlineTracker) -> u64 {
+        (0..).take_while(|_| !method.runs_inline()).map(|_| method.record(Duration::ZERO)).count() as u64
     }
 
     #[test]
-    fn method_earns_its_place_and_loses_it_by_two_slow_calls_in_a_row() {
+    fn method_is_inlined_then_demoted_by_two_consecutive_slow_calls() {
         let method = InlineTracker::new(SLOW);
-        assert_eq!(earn(&method), TRIAL);
+        assert_eq!(warm_up(&method), WARMUP_CALLS);
         for (times, runs_inline) in [(2, true), (0, true), (2, true), (2, false)] {
-            method.judge(times * SLOW);
+            method.record(times * SLOW);
             assert_eq!(method.runs_inline(), runs_inline);
         }
-        assert_eq!(earn(&method), 2 * PENALTY);
-        method.judge(FAR_TOO_SLOW * SLOW);
-        assert_eq!(earn(&method), 10 * PENALTY, "once is enough where it is that slow");
+        assert_eq!(warm_up(&method), 2 * PENALTY);
+        method.record(VERY_SLOW_FACTOR * SLOW);
+        assert_eq!(warm_up(&method), 10 * PENALTY, "a single very slow call should demote the method");
     }
 
     #[test]
-    fn trusted_method_loses_its_place_by_the_second_call_that_blocks() {
-        // The limit is so long that no busy machine makes an empty call slow.
+    fn trusted_method_is_demoted_by_the_second_blocking_call() {
+        // Use a generous limit so that an empty call is never considered slow on a busy machine.
         let limit = Duration::from_millis(20);
         let method = InlineTracker::new(limit);
         while !method.is_trusted() {
             method.watch(|| ());
         }
         for runs_inline in [true, false] {
-            method.watch(|| std::thread::sleep(FAR_TOO_SLOW * limit));
+            method.watch(|| std::thread::sleep(VERY_SLOW_FACTOR * limit));
             assert_eq!((method.is_trusted(), method.runs_inline()), (false, runs_inline));
         }
-        earn(&method);
-        assert!(!method.is_trusted(), "the next slow call counts at once");
+        warm_up(&method);
+        assert!(!method.is_trusted(), "the method should still be on probation");
     }
 
     #[test]
-    fn method_that_always_computes_never_gets_the_place() {
+    fn consistently_slow_method_is_never_inlined() {
         let method = InlineTracker::new(SLOW);
         for _ in 0..100_000 {
-            method.judge(SLOW);
+            method.record(SLOW);
             assert!(!method.runs_inline());
         }
     }

@@ -1,4 +1,6 @@
-//! Runs the calls of one shared stream: quick ones in the task of the connection, and all others in tasks of their own.
+//! Runs the calls received on a multiplexed stream.
+//!
+//! Fast calls run inline on the connection's task, and all other calls are spawned.
 
 use std::{
     collections::HashMap,
@@ -12,11 +14,11 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio_util::task::JoinMap;
 
-use super::{InlineTracker, StreamExecutor, StreamPlace};
+use super::{InlineTracker, StreamExecutor, StreamPlacement};
 
-type Work = BoxFuture<'static, ()>;
+type BoxedCall = BoxFuture<'static, ()>;
 
-/// The calls of a stream that have not ended. Dropping this value ends them.
+/// The in-flight calls of a multiplexed stream. Dropping this value cancels them.
 pub(crate) struct MuxCalls {
     table: Arc<Mutex<CallTable>>,
     streams: StreamExecutor,
@@ -25,44 +27,46 @@ pub(crate) struct MuxCalls {
 #[derive(Default)]
 struct CallTable {
     tasks: JoinMap<u64, ()>,
-    /// The calls whose first poll has yet to end, and whether each is still wanted.
-    aside: HashMap<u64, bool, foldhash::fast::FixedState>,
-    /// The call of a task that has panicked.
+    /// Inline calls that have not finished their first poll. The value is `false` if the call has been cancelled.
+    inline: HashMap<u64, bool, foldhash::fast::FixedState>,
+    /// ID of a call whose task panicked.
     panicked: Option<u64>,
-    /// Woken when a call is no longer aside.
+    /// Waker to notify when an inline call finishes its first poll.
     waiter: Option<Waker>,
 }
 
 impl MuxCalls {
-    /// `streams` is the executor of the stream's connection.
+    /// Creates an empty set of calls that uses the connection's executor, `streams`.
     pub(crate) fn new(streams: StreamExecutor) -> Self {
         Self { table: Arc::default(), streams }
     }
 
-    /// Begins a call. `method` is the record of its method, if the call may be quick.
-    pub(crate) fn begin(&self, id: u64, method: Option<Arc<InlineTracker>>, call: Work) {
+    /// Starts a call. `method` is the tracker for its method if the call is eligible for inlining.
+    pub(crate) fn begin(&self, id: u64, method: Option<Arc<InlineTracker>>, call: BoxedCall) {
         let mut table = self.table.lock();
         match method {
             None => table.tasks.spawn(id, call),
             Some(method) if !method.runs_inline() => table.tasks.spawn(id, method.around(call)),
             Some(method) => {
-                table.aside.insert(id, true);
+                table.inline.insert(id, true);
                 drop(table);
-                self.streams.put(self.first_poll(id, method, call), StreamPlace::Aside);
+                self.streams.put(self.first_poll(id, method, call), StreamPlacement::Inline);
             }
         }
     }
 
-    /// Returns a future that polls a call once. Only a call that then waits for something gets a task.
-    fn first_poll(&self, id: u64, method: Arc<InlineTracker>, call: Work) -> impl Future<Output = ()> + use<> {
+    /// Returns a future that polls the call once, and spawns it only if it is still pending.
+    fn first_poll(&self, id: u64, method: Arc<InlineTracker>, call: BoxedCall) -> impl Future<Output = ()> + use<> {
+        // Use a weak reference, so that a queued call does not keep the table and its tasks alive after `MuxCalls` is
+        // dropped.
         let table = Arc::downgrade(&self.table);
         futures_util::future::lazy(move |cx| {
             let mut call = call;
-            let waits = method.watch(|| call.poll_unpin(cx)).is_pending();
+            let is_pending = method.watch(|| call.poll_unpin(cx)).is_pending();
             let Some(table) = table.upgrade() else { return };
             let waiter = {
                 let mut table = table.lock();
-                if table.aside.remove(&id) == Some(true) && waits {
+                if table.inline.remove(&id) == Some(true) && is_pending {
                     table.tasks.spawn(id, call);
                 }
                 table.waiter.take()
@@ -73,23 +77,24 @@ impl MuxCalls {
         })
     }
 
-    /// Ends a call that nobody waits for any more.
+    /// Cancels a call whose response is no longer needed.
     pub(crate) fn cancel(&self, id: u64) {
         let mut table = self.table.lock();
-        match table.aside.get_mut(&id) {
+        match table.inline.get_mut(&id) {
+            // There is no task to abort yet, so mark the call to be dropped after its first poll.
             Some(is_wanted) => *is_wanted = false,
             None => drop(table.tasks.abort(&id)),
         }
     }
 
-    /// Returns the number of calls. The error is the id of a call that has panicked outside of its module.
+    /// Returns the number of in-flight calls, or the ID of a call that panicked outside of module code.
     pub(crate) fn count(&self) -> Result<usize, u64> {
         let mut table = self.table.lock();
         let count = table.count(&mut Context::from_waker(Waker::noop()));
         table.panicked.map_or(Ok(count), Err)
     }
 
-    /// Waits until there are fewer calls than `count`. Cancel safe.
+    /// Waits until fewer than `count` calls are in flight. This method is cancel safe.
     pub(crate) async fn fewer_than(&self, count: usize) {
         poll_fn(|cx| {
             let mut table = self.table.lock();
@@ -101,7 +106,7 @@ impl MuxCalls {
 }
 
 impl CallTable {
-    /// Removes the tasks that have ended, and returns the number of calls. The next task that ends wakes `cx`.
+    /// Reaps completed tasks and returns the number of in-flight calls. `cx` is woken when the next task completes.
     fn count(&mut self, cx: &mut Context<'_>) -> usize {
         while !self.tasks.is_empty() {
             let Poll::Ready(Some((id, ended))) = pin!(self.tasks.join_next()).poll(cx) else { break };
@@ -109,7 +114,7 @@ impl CallTable {
                 self.panicked = Some(id);
             }
         }
-        self.tasks.len() + self.aside.len()
+        self.tasks.len() + self.inline.len()
     }
 }
 
@@ -122,9 +127,9 @@ mod tests {
     use super::*;
     use crate::executor::{ConnectionTask, Standby};
 
-    /// The cancellation may come in the same packet as the call.
+    /// A cancellation can arrive in the same packet as the call itself.
     #[tokio::test]
-    async fn call_that_is_cancelled_before_its_first_poll_gets_no_task() {
+    async fn call_cancelled_before_first_poll_is_not_spawned() {
         const LIMIT: Duration = Duration::from_secs(30);
         let method = Arc::new(InlineTracker::new(LIMIT));
         while !method.runs_inline() {

@@ -1,7 +1,8 @@
-//! Moves an open connection from the control threads to the shared workers: its task, and its socket.
+//! Moves an open connection, including its task and socket, from the control threads to the worker threads.
 //!
-//! Nodes use one port for consensus and for calls, and only the first request shows what a connection is for. Each
-//! connection begins on the control threads, which no module can block. A connection for calls then leaves them.
+//! Consensus traffic and calls share a port, so the purpose of a connection is unknown until its first request arrives.
+//! Every connection starts on the control threads, which modules cannot block, and is moved to the workers if it turns
+//! out to carry calls.
 
 use std::{
     future::poll_fn,
@@ -20,10 +21,11 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use crate::machine::{Runtimes, TcpStream, Threads, net};
 
-/// The place of one connection. Only the connection's task changes it.
+/// Tracks which runtime a connection is running on. Only modified by the connection's own task.
 #[derive(Debug)]
 pub(crate) struct Relocation {
-    /// Holds the control threads too: the connection's timers stay there.
+    /// The control and worker runtimes. The control runtime must be kept alive because the connection's timers remain
+    /// registered with it.
     runtimes: Runtimes,
     stage: AtomicU8,
 }
@@ -37,20 +39,22 @@ impl Relocation {
         Arc::new(Self { runtimes, stage: AtomicU8::new(ON_CONTROL) })
     }
 
-    /// Moves the connection to the workers when its present poll ends.
+    /// Requests that the connection be moved to the workers after the current poll.
     pub(crate) fn request(&self) {
+        // `fetch_max` makes this a no-op for a connection that has already moved.
         self.stage.fetch_max(LEAVING, Ordering::Relaxed);
     }
 
-    /// Returns the workers, if the connection is about to move there.
+    /// Returns the worker runtime if a move has been requested but not yet performed.
     pub(crate) fn destination(&self) -> Option<&Threads> {
         (self.stage.load(Ordering::Relaxed) == LEAVING).then_some(&self.runtimes.workers)
     }
 
-    /// Runs the connection: in the calling task at first, and on the workers after [`Relocation::request`].
+    /// Runs the connection on the calling task until [`Relocation::request`] is called, and on the workers from then
+    /// on.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the connection.
+    /// Dropping the future closes the connection.
     pub(crate) async fn run(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let mut connection = Box::pin(connection);
         let leaves = poll_fn(|cx| match connection.as_mut().poll(cx) {
@@ -67,12 +71,14 @@ impl Relocation {
     }
 }
 
-/// A socket that follows its connection. Otherwise a control thread would have to wake a worker for each packet.
+/// A TCP stream that re-registers with the worker runtime when its connection is relocated.
+///
+/// Without this, a control thread would have to wake a worker for every packet.
 pub(crate) struct MovableStream {
-    /// `None` if the workers could not take the socket.
+    /// The underlying socket, or `None` if registering it with the worker runtime failed.
     stream: Option<TcpStream>,
     info: TcpConnectInfo,
-    /// The connection's place, as long as the socket may have to move.
+    /// Relocation state of the connection. Cleared once the socket has moved.
     follows: Option<Arc<Relocation>>,
 }
 

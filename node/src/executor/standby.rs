@@ -1,12 +1,12 @@
-//! Takes a connection away from a task in which a call has run for too long.
+//! Hands a connection to a new task when an inline call runs for too long.
 //!
-//! A quick call runs in the task of its connection, and nobody knows beforehand that it will be quick. So the task leaves
-//! its connection here while it runs calls. If it does not come back in time, the connection gets a new task. Go's runtime
-//! does the same with the processor of a thread that is in a system call.
+//! There is no way to know in advance that an inline call will be fast. A task therefore parks its connection here
+//! before running calls, and if it does not reclaim the connection in time, the monitor spawns a new task to drive it.
+//! This is similar to how the Go runtime hands off the processor of a thread that is blocked in a system call.
 //!
 //! ```text
-//! task:     poll the connection ─▶ deposit it ─▶ run calls ─▶ reclaim it ─▶ poll the connection ...
-//! monitor:                              └─ too long ago ─▶ a new task: poll the connection ...
+//! task:     poll the connection ─▶ park it ─▶ run calls ─▶ reclaim it ─▶ poll the connection ...
+//! monitor:                            └─ timeout ─▶ new task: poll the connection ...
 //! ```
 
 use std::{
@@ -25,41 +25,42 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{PollLoop, StreamExecutor};
 
-/// The time for which a task may run calls before it loses its connection.
+/// How long a task can run inline calls before its connection is handed to a new task.
 const STANDBY_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// The connections whose tasks run calls now.
+/// Holds connections while their tasks are running inline calls.
 #[derive(Default)]
-pub(crate) struct Standby(Mutex<Slab<Deposit>>);
+pub(crate) struct Standby(Mutex<Slab<ParkState>>);
 
 debug_fields!(Standby {});
 
-/// A connection, and the executor of its streams.
-struct Connection {
+/// A connection future together with its stream executor.
+struct ConnectionParts {
     future: BoxFuture<'static, ()>,
     streams: StreamExecutor,
 }
 
-enum Deposit {
+enum ParkState {
     Waiting {
-        connection: Connection,
+        connection: ConnectionParts,
         since: Instant,
     },
-    Relieved(Successor),
-    /// The state between the two others, which nobody sees.
+    HandedOff(Successor),
+    /// Temporary placeholder used during a handoff. Never observable outside the lock.
     Moving,
 }
 
-/// The task that has taken a connection over. It ends with the connection, or with a successor of its own.
+/// A handle to the task that took over a connection. The task completes when the connection closes or is handed off
+/// again.
 struct Successor(AbortOnDropHandle<Option<Successor>>);
 
 impl Standby {
-    /// Runs a connection, and the streams that `streams` puts aside, until the connection ends.
+    /// Drives a connection and its inline streams until the connection closes.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the connection.
+    /// Dropping the future closes the connection.
     pub(crate) async fn run(self: Arc<Self>, future: BoxFuture<'static, ()>, streams: StreamExecutor) {
-        let mut next = self.drive(Connection { future, streams }).await;
+        let mut next = self.drive(ConnectionParts { future, streams }).await;
         while let Some(Successor(task)) = next {
             next = task.await.unwrap_or_else(|error| match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -68,33 +69,35 @@ impl Standby {
         }
     }
 
-    /// Gives each connection that has waited for too long a new task on `workers`.
-    pub(crate) fn relieve(self: &Arc<Self>, workers: &Handle) {
-        for (_, deposit) in self.0.lock().iter_mut() {
-            *deposit = match mem::replace(deposit, Deposit::Moving) {
-                Deposit::Waiting { connection, since } if since.elapsed() >= STANDBY_TIMEOUT => {
-                    connection.streams.set_held(true);
+    /// Spawns a new task on `workers` for every connection that has been parked for too long.
+    pub(crate) fn hand_off_stalled(self: &Arc<Self>, workers: &Handle) {
+        for (_, state) in self.0.lock().iter_mut() {
+            *state = match mem::replace(state, ParkState::Moving) {
+                ParkState::Waiting { connection, since } if since.elapsed() >= STANDBY_TIMEOUT => {
+                    connection.streams.set_blocked(true);
                     let task = workers.spawn(Arc::clone(self).drive(connection));
-                    Deposit::Relieved(Successor(AbortOnDropHandle::new(task)))
+                    ParkState::HandedOff(Successor(AbortOnDropHandle::new(task)))
                 }
                 unchanged => unchanged,
             };
         }
     }
 
-    /// Runs a connection in the calling task, until it ends or another task has it.
-    fn drive(self: Arc<Self>, connection: Connection) -> impl Future<Output = Option<Successor>> + Send {
-        let inward = PollLoop::with(connection.streams.turn().clone());
+    /// Drives a connection on the calling task until it closes or is handed to another task.
+    fn drive(self: Arc<Self>, connection: ConnectionParts) -> impl Future<Output = Option<Successor>> + Send {
+        let poll_loop = PollLoop::with(connection.streams.turn().clone());
         let streams = connection.streams.clone();
         let mut own = Some(connection);
-        poll_fn(move |cx| inward.poll(cx, |cx| self.poll_turn(&mut own, &streams, cx)))
+        poll_fn(move |cx| poll_loop.poll(cx, |cx| self.poll_turn(&mut own, &streams, cx)))
     }
 
-    /// Polls the connection, and then runs the streams that it has put aside. `own` is empty while they run, and stays
-    /// empty if another task has taken the connection meanwhile.
+    /// Polls the connection and then runs its inline streams.
+    ///
+    /// `own` is `None` while the streams are running, and remains `None` if the connection was handed off in the
+    /// meantime.
     fn poll_turn(
         &self,
-        own: &mut Option<Connection>,
+        own: &mut Option<ConnectionParts>,
         streams: &StreamExecutor,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Successor>> {
@@ -102,45 +105,48 @@ impl Standby {
         if connection.future.poll_unpin(cx).is_ready() {
             return Poll::Ready(None);
         }
-        if streams.has_aside()
+        if streams.has_inline()
             && let Some(connection) = own.take()
         {
-            let ticket = self.deposit(connection);
-            streams.run_aside(cx);
-            match ticket.redeem() {
-                Deposit::Waiting { connection, .. } => *own = Some(connection),
-                Deposit::Relieved(successor) => {
-                    streams.set_held(false);
+            let guard = self.park(connection);
+            streams.poll_inline(cx);
+            match guard.reclaim() {
+                ParkState::Waiting { connection, .. } => *own = Some(connection),
+                ParkState::HandedOff(successor) => {
+                    // The call that blocked this task has returned, so the new task can run calls inline again.
+                    streams.set_blocked(false);
                     return Poll::Ready(Some(successor));
                 }
-                Deposit::Moving => unreachable!("only the holder of the lock sees this state"),
+                ParkState::Moving => unreachable!("the placeholder is replaced before the lock is released"),
             }
         }
         Poll::Pending
     }
 
-    fn deposit(&self, connection: Connection) -> Ticket<'_> {
-        let deposit = Deposit::Waiting { connection, since: Instant::now() };
-        Ticket { standby: self, key: self.0.lock().insert(deposit) }
+    fn park(&self, connection: ConnectionParts) -> ParkGuard<'_> {
+        let state = ParkState::Waiting { connection, since: Instant::now() };
+        ParkGuard { standby: self, key: self.0.lock().insert(state) }
     }
 }
 
-/// The right to a deposit. Dropping it ends the connection, as a panic of its task must.
-struct Ticket<'a> {
+/// Guard used to reclaim a parked connection. If the task panics, dropping the guard closes the connection.
+struct ParkGuard<'a> {
     standby: &'a Standby,
     key: usize,
 }
 
-impl Ticket<'_> {
-    fn redeem(self) -> Deposit {
-        let ticket = mem::ManuallyDrop::new(self);
-        ticket.standby.0.lock().remove(ticket.key)
+impl ParkGuard<'_> {
+    fn reclaim(self) -> ParkState {
+        // Skip the guard's `Drop` impl, which would remove the entry a second time.
+        let guard = mem::ManuallyDrop::new(self);
+        guard.standby.0.lock().remove(guard.key)
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for ParkGuard<'_> {
     fn drop(&mut self) {
-        let deposit = self.standby.0.lock().remove(self.key);
-        drop(deposit);
+        // Bind the entry to a variable so that the connection is dropped after the lock is released.
+        let state = self.standby.0.lock().remove(self.key);
+        drop(state);
     }
 }

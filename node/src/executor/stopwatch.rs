@@ -1,6 +1,7 @@
-//! Measures the time for which some code holds its thread.
+//! Measures how long a piece of code occupies its thread.
 //!
-//! On a busy machine, a thread often waits milliseconds for a core. That says nothing about its code.
+//! On a busy machine, a thread can wait several milliseconds for a CPU. That time is excluded because it does not
+//! reflect the cost of the code.
 
 use std::{cell::Cell, time::Duration};
 
@@ -8,55 +9,59 @@ use tokio::time::Instant;
 
 use crate::machine::clock;
 
-/// The age at which a thread's usage is read again. A reading costs two system calls.
+/// How long a thread usage reading is cached. Each reading costs two system calls.
 const MAX_AGE: Duration = Duration::from_micros(200);
 
 thread_local! {
-    /// The last reading of this thread.
-    static LAST: Cell<Option<Usage>> = const { Cell::new(None) };
+    /// The most recent reading for this thread.
+    static LAST: Cell<Option<ThreadUsage>> = const { Cell::new(None) };
 }
 
-/// All that a thread has used up to some moment.
+/// A snapshot of a thread's cumulative resource usage.
 #[derive(Debug, Clone, Copy)]
-struct Usage {
+struct ThreadUsage {
     at: Instant,
-    computed: Duration,
-    /// How often the thread has blocked.
+    cpu_time: Duration,
+    /// Number of times the thread has blocked.
     blocked: u64,
 }
 
-impl Usage {
+impl ThreadUsage {
     fn read(at: Instant) -> Option<Self> {
-        let (computed, blocked) = clock::thread_usage()?;
-        Some(Self { at, computed, blocked })
+        let (cpu_time, blocked) = clock::thread_usage()?;
+        Some(Self { at, cpu_time, blocked })
     }
 }
 
-/// A stopwatch for code without an `await`. It must be read on the thread that has started it.
+/// A stopwatch for synchronous code. It must be read on the thread that started it.
 #[derive(Debug)]
 pub(super) struct Stopwatch {
-    began: Instant,
-    before: Option<Usage>,
+    started_at: Instant,
+    before: Option<ThreadUsage>,
 }
 
 impl Stopwatch {
-    /// Starts a stopwatch. `began` is the present time.
+    /// Starts a stopwatch. `started_at` must be the current time.
     #[inline]
-    pub(super) fn start(began: Instant) -> Self {
-        let before = LAST.get().filter(|last| began - last.at < MAX_AGE).or_else(|| Usage::read(began));
+    pub(super) fn start(started_at: Instant) -> Self {
+        let before = LAST.get().filter(|last| started_at - last.at < MAX_AGE).or_else(|| ThreadUsage::read(started_at));
         LAST.set(before);
-        Self { began, before }
+        Self { started_at, before }
     }
 
-    /// Returns about the time for which the thread has computed or blocked. Only Linux leaves out the wait for a core.
+    /// Returns the approximate time that the thread has spent running or blocked.
+    ///
+    /// Time spent waiting for a CPU is only excluded on Linux.
     #[cold]
-    pub(super) fn held(&self) -> Duration {
+    pub(super) fn busy_time(&self) -> Duration {
         let now = Instant::now();
-        let elapsed = now - self.began;
-        match self.before.zip(Usage::read(now)) {
+        let elapsed = now - self.started_at;
+        match self.before.zip(ThreadUsage::read(now)) {
+            // If the thread never blocked, its CPU time is all that counts. The first reading may predate the
+            // stopwatch, so we subtract that gap.
             Some((before, after)) if before.blocked == after.blocked => {
-                let computed = after.computed.saturating_sub(before.computed);
-                elapsed.min(computed.saturating_sub(self.began - before.at))
+                let cpu_time = after.cpu_time.saturating_sub(before.cpu_time);
+                elapsed.min(cpu_time.saturating_sub(self.started_at - before.at))
             }
             _ => elapsed,
         }
@@ -72,26 +77,26 @@ mod tests {
     const TIME: Duration = Duration::from_millis(5);
 
     #[test]
-    fn code_holds_its_thread_while_it_blocks_or_computes() {
+    fn blocking_and_cpu_time_are_counted() {
         let stopwatch = Stopwatch::start(Instant::now());
         thread::sleep(TIME);
-        assert!(stopwatch.held() >= TIME);
+        assert!(stopwatch.busy_time() >= TIME);
 
         let stopwatch = Stopwatch::start(Instant::now());
-        let computed = || Usage::read(Instant::now()).unwrap().computed;
-        let end = computed() + TIME + MAX_AGE;
-        while computed() < end {}
-        assert!(stopwatch.held() >= TIME);
+        let cpu_time = || ThreadUsage::read(Instant::now()).unwrap().cpu_time;
+        let end = cpu_time() + TIME + MAX_AGE;
+        while cpu_time() < end {}
+        assert!(stopwatch.busy_time() >= TIME);
     }
 
     #[test]
-    fn time_without_a_core_does_not_count() {
+    fn time_waiting_for_a_cpu_is_not_counted() {
         let long = Duration::from_secs(1);
-        // A page fault may block the thread.
-        let held = (0..100).map(|_| {
-            let began = Instant::now() - long;
-            Stopwatch { began, before: Usage::read(began) }.held()
+        // Take the minimum of many runs, because a page fault can block the thread.
+        let busy_time = (0..100).map(|_| {
+            let started_at = Instant::now() - long;
+            Stopwatch { started_at, before: ThreadUsage::read(started_at) }.busy_time()
         });
-        assert!(held.min().unwrap() < long / 2);
+        assert!(busy_time.min().unwrap() < long / 2);
     }
 }

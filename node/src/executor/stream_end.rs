@@ -1,7 +1,8 @@
-//! Lets the code inside a stream of HTTP/2 end that stream from outside.
+//! Allows code running inside an HTTP/2 stream to reset that stream.
 //!
-//! While hyper waits for its peer's window, it polls no body. So a body can't end a stream whose peer does not read. But
-//! hyper runs each stream as a future of our executor, and resets the stream when that future is dropped.
+//! hyper does not poll a body while it is waiting for flow control capacity, so a body cannot terminate a stream whose
+//! peer has stopped reading. However, hyper runs each stream as a future on our executor, and dropping that future
+//! resets the stream.
 
 use std::{
     cell::Cell,
@@ -12,44 +13,46 @@ use std::{
 use futures_util::future::BoxFuture;
 use pin_project_lite::pin_project;
 
-type Ends = Vec<BoxFuture<'static, ()>>;
+type ResetSignals = Vec<BoxFuture<'static, ()>>;
 
 thread_local! {
-    /// The ends of the stream that this thread polls now, if it polls one.
-    static ENDS: Cell<Option<Ends>> = const { Cell::new(None) };
+    /// Reset signals of the stream that this thread is currently polling, if any.
+    static RESET_SIGNALS: Cell<Option<ResetSignals>> = const { Cell::new(None) };
 }
 
-/// Resets the stream that is being polled, once `end` is ready. Does nothing outside of a stream.
-pub(crate) fn end_stream_at(end: BoxFuture<'static, ()>) {
-    if let Some(mut ends) = ENDS.take() {
+/// Resets the current stream when `end` completes. Has no effect when called outside of a stream.
+pub(crate) fn reset_stream_on(end: BoxFuture<'static, ()>) {
+    if let Some(mut ends) = RESET_SIGNALS.take() {
         ends.push(end);
-        ENDS.set(Some(ends));
+        RESET_SIGNALS.set(Some(ends));
     }
 }
 
 pin_project! {
-    /// A stream of hyper, which obeys [`end_stream_at`].
-    pub(super) struct EndableStream<F> {
+    /// Wraps a hyper stream future so that it can be reset with [`reset_stream_on`].
+    pub(super) struct ResettableStream<F> {
         #[pin]
         stream: F,
-        ends: Ends,
+        ends: ResetSignals,
     }
 }
 
-impl<F> EndableStream<F> {
+impl<F> ResettableStream<F> {
     pub(super) fn new(stream: F) -> Self {
         Self { stream, ends: Vec::new() }
     }
 }
 
-impl<F: Future<Output = ()>> Future for EndableStream<F> {
+impl<F: Future<Output = ()>> Future for ResettableStream<F> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
-        let outer = ENDS.replace(Some(std::mem::take(this.ends)));
+        // Expose this stream's signals to `reset_stream_on` for the duration of the poll, and restore the previous
+        // value afterwards.
+        let outer = RESET_SIGNALS.replace(Some(std::mem::take(this.ends)));
         let polled = this.stream.poll(cx);
-        *this.ends = ENDS.replace(outer).unwrap_or_default();
+        *this.ends = RESET_SIGNALS.replace(outer).unwrap_or_default();
         if this.ends.iter_mut().any(|end| end.as_mut().poll(cx).is_ready()) { Poll::Ready(()) } else { polled }
     }
 }

@@ -1,14 +1,14 @@
-//! Gathers small writes of a connection into larger ones.
+//! Coalesces small writes on a connection.
 //!
-//! HTTP/2 writes whenever a call has something to send: the head of a request, then its message; the answer to one
-//! call, then the answer to the next. Each write is a system call, a packet, and a wake-up of the peer. So a flush
-//! waits for one turn: tasks that are ready run first, and their data goes out in the same write.
+//! The HTTP/2 layer writes as soon as any call has data to send, and every write costs a system call, a packet and a
+//! wakeup on the peer. To reduce this overhead, a flush first yields to the scheduler once, so that other ready tasks
+//! can add their data to the same write.
 //!
-//! A turn is worth its price only if it gathers something. After a turn that gathered nothing, the next flushes go out
-//! at once. The more turns are in vain, the more flushes skip them.
+//! Yielding only pays off if it collects more data. When it does not, the next few flushes skip the yield, with
+//! exponential backoff.
 //!
 //! ```text
-//! head ──▶ buffer      flush: wake me again ─▶ others run ─▶ message ──▶ buffer      flush: one write
+//! headers ──▶ buffer      flush: yield ─▶ other tasks run ─▶ message ──▶ buffer      flush: single write
 //! ```
 
 use std::{
@@ -22,35 +22,37 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection_task::YieldOnce;
 
-/// Maximum size of the gathered writes. A larger write does not gain from gathering, and would be copied.
+/// Maximum number of bytes to buffer. Larger writes gain nothing from coalescing, so they bypass the buffer.
 const MAX_BUFFER: usize = 16 << 10;
-/// Maximum number of flushes that go out at once before another one waits.
+/// Maximum number of consecutive flushes that skip the yield.
 const MAX_SKIPPED: u8 = 31;
 
 pin_project! {
-    /// A connection that gathers writes until a flush, or until it holds [`MAX_BUFFER`] bytes. `written` counts the
-    /// bytes of the buffer that the stream has taken. `waiting` is the size of the buffer when a flush began to wait.
+    /// A stream wrapper that buffers up to [`MAX_BUFFER`] bytes of writes until it is flushed.
+    ///
+    /// `written` is the number of buffered bytes already written to the inner stream. `waiting` is the length of the
+    /// buffer at the time that a pending flush yielded.
     pub(crate) struct CoalescedWrites<S> {
         #[pin]
         stream: S,
         buffer: Vec<u8>,
         written: usize,
         waiting: Option<usize>,
-        habit: Habit,
+        backoff: YieldBackoff,
         turn: Option<YieldOnce>,
     }
 }
 
-/// Decides whether the next flush waits.
+/// Backoff state that determines whether the next flush yields.
 #[derive(Debug, Default)]
-struct Habit {
-    /// The number of next flushes that do not wait.
+struct YieldBackoff {
+    /// Number of upcoming flushes that will not yield.
     skip: u8,
-    /// The value that `skip` got after the last turn. It grows with each turn in vain.
+    /// Current backoff. Grows after every yield that collects no data, and resets after one that does.
     penalty: u8,
 }
 
-impl Habit {
+impl YieldBackoff {
     fn waits(&mut self) -> bool {
         let waits = self.skip == 0;
         self.skip = self.skip.saturating_sub(1);
@@ -64,14 +66,14 @@ impl Habit {
 }
 
 impl<S> CoalescedWrites<S> {
-    /// Wraps a stream. `turn` belongs to the loop that polls the connection, if there is one.
+    /// Wraps a stream. `turn` is the yield handle of the poll loop that drives the connection, if any.
     pub(crate) fn new(stream: S, turn: Option<YieldOnce>) -> Self {
-        Self { stream, buffer: Vec::new(), written: 0, waiting: None, habit: Habit::default(), turn }
+        Self { stream, buffer: Vec::new(), written: 0, waiting: None, backoff: YieldBackoff::default(), turn }
     }
 }
 
 impl<S: AsyncWrite> CoalescedWrites<S> {
-    /// Copies the parts into the buffer. Returns `None` if they do not fit.
+    /// Copies `parts` into the buffer and returns their total size, or `None` if they do not fit.
     fn gather(self: Pin<&mut Self>, parts: &[IoSlice<'_>]) -> Option<usize> {
         let this = self.project();
         let size = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -84,11 +86,11 @@ impl<S: AsyncWrite> CoalescedWrites<S> {
         Some(size)
     }
 
-    /// Writes the buffer to the stream.
+    /// Writes all buffered data to the inner stream.
     fn poll_empty(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut this = self.project();
         if let Some(before) = this.waiting.take() {
-            this.habit.waited(this.buffer.len() > before);
+            this.backoff.waited(this.buffer.len() > before);
         }
         while *this.written < this.buffer.len() {
             match ready!(this.stream.as_mut().poll_write(cx, &this.buffer[*this.written..]))? {
@@ -121,6 +123,7 @@ impl<S: AsyncWrite> AsyncWrite for CoalescedWrites<S> {
         if let Some(taken) = self.as_mut().gather(parts) {
             return Poll::Ready(Ok(taken));
         }
+        // The data does not fit. Write out the buffer first, so that the bytes stay in order.
         ready!(self.as_mut().poll_empty(cx))?;
         match self.as_mut().gather(parts) {
             Some(taken) => Poll::Ready(Ok(taken)),
@@ -134,8 +137,8 @@ impl<S: AsyncWrite> AsyncWrite for CoalescedWrites<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.as_mut().project();
-        // A flush that has written a part of the buffer has nothing left to wait for.
-        if !this.buffer.is_empty() && *this.written == 0 && this.waiting.is_none() && this.habit.waits() {
+        // Do not yield if part of the buffer has already been written.
+        if !this.buffer.is_empty() && *this.written == 0 && this.waiting.is_none() && this.backoff.waits() {
             let waits = match this.turn {
                 Some(turn) => turn.wait(cx),
                 None => {
@@ -148,7 +151,7 @@ impl<S: AsyncWrite> AsyncWrite for CoalescedWrites<S> {
                 return Poll::Pending;
             }
         } else if this.turn.as_ref().is_some_and(YieldOnce::is_awaited) {
-            // The turn has not come yet: the connection is polled for another reason.
+            // We were polled for another reason before the yield took place, so keep waiting.
             return Poll::Pending;
         }
         ready!(self.as_mut().poll_empty(cx))?;
@@ -168,7 +171,7 @@ mod tests {
     use super::*;
     use crate::executor::PollLoop;
 
-    /// Records its writes, and takes `max` bytes with each at the most.
+    /// A mock stream that records writes and accepts at most `max` bytes per write.
     struct SlowStream {
         wrote: Vec<Vec<u8>>,
         max: usize,
@@ -195,11 +198,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writes_before_a_flush_ends_are_sent_together() {
+    async fn writes_during_a_pending_flush_are_coalesced() {
         let mut stream = slow(usize::MAX);
         stream.write_all(b"head").await.unwrap();
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        assert!(Pin::new(&mut stream).poll_flush(&mut cx).is_pending(), "others have their turn first");
+        assert!(Pin::new(&mut stream).poll_flush(&mut cx).is_pending(), "the first flush should yield");
         stream.write_all(b" and message").await.unwrap();
         stream.flush().await.unwrap();
         assert_eq!(stream.stream.wrote, [b"head and message"]);
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn flush_seldom_waits_if_nothing_is_coalesced() {
+    async fn flush_rarely_yields_if_nothing_is_coalesced() {
         let mut stream = slow(usize::MAX);
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut waits = 0;
@@ -230,25 +233,28 @@ mod tests {
             waits += usize::from(Pin::new(&mut stream).poll_flush(&mut cx).is_pending());
             stream.flush().await.unwrap();
         }
-        assert!(waits < 50, "{waits} of 1000 flushes waited");
+        assert!(waits < 50, "{waits} of 1000 flushes yielded");
         assert_eq!(stream.stream.wrote.len(), 1000);
     }
 
     #[tokio::test]
-    async fn spurious_poll_does_not_end_the_wait_of_a_flush() {
+    async fn spurious_poll_does_not_complete_a_yielding_flush() {
         let turn = YieldOnce::default();
-        let inward = PollLoop::with(turn.clone());
+        let poll_loop = PollLoop::with(turn.clone());
         let mut stream = CoalescedWrites::new(SlowStream { wrote: Vec::new(), max: usize::MAX }, Some(turn.clone()));
         let mut cx = Context::from_waker(std::task::Waker::noop());
         stream.write_all(b"one").await.unwrap();
-        assert!(inward.poll(&mut cx, |cx| Pin::new(&mut stream).poll_flush(cx)).is_pending());
+        assert!(poll_loop.poll(&mut cx, |cx| Pin::new(&mut stream).poll_flush(cx)).is_pending());
         stream.write_all(b" and two").await.unwrap();
         assert!(Pin::new(&mut stream).poll_flush(&mut cx).is_pending());
         assert!(stream.stream.wrote.is_empty());
-        assert!(inward.poll(&mut cx, |cx| Pin::new(&mut stream).poll_flush(cx)).is_ready());
+        assert!(poll_loop.poll(&mut cx, |cx| Pin::new(&mut stream).poll_flush(cx)).is_ready());
         turn.skip();
         stream.write_all(b"three").await.unwrap();
-        assert!(Pin::new(&mut stream).poll_flush(&mut cx).is_ready(), "there is nobody to wait for");
+        assert!(
+            Pin::new(&mut stream).poll_flush(&mut cx).is_ready(),
+            "the flush should not yield once yielding is disabled"
+        );
         assert_eq!(stream.stream.wrote, [&b"one and two"[..], b"three"]);
     }
 

@@ -1,6 +1,7 @@
-//! Admits a call to an instance: through the budget, the gate and the application's layers.
+//! Admission control: checks each call against the module's budget and admission gate, and applies the application's
+//! layers.
 //!
-//! The listener has shed the call by then, if it had to: shedding also protects a node that only forwards.
+//! Load shedding happens earlier, in the listener, so that it also protects nodes that only forward calls.
 
 use std::{mem, sync::Arc, task::Context};
 
@@ -10,49 +11,50 @@ use tonic::Status;
 use super::{
     bulkhead::limiter::{Limiter, Permit},
     execution::Execution,
-    fair_queue::Claim,
-    gate::Pass,
+    fair_queue::QueueClaim,
+    gate::GateGuard,
     local::Local,
     shard::Shard,
 };
 use crate::{
-    context::{CallContext, error::CallError, message::Request, origin::Origin},
+    context::{CallContext, error::CallError, message::Request, origin::CallOrigin},
     observe::{recorder::CallLocation, stats::Locality},
 };
 
-/// A call that asks an instance for admission.
+/// A call that is waiting to be admitted to an instance.
 pub(crate) struct AdmissionRequest<'a, 'l> {
     pub(crate) shard: &'a Arc<Shard>,
     pub(crate) path: &'a str,
     pub(crate) context: CallContext,
-    pub(crate) origin: Origin,
-    pub(crate) claim: Claim,
-    /// The way that the call takes, if it is admitted.
+    pub(crate) origin: CallOrigin,
+    pub(crate) claim: QueueClaim,
+    /// The locality to record if the call is admitted.
     pub(crate) locality: Locality,
     pub(crate) location: &'l CallLocation,
 }
 
-/// The request of a call, as far as its admission needs it.
+/// The parts of a request that admission needs access to.
 pub(crate) trait WaitingRequest {
-    /// Returns the bytes of the request that are in this process, and wakes the task when there are more.
+    /// Returns the number of request bytes buffered in this process, and registers the task to be woken when more
+    /// arrive.
     fn size(&mut self, cx: &mut Context<'_>) -> usize;
 
-    /// Lets `layers` change the headers and the extensions of the request.
+    /// Applies `layers` to the request's headers and extensions.
     fn intercept(
         &mut self,
         layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
     ) -> Result<(), Status>;
 }
 
-/// A request whose one message is in this process.
-pub(crate) struct WholeRequest<'a> {
+/// A unary request whose message has been fully received.
+pub(crate) struct BufferedRequest<'a> {
     pub(crate) headers: &'a mut HeaderMap,
     pub(crate) extensions: &'a mut Extensions,
-    /// The size of the encoded message, in bytes.
+    /// Size of the encoded message, in bytes.
     pub(crate) size: usize,
 }
 
-impl WaitingRequest for WholeRequest<'_> {
+impl WaitingRequest for BufferedRequest<'_> {
     fn size(&mut self, _: &mut Context<'_>) -> usize {
         self.size
     }
@@ -83,13 +85,16 @@ impl WaitingRequest for Request {
 }
 
 impl Local {
-    /// Waits for the call's turn, and admits the call. Returns `None`, and has not changed the request, if the gate is
-    /// closed to the call. It also returns `None` if `replaced` ends while the call waits: calls go elsewhere by then.
+    /// Waits for a budget permit, if the module has a budget, and admits the call.
+    ///
+    /// Returns `None` and leaves the request unchanged if the gate does not admit the call, or if `replaced` completes
+    /// while the call is queued. The latter means that calls are now routed elsewhere.
     ///
     /// # Errors
-    /// The budget has no room for the call, or a layer has refused it.
+    /// Returns an error if the budget is exhausted or a layer rejects the call.
+    ///
     /// # Cancel safety
-    /// Dropping the future gives up the call's place in the queue.
+    /// Dropping the future removes the call from the queue.
     pub(crate) async fn admit<'a, F: Future<Output = ()>>(
         &'a self,
         call: &AdmissionRequest<'a, '_>,
@@ -100,14 +105,15 @@ impl Local {
         if let Some(limiter) = self.limiter() {
             permit = limiter.try_acquire(call.claim);
             if permit.is_none() {
-                // The wait is boxed, so that other calls do not carry its size.
+                // Box the slow path so that it does not increase the future size of calls that never queue.
                 let Some(granted) = Box::pin(queue(limiter, call, request, replaced())).await? else { return Ok(None) };
                 permit = Some(granted);
             }
         }
+        // Enter the gate only after acquiring the permit, so that a move never has to wait for queued calls.
         let Some(mut pass) = self.gate.pass(call.context.call_path, call.origin) else { return Ok(None) };
         if let Some(permit) = permit {
-            pass = pass.with(permit.used(!call.claim.is_stream));
+            pass = pass.with(permit.start(!call.claim.is_stream));
         }
         call.location.here();
         if let Some(observation) = &call.location.observation {
@@ -115,11 +121,11 @@ impl Local {
             request.intercept(|headers, extensions| observation.serve(place, call.context, headers, extensions))?;
         }
         let AdmissionRequest { shard, path, context, .. } = *call;
-        Ok(Some(Execution { local: self, shard, path, context, pass, check: Pass::may_respond }))
+        Ok(Some(Execution { local: self, shard, path, context, pass, check: GateGuard::may_respond }))
     }
 }
 
-/// Waits in the queue of the budget. Returns `None` if `replaced` ends first.
+/// Waits in the budget's queue for a permit. Returns `None` if `replaced` completes first.
 async fn queue(
     limiter: &Arc<Limiter>,
     call: &AdmissionRequest<'_, '_>,

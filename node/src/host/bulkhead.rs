@@ -1,15 +1,17 @@
-//! Keeps a module within its budget (M. Nygard, Release It!, "Bulkheads").
+//! Enforces a module's budget, using the bulkhead pattern (M. Nygard, *Release It!*).
 //!
 //! ```text
-//! call ─▶ limiter: waits for a permit ─▶ gate ─▶ crossing: goes over to the module's threads ─▶ module
-//!            └─▶ refused: no room, or no time           └─▶ shedding: refused, since the threads are overloaded
+//! call ─▶ limiter: acquire a permit ─▶ gate ─▶ handoff: switch to the module's threads ─▶ module
+//!            └─▶ rejected: queue full or timeout   └─▶ shedding: rejected if the threads are overloaded
 //! ```
 //!
-//! **Invariant:** a call waits for its permit outside the gate. So a move never waits for the queue, and the queue
-//! follows the module. A module without a budget has no bulkhead, and its calls run none of this code.
+//! **Invariant:** a call acquires its budget permit before it enters the admission gate. A move therefore never has to
+//! wait for the queue to drain, and queued calls follow the module to its new host.
+//!
+//! A module without a budget has no bulkhead, so its calls skip this code entirely.
 
-pub(crate) mod crossing;
 pub(crate) mod executor;
+pub(crate) mod handoff;
 pub(crate) mod limiter;
 pub(crate) mod shedding;
 
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use executor::Executor;
 use limiter::Limiter;
 
-/// The budget of a service in this process.
+/// The concurrency limiter and dedicated threads that enforce a module's budget on this node.
 #[derive(Debug)]
 pub(crate) struct Bulkhead {
     pub(crate) limiter: Option<Arc<Limiter>>,

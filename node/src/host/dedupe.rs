@@ -1,18 +1,20 @@
-//! Runs a call once, however often it is made: an instance keeps its answers by call id.
+//! Call deduplication: an instance caches responses by call ID, so that a retried call runs only once.
 //!
 //! ```text
-//! call ─▶ known? ─┬─ no ──────▶ a task of its own ─▶ module ─▶ answer ─┬─▶ kept
-//!                 ├─ it runs ──▶ waits for that one ◀──────────────────┘
-//!                 └─ answered ─▶ the same answer
+//! call ─▶ seen? ─┬─ no ────────▶ spawn a task ─▶ module ─▶ response ─┬─▶ cache
+//!                ├─ running ───▶ wait for that execution ◀───────────┘
+//!                └─ completed ─▶ return the cached response
 //! ```
 //!
-//! The module runs in a task, which goes on when the caller goes away. If a lost connection ended a run half way,
-//! nobody could say what a second run would do. The answers travel with the module's state.
+//! The method runs in a separate task that keeps running if the caller disconnects. Otherwise, a lost connection could
+//! cancel the method halfway through, and it would be unsafe to run it again. Cached responses are transferred along
+//! with the module's state.
 //!
-//! **Invariant:** a node's repeat runs only in an instance that would know of the earlier tries. The answers are in memory,
-//! and an effect may be in a database or in another module. So after a crash, an id that is unknown proves nothing.
+//! **Invariant:** an instance only runs an automatic retry if it would know about any earlier attempts. A crash loses
+//! the cached responses, which are kept in memory, but not the side effects that have already reached a database or
+//! another module. After a crash, an unknown call ID therefore does not prove that the call never ran.
 
-pub(crate) mod book;
+pub(crate) mod cache;
 
 use std::{
     sync::{
@@ -41,101 +43,111 @@ use crate::{
         headers,
         message::{PREFIX, Reply, Request, Response},
     },
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
 };
-use book::{Book, BookError, Bounds, Entry, Key};
+use cache::{CacheEntry, DecodeCacheError, DedupeKey, DedupeLimits, ResponseCache};
 
-/// The time that a call may go on after its last caller has gone. The caller may have lost its connection, and ask again.
-const RUN_ON: Duration = Duration::from_secs(30);
+/// How long a call keeps running after its last caller disconnects, to give the caller time to reconnect and retry.
+const ABANDON_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// The time after its first try within which a node repeats a call.
-pub(crate) const REPEATED_WITHIN: Duration = Duration::from_secs(30);
+/// How long after the first attempt a node may still retry a call automatically.
+pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(30);
 
-/// The least age of the dropped answers at which a repeat may run. A repeat may also wait for its module.
-const MIN_MEMORY: Duration = Duration::from_secs(60);
+/// An automatic retry is only allowed to run if every response evicted from the cache is at least this old.
+///
+/// This is longer than [`RETRY_WINDOW`] because a retry may also spend time waiting for its module.
+const MIN_RETENTION: Duration = Duration::from_secs(60);
 
-/// The earlier tries of a call.
+/// Describes whether a call has been attempted before, and whether this instance would have a record of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EarlierTries {
-    /// No node has made the call before.
+pub(crate) enum PriorAttempts {
+    /// No node has attempted the call before.
     None,
-    /// An earlier try may have run in this instance, or in one whose answers have moved here.
+    /// An earlier attempt may have run in this instance, or in one whose cached responses were transferred here.
     Remembered,
-    /// An earlier try may have run in an instance that has crashed.
+    /// An earlier attempt may have run in an instance that crashed.
     Lost,
 }
 
-/// Two counts of the answers that a book has been given. They tell young answers from old ones.
+/// Two periodic samples of the cache's insertion count, used to bound the age of evicted responses without storing a
+/// timestamp for each entry.
 #[derive(Debug)]
-struct Ages {
-    /// The answers up to this count are older than [`MIN_MEMORY`].
+struct AgeTracker {
+    /// Number of inserted responses that are known to be older than [`MIN_RETENTION`].
     old: u64,
     recent: u64,
     recent_at: Instant,
 }
 
-impl Ages {
-    /// Returns how many of the `given` answers are known to be older than [`MIN_MEMORY`].
-    fn old(&mut self, given: u64) -> u64 {
-        if self.recent_at.elapsed() >= MIN_MEMORY {
-            *self = Self { old: self.recent, recent: given, recent_at: Instant::now() };
+impl AgeTracker {
+    /// Returns the number of responses known to be older than [`MIN_RETENTION`]. `inserted` is the total number of
+    /// responses inserted so far.
+    fn old(&mut self, inserted: u64) -> u64 {
+        if self.recent_at.elapsed() >= MIN_RETENTION {
+            *self = Self { old: self.recent, recent: inserted, recent_at: Instant::now() };
         }
         self.old
     }
 }
 
-/// The channel that delivers a call's answer to all that wait for it.
+/// Channel that delivers a call's response to every caller waiting for it.
 type ResponseChannel = Arc<watch::Sender<Option<Arc<Reply>>>>;
 
-/// The answers that an instance keeps, and the calls whose answers it will keep. Dropping the table ends the calls that
-/// run.
+/// The deduplication table of an instance, which tracks cached responses and calls in flight.
+///
+/// Dropping the table aborts the calls that are still running.
 #[derive(Debug)]
 pub(crate) struct Dedupe {
     module: ModuleName,
-    bounds: Bounds,
-    /// The largest request, in bytes.
+    limits: DedupeLimits,
+    /// Maximum request size, in bytes.
     max: usize,
-    book: Mutex<Book<ResponseChannel>>,
-    ages: Mutex<Ages>,
+    cache: Mutex<ResponseCache<ResponseChannel>>,
+    ages: Mutex<AgeTracker>,
     runs: Mutex<JoinSet<()>>,
-    /// Whether a store knows each call that has had its effect.
+    /// Whether every call that took effect is also recorded in the store.
     has_store: AtomicBool,
 }
 
 impl Dedupe {
-    /// Creates an empty table. `max_message` is the most bytes that a server of the module decodes.
-    pub(crate) fn new(module: ModuleName, bounds: Bounds, max_message: usize) -> Arc<Self> {
+    /// Creates an empty table. `max_message` is the largest message size that any of the module's servers accepts.
+    pub(crate) fn new(module: ModuleName, limits: DedupeLimits, max_message: usize) -> Arc<Self> {
         Arc::new(Self {
             module,
-            bounds,
+            limits,
             max: max_message.saturating_add(PREFIX),
-            book: Mutex::new(Book::new(bounds)),
-            ages: Mutex::new(Ages { old: 0, recent: 0, recent_at: Instant::now() }),
+            cache: Mutex::new(ResponseCache::new(limits)),
+            ages: Mutex::new(AgeTracker { old: 0, recent: 0, recent_at: Instant::now() }),
             runs: Mutex::default(),
             has_store: AtomicBool::new(false),
         })
     }
 
-    /// Lets a client's retry run again if the first try was cut off. The module's entities then ask their store.
+    /// Allows a client retry to reach the module if the first attempt was cancelled.
+    ///
+    /// This is safe for durable entities, which check the store to see whether the first attempt committed.
     pub(crate) fn defer_unconfirmed_to_store(&self) {
         self.has_store.store(true, Relaxed);
     }
 
-    /// Returns whether only the store knows what has become of a call with this answer.
-    fn is_for_the_store(&self, reply: &Reply) -> bool {
-        headers::is_not_saved(&reply.headers) || self.has_store.load(Relaxed) && headers::may_have_run(&reply.headers)
+    /// Returns `true` if the outcome of the call that produced `reply` can only be determined from the store.
+    fn needs_store_lookup(&self, reply: &Reply) -> bool {
+        headers::is_commit_unconfirmed(&reply.headers)
+            || self.has_store.load(Relaxed) && headers::may_have_run(&reply.headers)
     }
 
-    /// Reads a whole request. A request that breaks off has not run, and nothing of it is kept.
+    /// Buffers the entire request and derives its cache key.
+    ///
+    /// If the request body is interrupted, the call has not run and nothing is cached.
     ///
     /// # Errors
-    /// The request is too large, or breaks off.
-    pub(crate) async fn take_in(
+    /// Returns an error if the request is too large or its body cannot be read.
+    pub(crate) async fn buffer_request(
         &self,
         path: &str,
         baggage: Option<BaggageId>,
         request: Request,
-    ) -> Result<(Key, Request), Status> {
+    ) -> Result<(DedupeKey, Request), Status> {
         let (mut parts, body) = request.into_parts();
         let body = Limited::new(body, self.max).collect().await.map_err(|error| {
             if error.is::<LengthLimitError>() {
@@ -144,180 +156,197 @@ impl Dedupe {
                 Status::from_error(error)
             }
         })?;
-        // A caller that asks again may read other compressions than the first one.
+        // Cache the response uncompressed, because a retry may accept different encodings than the first attempt.
         parts.headers.remove("grpc-accept-encoding");
         let call_id = delivery::call_id(&parts.headers).unwrap_or_default().to_owned();
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
-        let key = Key { method: path.to_owned(), call_id, client, hash: None };
+        let key = DedupeKey { method: path.to_owned(), call_id, client, hash: None };
         Ok((key, Request::from_parts(parts, Body::new(Full::new(body.to_bytes())))))
     }
 
-    /// Returns the answer of a call: from this run, from one that goes on, or from one that is over.
+    /// Returns the response for a call, invoking `run` only if the call is neither cached nor already in flight.
     ///
     /// # Errors
-    /// Too many calls run, or the call is a repeat whose first answer may be gone.
+    /// Returns an error if too many calls are in flight, or if the call is a retry whose original response may have
+    /// been evicted or lost.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends no run.
+    /// Dropping the future does not cancel the call.
     pub(crate) async fn respond<F>(
         self: &Arc<Self>,
-        key: Key,
-        earlier: EarlierTries,
+        key: DedupeKey,
+        earlier: PriorAttempts,
         run: impl FnOnce() -> F,
     ) -> Result<Arc<Reply>, CallError>
     where
-        F: Future<Output: Into<RunResult>> + Send + 'static,
+        F: Future<Output: Into<DedupeOutcome>> + Send + 'static,
     {
         let mut response = {
-            let mut book = self.book.lock();
-            let old = self.ages.lock().old(book.given());
-            let may_have_forgotten = match earlier {
-                EarlierTries::None => false,
-                EarlierTries::Remembered => book.dropped() > old,
-                EarlierTries::Lost => !probes::is_broken(Rule::RepeatNeedsMemory),
+            // Hold the lock from the lookup until the call is registered, so that concurrent duplicates cannot both
+            // start.
+            let mut cache = self.cache.lock();
+            let old = self.ages.lock().old(cache.inserted());
+            let may_be_evicted = match earlier {
+                PriorAttempts::None => false,
+                // Eviction is FIFO, so a recent response can only be gone if more than the old ones were evicted.
+                PriorAttempts::Remembered => cache.evicted() > old,
+                PriorAttempts::Lost => !probes::is_broken(SafetyRule::NoRetryAfterFailover),
             };
-            let known = match book.look(&key) {
-                // For a client's retry, the entity asks its store. A node does not repeat such a call by itself, since the
-                // method may have had effects elsewhere.
-                Some(Entry::Responded(reply)) if earlier == EarlierTries::None && self.is_for_the_store(reply) => None,
+            let known = match cache.get(&key) {
+                // Let a client retry through so that the entity can check the store. Nodes never retry such a call
+                // automatically, because the method may have had side effects elsewhere.
+                Some(CacheEntry::Completed(reply))
+                    if earlier == PriorAttempts::None && self.needs_store_lookup(reply) =>
+                {
+                    None
+                }
                 known => known,
             };
             match known {
-                None if may_have_forgotten => return Err(CallError::ResponseEvicted { module: self.module.clone() }),
-                Some(Entry::Responded(reply)) => return Ok(Arc::clone(reply)),
-                Some(Entry::Runs(running)) => running.subscribe(),
+                None if may_be_evicted => return Err(CallError::ResponseEvicted { module: self.module.clone() }),
+                Some(CacheEntry::Completed(reply)) => return Ok(Arc::clone(reply)),
+                Some(CacheEntry::Running(running)) => running.subscribe(),
                 None => {
                     let (sender, receiver) = watch::channel(None);
                     let running = Arc::new(sender);
-                    if book.begin(key.clone(), Arc::clone(&running)).is_err() {
-                        return Err(CallError::DedupeFull { module: self.module.clone(), max: self.bounds.entries });
+                    if cache.begin(key.clone(), Arc::clone(&running)).is_err() {
+                        return Err(CallError::DedupeFull { module: self.module.clone(), max: self.limits.entries });
                     }
-                    self.start(Run { table: Arc::downgrade(self), key, running }, run());
+                    self.start(DedupeTask { table: Arc::downgrade(self), key, running }, run());
                     receiver
                 }
             }
         };
         let reply = response.wait_for(Option::is_some).await.ok().and_then(|reply| reply.clone());
-        // While the table exists, the task of a run writes an answer, however it ends.
+        // The task always publishes a response as long as the table exists, even if it panics.
         reply.ok_or(CallError::Panicked)
     }
 
-    fn start(&self, run: Run, module: impl Future<Output: Into<RunResult>> + Send + 'static) {
+    fn start(&self, run: DedupeTask, module: impl Future<Output: Into<DedupeOutcome>> + Send + 'static) {
         let mut runs = self.runs.lock();
         runs.spawn(async move {
             let reply = tokio::select! {
                 reply = module => reply.into(),
-                () = run.abandoned() => RunResult::from(Reply::of(CallError::Abandoned(RUN_ON).into())),
+                () = run.abandoned() => DedupeOutcome::from(Reply::of(CallError::Abandoned(ABANDON_GRACE_PERIOD).into())),
             };
             run.end(reply);
         });
-        // Tasks that have ended are removed.
+        // Reap finished tasks so that the set does not grow without bound.
         while runs.try_join_next().is_some() {}
     }
 
-    /// Ends the calls that run, since the module moves away from this epoch. Their answer, which is kept, is that they
-    /// may have run. Must be called after the gate has cut them off. They leave the gate a moment later: see
-    /// `Gate::drained`.
-    pub(crate) fn cut(&self, epoch: Epoch) {
-        let running: Vec<(Key, ResponseChannel)> =
-            self.book.lock().running().map(|(key, running)| (key.clone(), Arc::clone(running))).collect();
+    /// Cancels all running calls when the module is moved away from this instance.
+    ///
+    /// Each call completes with an error saying that it may have run, and that error is cached. This must be called
+    /// after the gate has cancelled the calls. They leave the gate asynchronously, so use `Gate::drained` to wait for
+    /// them.
+    pub(crate) fn cancel_running(&self, epoch: Epoch) {
+        let running: Vec<(DedupeKey, ResponseChannel)> =
+            self.cache.lock().running().map(|(key, running)| (key.clone(), Arc::clone(running))).collect();
         for (key, running) in running {
             let error = CallError::CancelledByMove { module: self.module.clone(), epoch };
-            self.ended(key, &running, Reply::of(error.into()).into());
+            self.complete(key, &running, Reply::of(error.into()).into());
         }
         self.runs.lock().abort_all();
     }
 
-    /// Encodes the answers for the module's next instance. That instance answers a call that runs now with an error:
-    /// the call may have run, and its effect may be in the state that goes with the answers. No call runs if the gate
-    /// is drained, or if it was cut and [`Dedupe::cut`] was called.
+    /// Encodes the cached responses for the module's next instance.
+    ///
+    /// Calls that are still running are encoded as errors, because their effects may already be part of the state that
+    /// is transferred with the cache. No calls are running once the gate has drained, or once the gate has cancelled
+    /// them and [`Dedupe::cancel_running`] has been called.
     pub(crate) fn encode(&self) -> Bytes {
         let interrupted = CallError::Interrupted { module: self.module.clone() };
-        self.book.lock().encode(&Reply::of(interrupted.into()))
+        self.cache.lock().encode(&Reply::of(interrupted.into()))
     }
 
-    /// Takes over the answers of the module's last instance.
+    /// Restores the cached responses of the module's previous instance.
     ///
     /// # Errors
-    /// The bytes are no such encoding. Then nothing has changed.
-    pub(crate) fn decode(&self, encoded: &[u8]) -> Result<(), BookError> {
-        if probes::is_broken(Rule::DedupeCacheMoves) {
+    /// Returns an error if `encoded` is malformed, in which case the cache is left unchanged.
+    pub(crate) fn decode(&self, encoded: &[u8]) -> Result<(), DecodeCacheError> {
+        if probes::is_broken(SafetyRule::DedupeCacheMoves) {
             return Ok(());
         }
-        self.book.lock().decode(encoded)
+        self.cache.lock().decode(encoded)
     }
 
-    /// Takes the answers for a range of keys from the shard that this one was split from.
+    /// Copies the cached responses for a hash range from the shard that this shard was split from.
     pub(crate) fn inherit(&self, parent: &Self, range: outpost_proto::shard::HashRange) {
-        let responses = parent.book.lock().responses_in(range);
-        let mut book = self.book.lock();
+        let responses = parent.cache.lock().responses_in(range);
+        let mut cache = self.cache.lock();
         for (key, reply) in responses {
-            book.finish(key, reply);
+            cache.finish(key, reply);
         }
     }
 
-    /// Keeps the answer of a run, and gives it to all that wait. Does nothing if the run was cut before.
-    fn ended(&self, key: Key, running: &ResponseChannel, RunResult { reply, is_final }: RunResult) {
+    /// Caches the result of an execution and sends it to all waiting callers. Does nothing if the execution was already
+    /// cancelled.
+    fn complete(&self, key: DedupeKey, running: &ResponseChannel, DedupeOutcome { reply, is_final }: DedupeOutcome) {
         let reply = Arc::new(reply);
         {
-            let mut book = self.book.lock();
-            if !matches!(book.look(&key), Some(Entry::Runs(known)) if Arc::ptr_eq(known, running)) {
+            let mut cache = self.cache.lock();
+            if !matches!(cache.get(&key), Some(CacheEntry::Running(known)) if Arc::ptr_eq(known, running)) {
                 return;
             }
             if !is_final {
-                book.forget(&key);
-            } else if book.is_too_large(&reply) {
-                let kept = Reply::of(CallError::ResponseNotCached { module: self.module.clone() }.into());
-                book.finish(key, Arc::new(kept));
+                cache.remove_running(&key);
+            } else if cache.is_too_large(&reply) {
+                // Current callers still receive the real response. Later retries get an error instead of running the
+                // method again.
+                let cached = Reply::of(CallError::ResponseNotCached { module: self.module.clone() }.into());
+                cache.finish(key, Arc::new(cached));
             } else {
-                book.finish(key, Arc::clone(&reply));
+                cache.finish(key, Arc::clone(&reply));
             }
         }
         running.send_replace(Some(reply));
     }
 }
 
-/// The end of a run.
-pub(crate) struct RunResult {
+/// The result of executing a deduplicated call.
+pub(crate) struct DedupeOutcome {
     reply: Reply,
-    /// Whether the reply is the answer of the call's id for good.
+    /// Whether the reply should be cached. If not, a retry with the same call ID runs the method again.
     is_final: bool,
 }
 
-impl RunResult {
-    /// Reads the response of a server to its end.
+impl DedupeOutcome {
+    /// Reads a server response to completion.
     pub(crate) async fn read(response: Response) -> Self {
-        let is_passing = response.extensions().get().is_some_and(crate::context::error_marks::is_retryable);
-        let ran = Self::from(Reply::read(response).await);
-        Self { is_final: ran.is_final && !is_passing, ..ran }
+        let is_transient = response.extensions().get().is_some_and(crate::context::error_marks::is_retryable);
+        let outcome = Self::from(Reply::read(response).await);
+        Self { is_final: outcome.is_final && !is_transient, ..outcome }
     }
 }
 
-impl From<Reply> for RunResult {
+impl From<Reply> for DedupeOutcome {
     fn from(reply: Reply) -> Self {
         Self { is_final: !headers::is_not_executed(&reply.headers), reply }
     }
 }
 
-/// A run of the module. Writes an answer however it ends.
-struct Run {
-    /// A weak reference, since the table holds its runs.
+/// A single execution of a deduplicated call. Publishes a response on drop if it has not done so already.
+struct DedupeTask {
+    /// The table that owns this execution. The reference is weak to avoid a cycle.
     table: Weak<Dedupe>,
-    key: Key,
+    key: DedupeKey,
     running: ResponseChannel,
 }
 
-impl Run {
-    fn end(&self, reply: RunResult) {
+impl DedupeTask {
+    fn end(&self, reply: DedupeOutcome) {
         if let Some(table) = self.table.upgrade() {
-            table.ended(self.key.clone(), &self.running, reply);
+            table.complete(self.key.clone(), &self.running, reply);
         }
     }
 
-    /// Waits until the answer has had no receiver for a while.
+    /// Completes once all callers have disconnected, unless one reconnects and is still waiting after
+    /// [`ABANDON_GRACE_PERIOD`].
     async fn abandoned(&self) {
         loop {
             self.running.closed().await;
-            sleep(RUN_ON).await;
+            sleep(ABANDON_GRACE_PERIOD).await;
             if self.running.is_closed() {
                 return;
             }
@@ -325,9 +354,10 @@ impl Run {
     }
 }
 
-impl Drop for Run {
+impl Drop for DedupeTask {
     fn drop(&mut self) {
-        // Does nothing after a run that has ended. Otherwise the task panicked, or was ended with the table.
+        // This is a no-op if the execution completed normally. Otherwise, the task either panicked or was aborted along
+        // with the table.
         self.end(Reply::of(CallError::Panicked.into()).into());
     }
 }
@@ -344,11 +374,11 @@ mod tests {
 
     fn table(entries: usize, bytes: usize) -> Arc<Dedupe> {
         let module = ModuleName::parse("payments").unwrap();
-        Dedupe::new(module, Bounds { entries, bytes }, 100)
+        Dedupe::new(module, DedupeLimits { entries, bytes }, 100)
     }
 
-    fn key(call_id: &str) -> Key {
-        Key {
+    fn key(call_id: &str) -> DedupeKey {
+        DedupeKey {
             method: "/shop.v1.Payments/Charge".to_owned(),
             call_id: call_id.to_owned(),
             client: String::new(),
@@ -356,7 +386,7 @@ mod tests {
         }
     }
 
-    fn said(body: &'static str) -> Reply {
+    fn reply_with(body: &'static str) -> Reply {
         Reply { body: Bytes::from_static(body.as_bytes()), ..Reply::of(Status::ok("")) }
     }
 
@@ -365,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_with_same_id_run_once_and_share_an_answer() {
+    async fn calls_with_same_id_run_once_and_share_response() {
         let table = table(10, 10_000);
         let runs = Arc::new(AtomicUsize::new(0));
         let run = || {
@@ -373,115 +403,121 @@ mod tests {
             async move {
                 runs.fetch_add(1, Ordering::SeqCst);
                 tokio::task::yield_now().await;
-                said("done")
+                reply_with("done")
             }
         };
         let (one, two) = tokio::join!(
-            table.respond(key("a"), EarlierTries::None, run),
-            table.respond(key("a"), EarlierTries::None, run)
+            table.respond(key("a"), PriorAttempts::None, run),
+            table.respond(key("a"), PriorAttempts::None, run)
         );
-        let three = table.respond(key("a"), EarlierTries::None, run).await.unwrap();
+        let three = table.respond(key("a"), PriorAttempts::None, run).await.unwrap();
         assert_eq!((&one.unwrap(), &two.unwrap()), (&three, &three));
         assert_eq!(runs.load(Ordering::SeqCst), 1);
-        table.respond(key("b"), EarlierTries::None, run).await.unwrap();
+        table.respond(key("b"), PriorAttempts::None, run).await.unwrap();
         assert_eq!(runs.load(Ordering::SeqCst), 2);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn repeat_runs_only_if_its_first_answer_would_still_be_there() {
+    async fn retry_runs_only_if_first_response_would_still_be_cached() {
         let table = table(2, 10_000);
-        let call = async |id, earlier| table.respond(key(id), earlier, || async { said("done") }).await.is_ok();
-        assert!(call("a", EarlierTries::Remembered).await);
-        assert!(call("a", EarlierTries::Lost).await, "a checkpoint may have the answer");
-        assert!(!call("b", EarlierTries::Lost).await);
-        assert!(call("b", EarlierTries::None).await);
-        assert!(call("c", EarlierTries::None).await);
-        assert!(!call("a", EarlierTries::Remembered).await, "its young answer has made room");
-        sleep(MIN_MEMORY).await;
-        assert!(!call("d", EarlierTries::Remembered).await);
-        sleep(MIN_MEMORY).await;
-        assert!(call("d", EarlierTries::Remembered).await, "only old answers have made room");
+        let call = async |id, earlier| table.respond(key(id), earlier, || async { reply_with("done") }).await.is_ok();
+        assert!(call("a", PriorAttempts::Remembered).await);
+        assert!(call("a", PriorAttempts::Lost).await, "a response restored from a checkpoint should be returned");
+        assert!(!call("b", PriorAttempts::Lost).await);
+        assert!(call("b", PriorAttempts::None).await);
+        assert!(call("c", PriorAttempts::None).await);
+        assert!(!call("a", PriorAttempts::Remembered).await, "retry should fail after a recent response was evicted");
+        sleep(MIN_RETENTION).await;
+        assert!(!call("d", PriorAttempts::Remembered).await);
+        sleep(MIN_RETENTION).await;
+        assert!(call("d", PriorAttempts::Remembered).await, "retry should run if only old responses were evicted");
     }
 
     #[tokio::test]
     async fn run_continues_after_its_caller_leaves() {
         let table = table(10, 10_000);
-        let (go_on, goes_on) = oneshot::channel::<()>();
+        let (resume_tx, resume_rx) = oneshot::channel::<()>();
         let run = || async move {
-            goes_on.await.unwrap();
-            said("the first run")
+            resume_rx.await.unwrap();
+            reply_with("the first run")
         };
         {
-            let mut call = std::pin::pin!(table.respond(key("a"), EarlierTries::None, run));
+            let mut call = std::pin::pin!(table.respond(key("a"), PriorAttempts::None, run));
             assert!(poll!(call.as_mut()).is_pending());
         }
-        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") });
+        let again = table.respond(key("a"), PriorAttempts::None, || async { reply_with("a second run") });
         let mut again = std::pin::pin!(again);
         assert!(poll!(again.as_mut()).is_pending());
-        go_on.send(()).unwrap();
+        resume_tx.send(()).unwrap();
         assert_eq!(again.await.unwrap().body, "the first run");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn abandoned_run_is_cancelled_later_and_not_repeated() {
+    async fn abandoned_call_is_cancelled_after_grace_period_and_not_rerun() {
         let table = table(10, 10_000);
         {
-            let mut call = std::pin::pin!(table.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+            let mut call = std::pin::pin!(table.respond(key("a"), PriorAttempts::None, std::future::pending::<Reply>));
             assert!(poll!(call.as_mut()).is_pending());
         }
-        sleep(RUN_ON / 2).await;
+        sleep(ABANDON_GRACE_PERIOD / 2).await;
         {
-            let mut again = std::pin::pin!(table.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+            let mut again = std::pin::pin!(table.respond(key("a"), PriorAttempts::None, std::future::pending::<Reply>));
             assert!(poll!(again.as_mut()).is_pending());
-            sleep(RUN_ON * 2).await;
-            assert!(poll!(again.as_mut()).is_pending(), "somebody waits");
+            sleep(ABANDON_GRACE_PERIOD * 2).await;
+            assert!(poll!(again.as_mut()).is_pending(), "call should keep running while a caller is waiting");
         }
-        sleep(RUN_ON * 2).await;
-        let reply = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        sleep(ABANDON_GRACE_PERIOD * 2).await;
+        let reply =
+            table.respond(key("a"), PriorAttempts::None, || async { reply_with("a second run") }).await.unwrap();
         assert_eq!(code(&reply), Code::Cancelled);
     }
 
     #[tokio::test]
-    async fn errors_are_kept_unless_the_call_did_not_run() {
+    async fn errors_are_cached_unless_call_did_not_run() {
         let table = table(10, 10_000);
         let fail = || async { Reply::of(Status::aborted("no")) };
-        table.respond(key("a"), EarlierTries::None, fail).await.unwrap();
-        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        table.respond(key("a"), PriorAttempts::None, fail).await.unwrap();
+        let again =
+            table.respond(key("a"), PriorAttempts::None, || async { reply_with("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Aborted);
         let stopped = || async {
             Reply::of(CallError::ModuleStopped { module: ModuleName::parse("payments").unwrap(), epoch: None }.into())
         };
-        table.respond(key("b"), EarlierTries::None, stopped).await.unwrap();
+        table.respond(key("b"), PriorAttempts::None, stopped).await.unwrap();
         assert_eq!(
-            table.respond(key("b"), EarlierTries::None, || async { said("the first run") }).await.unwrap().body,
+            table.respond(key("b"), PriorAttempts::None, || async { reply_with("the first run") }).await.unwrap().body,
             "the first run"
         );
     }
 
     #[tokio::test]
-    async fn panic_is_kept_as_internal_error() {
+    async fn panic_is_cached_as_internal_error() {
         let table = table(10, 10_000);
-        let panics = async || -> Reply { panic!("in the module's response") };
-        assert_eq!(code(&table.respond(key("a"), EarlierTries::None, panics).await.unwrap()), Code::Internal);
-        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        let panics = async || -> Reply { panic!("test panic in handler") };
+        assert_eq!(code(&table.respond(key("a"), PriorAttempts::None, panics).await.unwrap()), Code::Internal);
+        let again =
+            table.respond(key("a"), PriorAttempts::None, || async { reply_with("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Internal);
     }
 
     #[tokio::test]
-    async fn cut_calls_never_rerun_on_source_or_target() {
+    async fn cancelled_calls_never_rerun_on_source_or_target() {
         let from = table(10, 10_000);
         let to = table(10, 10_000);
-        from.respond(key("a"), EarlierTries::None, || async { said("done") }).await.unwrap();
-        let mut call = std::pin::pin!(from.respond(key("b"), EarlierTries::None, std::future::pending::<Reply>));
+        from.respond(key("a"), PriorAttempts::None, || async { reply_with("done") }).await.unwrap();
+        let mut call = std::pin::pin!(from.respond(key("b"), PriorAttempts::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
-        from.cut(Epoch(3));
+        from.cancel_running(Epoch(3));
         assert_eq!(code(&call.await.unwrap()), Code::Unavailable);
         to.decode(&from.encode()).unwrap();
         for table in [&from, &to] {
-            let run = || async { said("a second run") };
-            assert_eq!(table.respond(key("a"), EarlierTries::None, run).await.unwrap().body, "done");
-            let cut = table.respond(key("b"), EarlierTries::None, run).await.unwrap();
-            assert_eq!((code(&cut), cut.headers["outpost-outcome"].as_bytes()), (Code::Unavailable, &b"unknown"[..]));
+            let run = || async { reply_with("a second run") };
+            assert_eq!(table.respond(key("a"), PriorAttempts::None, run).await.unwrap().body, "done");
+            let cancelled = table.respond(key("b"), PriorAttempts::None, run).await.unwrap();
+            assert_eq!(
+                (code(&cancelled), cancelled.headers["outpost-outcome"].as_bytes()),
+                (Code::Unavailable, &b"unknown"[..])
+            );
         }
     }
 
@@ -489,38 +525,40 @@ mod tests {
     async fn call_running_at_snapshot_is_not_rerun_after_restore() {
         let from = table(10, 10_000);
         let to = table(10, 10_000);
-        let mut call = std::pin::pin!(from.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+        let mut call = std::pin::pin!(from.respond(key("a"), PriorAttempts::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         to.decode(&from.encode()).unwrap();
-        let again = to.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        let again = to.respond(key("a"), PriorAttempts::None, || async { reply_with("a second run") }).await.unwrap();
         assert_eq!((code(&again), again.headers["outpost-outcome"].as_bytes()), (Code::Unavailable, &b"unknown"[..]));
         assert_eq!(again.headers["outpost-reason"], "interrupted");
     }
 
     #[tokio::test]
-    async fn table_full_of_running_calls_refuses_new_ones() {
+    async fn table_full_of_running_calls_rejects_new_calls() {
         let table = table(1, 10_000);
-        let mut call = std::pin::pin!(table.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+        let mut call = std::pin::pin!(table.respond(key("a"), PriorAttempts::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
-        let refused = table.respond(key("b"), EarlierTries::None, || async { said("one too many") }).await.unwrap_err();
-        assert!(matches!(refused, CallError::DedupeFull { max: 1, .. }), "{refused}");
+        let rejected =
+            table.respond(key("b"), PriorAttempts::None, || async { reply_with("one too many") }).await.unwrap_err();
+        assert!(matches!(rejected, CallError::DedupeFull { max: 1, .. }), "{rejected}");
     }
 
     #[tokio::test]
-    async fn oversized_answer_is_given_once_and_not_kept() {
+    async fn oversized_response_is_returned_once_and_not_cached() {
         let table = table(10, 1000);
-        let large = || async { said("0123456789").with_body(&[7; 600]) };
-        assert_eq!(table.respond(key("a"), EarlierTries::None, large).await.unwrap().body.len(), 600);
-        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        let large = || async { reply_with("0123456789").with_body(&[7; 600]) };
+        assert_eq!(table.respond(key("a"), PriorAttempts::None, large).await.unwrap().body.len(), 600);
+        let again =
+            table.respond(key("a"), PriorAttempts::None, || async { reply_with("a second run") }).await.unwrap();
         assert_eq!((code(&again), again.body.len()), (Code::FailedPrecondition, 0));
     }
 
     #[tokio::test]
-    async fn oversized_request_is_refused() {
+    async fn oversized_request_is_rejected() {
         let request = |size: usize| http::Request::new(Body::new(Full::new(Bytes::from(vec![0; size]))));
         let table = table(10, 1000);
-        table.take_in("/a/B", None, request(105)).await.unwrap();
-        assert_eq!(table.take_in("/a/B", None, request(106)).await.unwrap_err().code(), Code::ResourceExhausted);
+        table.buffer_request("/a/B", None, request(105)).await.unwrap();
+        assert_eq!(table.buffer_request("/a/B", None, request(106)).await.unwrap_err().code(), Code::ResourceExhausted);
     }
 
     #[tokio::test]
@@ -528,9 +566,9 @@ mod tests {
         let trailers = http::HeaderMap::from_iter([(http::header::ETAG, http::HeaderValue::from_static("t"))]);
         for reply in [
             Reply::of(Status::aborted("no")),
-            said("a body"),
-            Reply { trailers: Some(trailers.clone()), ..said("a body") },
-            Reply { trailers: Some(trailers), ..said("") },
+            reply_with("a body"),
+            Reply { trailers: Some(trailers.clone()), ..reply_with("a body") },
+            Reply { trailers: Some(trailers), ..reply_with("") },
         ] {
             assert_eq!(Reply::read(reply.response()).await, reply);
         }

@@ -1,4 +1,4 @@
-//! Gives operators access to the events, one-way calls, reminders and jobs of a shard.
+//! Interfaces that the admin API uses to inspect and manage a shard's events, one-way calls, reminders and jobs.
 
 use std::{
     fmt,
@@ -12,23 +12,25 @@ use outpost_proto::{
 };
 use parking_lot::Mutex;
 
-use super::inbox::Inbox;
+use super::inbox::CommandQueue;
 
-/// The operators' view of one source of deliveries. Runs no code of the module.
+/// Administrative access to one source of deliveries. These methods never run module code.
 pub(crate) trait DeliverySource: fmt::Debug + Send + Sync {
     fn kind(&self) -> DeliveryKind;
     fn backlogs(&self) -> Vec<Backlog>;
-    /// Returns the next deliveries, without their shard. Leaves out those that are listed from the store.
-    fn list(&self, selection: &Selection, limit: usize) -> DeliveriesResponse;
-    fn orders(&self) -> &Inbox<(Selection, Action)>;
+    /// Lists up to `limit` pending deliveries. Deliveries that can be listed directly from the store are omitted.
+    ///
+    /// The returned entries do not have their shard filled in.
+    fn list(&self, selection: &DeliverySelector, limit: usize) -> DeliveriesResponse;
+    fn commands(&self) -> &CommandQueue<(DeliverySelector, Action)>;
 }
 
-/// The sources of one instance. Cheap to clone.
+/// The delivery sources registered by one module instance. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DeliverySources(Arc<Mutex<Vec<Weak<dyn DeliverySource>>>>);
 
 impl DeliverySources {
-    /// Adds a source. The reference is weak, since a source owns the context that has this list.
+    /// Registers a source. A weak reference avoids a cycle, since each source owns the context that holds this list.
     pub(crate) fn add(&self, source: Weak<dyn DeliverySource>) {
         self.0.lock().push(source);
     }
@@ -42,18 +44,18 @@ impl DeliverySources {
     }
 }
 
-/// The deliveries that an operator asks about. The default is all.
+/// A filter for deliveries, as specified by an operator. The default filter matches everything.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Selection {
-    /// The name of a [`DeliveryKind`].
+pub(crate) struct DeliverySelector {
+    /// Name of the [`DeliveryKind`] to match.
     pub(crate) kind: Option<String>,
     pub(crate) key: Option<Key>,
-    /// The name of a reminder or a job, or the path of a call's method.
+    /// Reminder name, job name or method path to match.
     pub(crate) name: Option<String>,
     pub(crate) only_dead_letters: bool,
 }
 
-impl Selection {
+impl DeliverySelector {
     pub(crate) fn new(filter: Option<&DeliveryFilter>, only_dead_letters: bool) -> Self {
         let DeliveryFilter { kind, key, name } = filter.cloned().unwrap_or_default();
         Self {

@@ -1,4 +1,4 @@
-//! Runs an admitted call in its module.
+//! Executes a call that has been admitted to a module instance.
 
 use std::{
     pin::Pin,
@@ -10,104 +10,110 @@ use futures_util::future::BoxFuture;
 use tonic::{Response, Status};
 
 use super::{
-    bulkhead::crossing::Crossing,
-    gate::{Pass, Refusal},
+    bulkhead::handoff::ThreadHandoff,
+    gate::{DiscardReason, GateGuard},
     local::Local,
     panics,
     shard::Shard,
 };
 use crate::context::{CallContext, direct_response::CallFuture, error::CallError};
 
-/// A call that an instance has admitted.
+/// A call that has been admitted and is ready to run.
 pub(crate) struct Execution<'a> {
     pub(super) local: &'a Local,
     pub(super) shard: &'a Arc<Shard>,
     pub(super) path: &'a str,
     pub(super) context: CallContext,
-    /// The call's place at the gate. The caller holds it until the answer has left.
-    pub(crate) pass: Pass,
-    /// Checks whether the module's answer counts.
-    pub(super) check: fn(&Pass) -> Result<(), Refusal>,
+    /// Guard that marks the call as in flight. The caller holds it until the response has been sent.
+    pub(crate) pass: GateGuard,
+    /// Function that checks whether the module's response may be returned to the caller.
+    pub(super) check: fn(&GateGuard) -> Result<(), DiscardReason>,
 }
 
-/// The module's code for one call, with its request.
-pub(crate) trait Work<'a> {
-    /// The answer of the module, which may be its own error.
+/// A pending invocation of module code, together with its request.
+pub(crate) trait Invocation<'a> {
+    /// The module's result, including any error that the module itself returns.
     type Outcome: 'static;
 
-    /// Begins the work on the caller's thread.
+    /// Starts the invocation on the caller's thread.
     fn begin(self) -> BoxFuture<'a, Self::Outcome>;
 
-    /// Begins the work on the module's own threads.
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>>;
+    /// Starts the invocation on the module's dedicated threads.
+    fn hand_off(self, handoff: ThreadHandoff) -> BoxFuture<'static, Result<Self::Outcome, CallError>>;
 }
 
-/// The call of a typed method, whose messages are not encoded.
-impl<'a, T: Send + 'static> Work<'a> for CallFuture<'static, T> {
+/// A typed method call, which passes its messages without encoding them.
+impl<'a, T: Send + 'static> Invocation<'a> for CallFuture<'static, T> {
     type Outcome = Result<Response<T>, Status>;
 
     fn begin(self) -> BoxFuture<'a, Self::Outcome> {
         self
     }
 
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
-        crossing.run(self)
+    fn hand_off(self, handoff: ThreadHandoff) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
+        handoff.run(self)
     }
 }
 
 impl Execution<'_> {
-    /// Runs the module's code, on the module's threads if it has some.
+    /// Runs `work`, on the module's dedicated threads if it has any.
     ///
     /// # Errors
-    /// The module panicked, the call was cut off, the lease is lost, or the module's threads are overloaded.
+    /// Returns an error if the module panics, the call is cancelled, the lease is lost, or the module's threads are
+    /// overloaded.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call.
+    /// Dropping the future cancels the call.
     #[inline]
-    pub(crate) fn run<'r, W: Work<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Outcome> {
+    pub(crate) fn run<'r, W: Invocation<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Outcome> {
         let Self { local, shard, path, context, check, .. } = *self;
         let pass = &mut self.pass;
         let executor = local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref());
         let code = panics::catch(shard, path, || match executor {
-            None => ModuleCode::Here(work.begin()),
-            Some(executor) => ModuleCode::Crossed(work.cross(Crossing::new(executor, shard, path, context, pass))),
+            None => ModuleFuture::Inline(work.begin()),
+            Some(executor) => {
+                ModuleFuture::HandedOff(work.hand_off(ThreadHandoff::new(executor, shard, path, context, pass)))
+            }
         });
         ModuleCall { code: code.ok(), shard, path, context, pass, check }
     }
 }
 
-/// The future of [`Execution::run`]. It catches the panics of the module's code, also those of its destructors.
+/// Future returned by [`Execution::run`].
+///
+/// Catches panics in module code, including panics in destructors.
 pub(crate) struct ModuleCall<'a, T> {
-    /// `None` after the end of the code, or if the module panicked before it returned a future.
-    code: Option<ModuleCode<'a, T>>,
+    /// The module's future, or `None` if it has completed or the module panicked while creating it.
+    code: Option<ModuleFuture<'a, T>>,
     shard: &'a Shard,
     path: &'a str,
     context: CallContext,
-    pass: &'a mut Pass,
-    check: fn(&Pass) -> Result<(), Refusal>,
+    pass: &'a mut GateGuard,
+    check: fn(&GateGuard) -> Result<(), DiscardReason>,
 }
 
-enum ModuleCode<'a, T> {
-    Here(BoxFuture<'a, T>),
-    /// The code runs on the module's threads, unless they refuse it.
-    Crossed(BoxFuture<'static, Result<T, CallError>>),
+enum ModuleFuture<'a, T> {
+    Inline(BoxFuture<'a, T>),
+    /// The call was handed off to the module's dedicated threads, which may still reject it.
+    HandedOff(BoxFuture<'static, Result<T, CallError>>),
 }
 
-impl<T> Future for ModuleCode<'_, T> {
+impl<T> Future for ModuleFuture<'_, T> {
     type Output = Result<T, CallError>;
 
     #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.get_mut() {
-            Self::Here(code) => code.as_mut().poll(cx).map(Ok),
-            Self::Crossed(code) => code.as_mut().poll(cx),
+            Self::Inline(code) => code.as_mut().poll(cx).map(Ok),
+            Self::HandedOff(code) => code.as_mut().poll(cx),
         }
     }
 }
 
 impl<T> ModuleCall<'_, T> {
     #[cold]
-    fn error(&self, refusal: Refusal) -> CallError {
-        refusal.of(&self.shard.name, self.pass.epoch())
+    fn error(&self, reason: DiscardReason) -> CallError {
+        reason.of(&self.shard.name, self.pass.epoch())
     }
 }
 
@@ -120,17 +126,20 @@ impl<T> Future for ModuleCall<'_, T> {
         if this.code.is_none() {
             return Poll::Ready(Err(CallError::Panicked));
         }
-        if this.pass.is_cut() {
-            return Poll::Ready(Err(this.error(Refusal::Cut)));
+        if this.pass.is_cancelled() {
+            return Poll::Ready(Err(this.error(DiscardReason::Cancel)));
         }
         match panics::poll(this.shard, this.path, this.context, &mut this.code, cx)? {
             Poll::Pending => {
-                ready!(this.pass.poll_cut(cx));
-                Poll::Ready(Err(this.error(Refusal::Cut)))
+                // Register with the gate so that we are woken if the call is cancelled.
+                ready!(this.pass.poll_cancelled(cx));
+                Poll::Ready(Err(this.error(DiscardReason::Cancel)))
             }
             Poll::Ready(ended) => {
+                // Check again, because the call may have been cancelled or the lease may have expired while the method
+                // was running.
                 if ended.is_ok() {
-                    (this.check)(this.pass).map_err(|refusal| this.error(refusal))?;
+                    (this.check)(this.pass).map_err(|reason| this.error(reason))?;
                 }
                 Poll::Ready(ended)
             }

@@ -1,9 +1,12 @@
-//! Orders the calls that wait for a permit or a seat, so that no client can keep the others out.
+//! A fair queue for calls that are waiting for a budget permit or a pool slot. Fair queuing prevents one client from
+//! starving the others.
 //!
-//! - Connections take turns (S. Golestani: A Self-Clocked Fair Queueing Scheme for Broadband Applications, 1994). The calls
-//!   of one connection, and those of the program itself, keep their order.
-//! - A full queue refuses the call whose turn would come last. That is a call of the connection with the most.
-//! - A client decides how long its streams last. So they may hold only seven eighths of all permits.
+//! - Connections are served round-robin (S. Golestani, "A Self-Clocked Fair Queueing Scheme for Broadband
+//!   Applications", 1994). Calls from the same connection are served in FIFO order, as are the application's own calls.
+//! - When the queue is full, it rejects the call that would be served last, which belongs to the connection with the
+//!   most queued calls.
+//! - Clients control how long their streams stay open, so the streams of a single client are limited to 7/8 of the
+//!   permits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,174 +23,186 @@ use parking_lot::Mutex;
 
 use crate::context::{error::BudgetLimit, requester::Requester};
 
-/// A call, as far as its turn depends on it.
+/// The properties of a call that determine its position in the queue.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Claim {
+pub(crate) struct QueueClaim {
     pub(crate) requester: Requester,
     pub(crate) is_stream: bool,
 }
 
-impl Claim {
-    /// Returns the client whose share the call counts against.
-    fn holder(self) -> Option<u32> {
+impl QueueClaim {
+    /// Returns the client whose stream quota this call counts against, if any.
+    fn quota_owner(self) -> Option<u32> {
         if self.is_stream { self.requester.client() } else { None }
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct FairQueue {
-    state: Mutex<State>,
-    /// Whether it is the turn of a waiting call. Most calls need to know no more, and take no lock.
+    state: Mutex<QueueState>,
+    /// Whether some queued call has been selected to go next. Mirrors `QueueState::turn` so that most calls can skip
+    /// the lock.
     has_turn: AtomicBool,
 }
 
-/// The round in which a call has its turn, and the number of its arrival.
-type Tag = (u64, u64);
+/// Sort key of a queued call: its round, followed by its arrival sequence number.
+type SortKey = (u64, u64);
 
 #[derive(Debug, Default)]
-struct State {
-    waiting: BTreeMap<Tag, Waiter>,
-    /// The rounds of the waiting calls, by requester.
+struct QueueState {
+    waiting: BTreeMap<SortKey, Waiter>,
+    /// The round and requester of every queued call, indexed by requester.
     rounds: BTreeSet<(Requester, u64)>,
-    /// The call whose turn it is.
-    turn: Option<Tag>,
+    /// The call that is next in line for a permit.
+    turn: Option<SortKey>,
     round: u64,
     arrivals: u64,
     bytes: usize,
-    /// The number of running streams of each client.
+    /// Number of open streams per client.
     streams: BTreeMap<u32, usize>,
-    /// The most streams of one client.
+    /// Maximum number of open streams per client.
     share: usize,
-    /// The calls to wake once the lock is free.
-    woken: Vec<Waker>,
+    /// Wakers to invoke after the lock has been released.
+    to_wake: Vec<Waker>,
 }
 
 #[derive(Debug)]
 struct Waiter {
-    claim: Claim,
+    claim: QueueClaim,
     bytes: usize,
     waker: Option<Waker>,
 }
 
-impl State {
-    fn is_within_share(&self, claim: Claim) -> bool {
-        claim.holder().and_then(|client| self.streams.get(&client)).is_none_or(|streams| *streams < self.share)
+impl QueueState {
+    fn is_within_quota(&self, claim: QueueClaim) -> bool {
+        claim.quota_owner().and_then(|client| self.streams.get(&client)).is_none_or(|streams| *streams < self.share)
     }
 
-    fn remove(&mut self, tag: Tag) -> Option<Waiter> {
-        let waiter = self.waiting.remove(&tag)?;
-        self.rounds.remove(&(waiter.claim.requester, tag.0));
+    fn remove(&mut self, sort_key: SortKey) -> Option<Waiter> {
+        let waiter = self.waiting.remove(&sort_key)?;
+        self.rounds.remove(&(waiter.claim.requester, sort_key.0));
         self.bytes -= waiter.bytes;
-        self.turn.take_if(|turn| *turn == tag);
+        self.turn.take_if(|turn| *turn == sort_key);
         Some(waiter)
     }
 
-    /// Refuses the last call, if its turn comes in a later round than this one.
+    /// Evicts the last call in the queue if it is scheduled later than `round`. Returns `true` if a call was evicted.
     fn displace_after(&mut self, round: u64) -> bool {
-        let last = self.waiting.last_key_value().map(|(tag, _)| *tag).filter(|last| last.0 > round);
+        let last = self.waiting.last_key_value().map(|(sort_key, _)| *sort_key).filter(|last| last.0 > round);
         let Some(waiter) = last.and_then(|last| self.remove(last)) else { return false };
-        self.woken.extend(waiter.waker);
+        self.to_wake.extend(waiter.waker);
         true
     }
 
-    /// Gives the turn to the first call that may run, unless a call has it.
-    fn pass_turn(&mut self) {
+    /// Selects the first eligible call as next in line, unless a call has already been selected.
+    fn select_next(&mut self) {
         if self.turn.is_some() {
             return;
         }
-        self.turn = self.waiting.iter().find(|(_, waiter)| self.is_within_share(waiter.claim)).map(|(tag, _)| *tag);
-        if let Some(tag) = self.turn {
-            self.round = self.round.max(tag.0);
-            self.woken.extend(self.waiting.get_mut(&tag).and_then(|waiter| waiter.waker.take()));
+        self.turn =
+            self.waiting.iter().find(|(_, waiter)| self.is_within_quota(waiter.claim)).map(|(sort_key, _)| *sort_key);
+        if let Some(sort_key) = self.turn {
+            self.round = self.round.max(sort_key.0);
+            self.to_wake.extend(self.waiting.get_mut(&sort_key).and_then(|waiter| waiter.waker.take()));
         }
     }
 }
 
 impl FairQueue {
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn update<T>(&self, update: impl FnOnce(&mut QueueState) -> T) -> T {
         let mut state = self.state.lock();
-        let result = change(&mut state);
-        state.pass_turn();
+        let result = update(&mut state);
+        state.select_next();
         self.has_turn.store(state.turn.is_some(), Ordering::Relaxed);
-        let woken = std::mem::take(&mut state.woken);
+        let to_wake = std::mem::take(&mut state.to_wake);
+        // Release the lock first, so that the woken tasks do not immediately block on it.
         drop(state);
-        for waker in woken {
+        for waker in to_wake {
             waker.wake();
         }
         result
     }
 
-    /// Sets the number of calls that can run at once.
+    /// Sets the concurrency limit from which the per-client stream quota is derived.
     pub(crate) fn set_capacity(&self, capacity: usize) {
-        self.change(|state| state.share = (capacity - capacity.div_ceil(8)).max(1));
+        self.update(|state| state.share = (capacity - capacity.div_ceil(8)).max(1));
     }
 
     pub(crate) fn len(&self) -> usize {
         self.state.lock().waiting.len()
     }
 
-    /// Lets a call pass without a wait, unless it is the turn of another one, or its client has its share.
-    pub(crate) fn try_pass(self: &Arc<Self>, claim: Claim) -> Option<Share> {
-        if claim.holder().is_none() {
+    /// Attempts to let a call skip the queue.
+    ///
+    /// Returns `None` if another call is next in line or the client has used up its stream quota.
+    pub(crate) fn try_bypass(self: &Arc<Self>, claim: QueueClaim) -> Option<Share> {
+        if claim.quota_owner().is_none() {
             return (!self.has_turn.load(Ordering::Relaxed)).then_some(Share(None));
         }
         let mut state = self.state.lock();
-        if state.turn.is_some() || !state.is_within_share(claim) {
+        if state.turn.is_some() || !state.is_within_quota(claim) {
             return None;
         }
         Some(self.share(&mut state, claim))
     }
 
-    fn share(self: &Arc<Self>, state: &mut State, claim: Claim) -> Share {
-        let Some(client) = claim.holder() else { return Share(None) };
+    fn share(self: &Arc<Self>, state: &mut QueueState, claim: QueueClaim) -> Share {
+        let Some(client) = claim.quota_owner() else { return Share(None) };
         *state.streams.entry(client).or_default() += 1;
         Share(Some((Arc::clone(self), client)))
     }
 
-    /// Adds a call to a queue that has room for `max`. Returns `None` if there is no room for this call.
-    pub(crate) fn join(self: &Arc<Self>, claim: Claim, max: usize) -> Option<QueueTicket<'_>> {
-        let tag = self.change(|state| {
+    /// Enqueues a call, evicting a call from a later round if the queue already holds `max` calls.
+    ///
+    /// Returns `None` if the queue is full and no call can be evicted.
+    pub(crate) fn join(self: &Arc<Self>, claim: QueueClaim, max: usize) -> Option<QueueTicket<'_>> {
+        let sort_key = self.update(|state| {
+            // A requester has at most one call per round. The call goes after the requester's own calls, and never into
+            // a round that is already being served.
             let own = state.rounds.range((claim.requester, 0)..=(claim.requester, u64::MAX)).next_back();
             let round = own.map_or(0, |(_, round)| *round).max(state.round) + 1;
             if state.waiting.len() >= max && !state.displace_after(round) {
                 return None;
             }
             state.arrivals += 1;
-            let tag = (round, state.arrivals);
+            let sort_key = (round, state.arrivals);
             state.rounds.insert((claim.requester, round));
-            state.waiting.insert(tag, Waiter { claim, bytes: 0, waker: None });
-            Some(tag)
+            state.waiting.insert(sort_key, Waiter { claim, bytes: 0, waker: None });
+            Some(sort_key)
         });
-        tag.map(|tag| QueueTicket { queue: self, claim, tag })
+        sort_key.map(|sort_key| QueueTicket { queue: self, claim, sort_key })
     }
 
-    /// Returns the limit that has refused a call: its client's share, or else this one.
-    pub(crate) fn blame(&self, claim: Claim, limit: BudgetLimit) -> BudgetLimit {
+    /// Returns the limit to report for a rejected call: the client's stream quota if it is used up, and `limit`
+    /// otherwise.
+    pub(crate) fn exceeded_limit(&self, claim: QueueClaim, limit: BudgetLimit) -> BudgetLimit {
         let state = self.state.lock();
-        if state.is_within_share(claim) { limit } else { BudgetLimit::Share(state.share) }
+        if state.is_within_quota(claim) { limit } else { BudgetLimit::Share(state.share) }
     }
 }
 
-/// The place of a waiting call. Dropping it leaves the queue.
+/// A call's entry in the queue. Dropping the ticket removes the entry.
 pub(crate) struct QueueTicket<'a> {
     queue: &'a Arc<FairQueue>,
-    claim: Claim,
-    tag: Tag,
+    claim: QueueClaim,
+    sort_key: SortKey,
 }
 
 impl QueueTicket<'_> {
-    /// Returns the position of the call, from 1.
+    /// Returns the call's 1-based position in the queue.
     pub(crate) fn position(&self) -> usize {
         let state = self.queue.state.lock();
-        // Most calls are near the end.
-        state.waiting.len() + 1 - state.waiting.range(self.tag..).count().max(1)
+        // Count from the back, since most calls are near the end of the queue.
+        state.waiting.len() + 1 - state.waiting.range(self.sort_key..).count().max(1)
     }
 
-    /// Waits for the call's turn, and then for `granted`. `size` returns the bytes of the request that are in this process,
-    /// and `max_bytes` is the limit for all waiting requests.
+    /// Waits until the call is next in line, and then waits for `granted`.
+    ///
+    /// `size` returns the number of request bytes buffered in this process, and `max_bytes` limits the total across all
+    /// queued requests.
     ///
     /// # Errors
-    /// The queue has no more room for the call.
+    /// Returns an error if the call is evicted or its request exceeds the byte limit.
     pub(crate) async fn wait<T>(
         self,
         granted: impl Future<Output = T>,
@@ -196,6 +211,7 @@ impl QueueTicket<'_> {
     ) -> Result<(T, Share), BudgetLimit> {
         let mut granted = pin!(granted);
         let value = poll_fn(|cx| {
+            // Only the call that is next in line polls `granted`, so permits are handed out in queue order.
             if self.has_turn(cx)?
                 && let Poll::Ready(value) = granted.as_mut().poll(cx)
             {
@@ -205,29 +221,30 @@ impl QueueTicket<'_> {
             Poll::Pending
         });
         let value = value.await?;
-        // The share is counted before the turn passes on.
+        // Charge the quota before the ticket is dropped, because dropping it selects the next call.
         let share = self.queue.share(&mut self.queue.state.lock(), self.claim);
         Ok((value, share))
     }
 
-    /// Returns whether it is the call's turn. The task is woken when that changes, or when the call is displaced.
+    /// Returns `true` if the call is next in line. Registers the task to be woken when the call is selected or evicted.
     fn has_turn(&self, cx: &Context<'_>) -> Result<bool, BudgetLimit> {
         let mut state = self.queue.state.lock();
-        state.waiting.get_mut(&self.tag).ok_or(BudgetLimit::Displaced)?.waker = Some(cx.waker().clone());
-        Ok(state.turn == Some(self.tag))
+        state.waiting.get_mut(&self.sort_key).ok_or(BudgetLimit::Displaced)?.waker = Some(cx.waker().clone());
+        Ok(state.turn == Some(self.sort_key))
     }
 
     fn grow_to(&self, bytes: usize, max: usize) -> Result<(), BudgetLimit> {
-        self.queue.change(|state| {
-            let known = state.waiting.get(&self.tag).ok_or(BudgetLimit::Displaced)?.bytes;
+        self.queue.update(|state| {
+            let known = state.waiting.get(&self.sort_key).ok_or(BudgetLimit::Displaced)?.bytes;
             let Some(more @ 1..) = bytes.checked_sub(known) else { return Ok(()) };
             while state.bytes + more > max {
-                if bytes > max || !state.displace_after(self.tag.0) {
+                // If the request alone exceeds the limit, evicting other calls would not help.
+                if bytes > max || !state.displace_after(self.sort_key.0) {
                     return Err(BudgetLimit::Bytes(max));
                 }
             }
             state.bytes += more;
-            state.waiting.entry(self.tag).and_modify(|waiter| waiter.bytes = bytes);
+            state.waiting.entry(self.sort_key).and_modify(|waiter| waiter.bytes = bytes);
             Ok(())
         })
     }
@@ -235,18 +252,18 @@ impl QueueTicket<'_> {
 
 impl Drop for QueueTicket<'_> {
     fn drop(&mut self) {
-        self.queue.change(|state| state.remove(self.tag));
+        self.queue.update(|state| state.remove(self.sort_key));
     }
 }
 
-/// A running call. A client's stream counts against the client's share until this value is dropped.
+/// A guard that counts a running stream against its client's quota until dropped. Does nothing for other calls.
 #[derive(Debug)]
 pub(crate) struct Share(Option<(Arc<FairQueue>, u32)>);
 
 impl Drop for Share {
     fn drop(&mut self) {
         let Some((queue, client)) = &self.0 else { return };
-        queue.change(|state| match state.streams.get_mut(client) {
+        queue.update(|state| match state.streams.get_mut(client) {
             Some(streams @ 2..) => *streams -= 1,
             _ => drop(state.streams.remove(client)),
         });
@@ -261,16 +278,16 @@ mod tests {
 
     use super::*;
 
-    fn call(connection: u32) -> Claim {
-        Claim { requester: Requester::new("client", connection), is_stream: false }
+    fn call(connection: u32) -> QueueClaim {
+        QueueClaim { requester: Requester::new("client", connection), is_stream: false }
     }
 
-    fn stream(client: &str, connection: u32) -> Claim {
-        Claim { requester: Requester::new(client, connection), is_stream: true }
+    fn stream(client: &str, connection: u32) -> QueueClaim {
+        QueueClaim { requester: Requester::new(client, connection), is_stream: true }
     }
 
     #[test]
-    fn a_newcomer_passes_a_flood_and_displaces_its_last_call() {
+    fn new_connection_overtakes_flood_and_evicts_its_last_call() {
         let queue = Arc::<FairQueue>::default();
         let mut flood: Vec<_> = std::iter::from_fn(|| queue.join(call(1), 10)).collect();
         assert_eq!(flood.len(), 10);
@@ -282,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_gets_the_bytes_of_a_flood() {
+    fn new_connection_evicts_flood_to_stay_within_byte_limit() {
         let queue = Arc::<FairQueue>::default();
         let wait = |connection| queue.join(call(connection), 99).unwrap().wait(pending::<()>(), |_| 25, 100).boxed();
         let mut calls = [1, 1, 1, 1, 1, 2].map(wait);
@@ -293,15 +310,15 @@ mod tests {
     }
 
     #[test]
-    fn the_streams_of_one_client_leave_room_for_others() {
+    fn one_client_cannot_use_all_permits_for_streams() {
         let queue = Arc::<FairQueue>::default();
         queue.set_capacity(32);
-        let mut held: Vec<_> = (0..).map_while(|connection| queue.try_pass(stream("a", connection))).collect();
+        let mut held: Vec<_> = (0..).map_while(|connection| queue.try_bypass(stream("a", connection))).collect();
         assert_eq!(held.len(), 28);
         let mut next = queue.join(stream("a", 0), 1).unwrap().wait(ready(()), |_| 0, 0).boxed();
         assert!((&mut next).now_or_never().is_none());
-        assert!(queue.try_pass(stream("b", 0)).is_some());
-        assert!(queue.try_pass(Claim { is_stream: false, ..stream("a", 0) }).is_some());
+        assert!(queue.try_bypass(stream("b", 0)).is_some());
+        assert!(queue.try_bypass(QueueClaim { is_stream: false, ..stream("a", 0) }).is_some());
         held.pop();
         assert!(next.now_or_never().unwrap().is_ok());
     }

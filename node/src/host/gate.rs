@@ -1,12 +1,13 @@
-//! The gate of one instance of a module. It counts the calls inside, can be closed, and can cut off the calls inside.
+//! The admission gate of a module instance, which tracks in-flight calls and can be closed to new calls or cancel
+//! existing ones.
 //!
-//! Each thread counts for itself (see [`in_flight`]), so that two cores that call the same module do not pass a cache
-//! line back and forth.
+//! In-flight calls are counted per thread (see [`in_flight`]) to avoid cache line contention between cores that call
+//! the same module.
 //!
 //! ```text
-//!            open                       seal                         nobody is inside
+//!            open                       seal                         no calls in flight
 //! closed ───────────▶ open (leased) ───────────▶ sealing ──────────────────────────────▶ closed
-//!                          ▲                        │ lets in only what a call inside waits for
+//!                          ▲                        │ admits only nested calls from modules being sealed
 //!                          └────────── open ────────┘
 //! ```
 
@@ -30,127 +31,139 @@ use crate::{
     context::{
         call_path::{CallPath, SealingModules},
         error::CallError,
-        origin::Origin,
+        origin::CallOrigin,
     },
     machine::{
-        LeaseEnd,
-        probes::{self, Rule},
+        LeaseExpiry,
+        probes::{self, SafetyRule},
     },
 };
 use in_flight::{InFlightCounters, fence};
 
-/// Admits calls while it is open, and counts the calls inside. A gate that is open for a lease reads the clock for each
-/// call: the task that would close the gate may not have run yet, if the process was stopped for a while.
+/// Controls admission to a module instance and counts its in-flight calls.
 ///
-/// **Invariant:** once [`Gate::close`] has returned, or [`Gate::sealed`] is ready, no call enters, and every call
-/// inside is counted. For that, a call raises the count before it reads the state. The closing thread sets the state
-/// before it reads the counts, and makes all threads pass a barrier in between.
+/// A gate that depends on a lease checks the clock on every call. It cannot rely on a background task to close it,
+/// because that task may not have run yet if the process was suspended.
 ///
-/// **Invariant:** if [`Gate::may_respond`] accepts the answer of a call that was cut off, the call did its work before
-/// [`Gate::cut`] returned.
+/// **Invariant:** once [`Gate::close`] has returned or [`Gate::sealed`] has completed, no new call can enter, and every
+/// in-flight call is reflected in the count. To guarantee this, a call increments the count before reading the state,
+/// while the closing thread writes the state, issues a process-wide memory barrier, and only then reads the count.
+///
+/// **Invariant:** if [`Gate::may_respond`] accepts the response of a cancelled call, then the call finished its work
+/// before [`Gate::cancel`] returned.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
-    tally: InFlightCounters,
-    /// [`OPEN`], [`LEASED`], [`SEALING`] or [`CLOSED`].
+    in_flight_counters: InFlightCounters,
+    /// Current state: [`OPEN`], [`LEASED`], [`SEALING`] or [`CLOSED`].
     state: AtomicU8,
-    /// The epoch that the gate was opened for.
+    /// Epoch for which the gate was last opened.
     epoch: AtomicU64,
-    /// The term of the lease that the gate was opened under; 0 if it needs no lease.
+    /// Lease term under which the gate was opened, or 0 if no lease is required.
     term: AtomicU64,
-    lease: Arc<LeaseEnd>,
-    /// The modules that are being sealed, on any node.
+    lease: Arc<LeaseExpiry>,
+    /// Modules that are currently being sealed anywhere in the cluster.
     sealing: Arc<SealingModules>,
     left: Notify,
-    /// A [`Cut`].
-    cut: AtomicU8,
-    /// The wakers of calls inside that have waited for something.
+    /// The current [`Cancel`], stored as its discriminant.
+    cancelled: AtomicU8,
+    /// Wakers of in-flight calls that have returned `Pending`, used to deliver cancellation.
     waiting: Mutex<Slab<Option<Waker>>>,
-    /// The number of calls inside that are streaming responses.
+    /// Number of in-flight calls with a streaming response.
     streams: AtomicUsize,
-    /// The number of times that the gate was opened, or closed for good. Locked while work for one opening is done.
-    opening: Mutex<u64>,
-    /// Whether the gate never opens again.
+    /// Generation counter, incremented whenever the gate is opened or retired. Actions that depend on a specific
+    /// generation hold this lock while they run.
+    generation: Mutex<u64>,
+    /// Whether the gate has been fenced and can never be reopened.
     fenced: AtomicBool,
 }
 
 const OPEN: u8 = 0;
-/// Open until the lease ends.
+/// The gate is open for as long as the lease is valid.
 const LEASED: u8 = 1;
-/// Admits only calls that come from inside a module that is being sealed.
+/// The gate only admits calls that originate from a module that is being sealed.
 const SEALING: u8 = 2;
 const CLOSED: u8 = 3;
 
-/// The calls inside that are cut off.
+/// Specifies which in-flight calls are cancelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(crate) enum Cut {
+pub(crate) enum Cancel {
     Nothing = 0,
-    /// Calls that are streaming responses.
+    /// Only calls with a streaming response.
     Streams = 1,
     All = 2,
 }
 
-/// A call that was counted, with its origin.
+/// Proof that a call has entered the gate, along with the call's origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ticket(pub(crate) Origin);
+pub(crate) struct GateTicket(pub(crate) CallOrigin);
 
 impl Gate {
-    /// Returns the lease of the node. The gate of a replicated module does not check it.
-    pub(crate) fn lease(&self) -> &LeaseEnd {
+    /// Returns the node's lease. Gates of replicated modules do not check it.
+    pub(crate) fn lease(&self) -> &LeaseExpiry {
         &self.lease
     }
 
-    /// Returns a closed gate, which can be opened for a lease.
-    pub(crate) fn closed(lease: Arc<LeaseEnd>, sealing: Arc<SealingModules>) -> Self {
+    /// Creates a gate in the closed state.
+    pub(crate) fn closed(lease: Arc<LeaseExpiry>, sealing: Arc<SealingModules>) -> Self {
         Self { state: AtomicU8::new(CLOSED), lease, sealing, ..Self::default() }
     }
 
-    /// Admits a call that has come through the modules of `call_path`, if the gate is open to it. An admitted call must
-    /// [`Gate::leave`].
+    /// Attempts to admit a call that has passed through the modules in `call_path`.
+    ///
+    /// Returns `None` if the gate is closed to the call. Otherwise, the caller must pass the ticket to [`Gate::leave`]
+    /// when the call completes.
     #[inline]
-    pub(crate) fn enter(&self, call_path: CallPath, origin: Origin) -> Option<Ticket> {
-        self.tally.enter();
+    pub(crate) fn enter(&self, call_path: CallPath, origin: CallOrigin) -> Option<GateTicket> {
+        // Count the call before reading the state, so that a concurrent `close` cannot miss it.
+        self.in_flight_counters.enter();
         let open = match self.state.load(Ordering::SeqCst) {
             OPEN => true,
             LEASED => self.is_leased(),
-            SEALING => self.sealing.concerns(call_path) && self.is_leased(),
+            SEALING => self.sealing.intersects(call_path) && self.is_leased(),
             _ => false,
         };
         if !open {
-            self.tally.refuse();
-            self.gone();
+            self.in_flight_counters.reject();
+            // The closing thread may have seen our temporary increment and be waiting for the count to drop.
+            self.notify_if_closing();
             return None;
         }
-        Some(Ticket(origin))
+        Some(GateTicket(origin))
     }
 
-    /// Admits a call that outlives the borrow. The call leaves when the pass is dropped.
-    pub(crate) fn pass(self: &Arc<Self>, call_path: CallPath, origin: Origin) -> Option<Pass> {
+    /// Like [`Gate::enter`], but returns an owned guard that leaves the gate when dropped.
+    pub(crate) fn pass(self: &Arc<Self>, call_path: CallPath, origin: CallOrigin) -> Option<GateGuard> {
         let entered = self.enter(call_path, origin)?;
-        Some(Pass::of(self, entered))
+        Some(GateGuard::of(self, entered))
     }
 
-    /// Runs a step of a task inside the gate, open or not. Returns `None` if the instance may not answer.
-    pub(crate) fn visit<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> Option<T> {
+    /// Runs `step` as in-flight work, even if the gate is closed.
+    ///
+    /// Returns `None` without running it if calls have been cancelled or the lease was lost.
+    pub(crate) fn run_guarded<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> Option<T> {
+        // Count the work before checking, so that a concurrent cancellation either stops it or waits for it.
         let pass = self.part();
         pass.may_respond().ok()?;
         Some(step())
     }
 
-    /// Counts work as inside the gate, open or not. Only code that is inside already may rely on a move waiting for it.
-    pub(crate) fn part(self: &Arc<Self>) -> Pass {
-        self.tally.enter();
-        Pass::of(self, Ticket(Origin::Part))
+    /// Counts a piece of work as in flight, even if the gate is closed.
+    ///
+    /// A move is only guaranteed to wait for this work if it was started from work that is already in flight.
+    pub(crate) fn part(self: &Arc<Self>) -> GateGuard {
+        self.in_flight_counters.enter();
+        GateGuard::of(self, GateTicket(CallOrigin::Part))
     }
 
     #[inline]
-    pub(crate) fn leave(&self, Ticket(origin): Ticket) {
-        self.tally.leave(origin);
-        self.gone();
+    pub(crate) fn leave(&self, GateTicket(origin): GateTicket) {
+        self.in_flight_counters.leave(origin);
+        self.notify_if_closing();
     }
 
     #[inline]
-    fn gone(&self) {
+    fn notify_if_closing(&self) {
         if self.state.load(Ordering::SeqCst) >= SEALING {
             self.left.notify_waiters();
         }
@@ -164,20 +177,22 @@ impl Gate {
         }
     }
 
-    /// Checks whether the answer of a call inside counts: the call was not cut off, and no other node can have taken
-    /// over.
+    /// Checks whether an in-flight call may return its response.
+    ///
+    /// It may do so only if the call has not been cancelled and no other node can have taken over the module.
     #[inline]
-    pub(crate) fn may_respond(&self) -> Result<(), Refusal> {
-        if self.cut.load(Ordering::SeqCst) == Cut::All as u8 {
-            return Err(Refusal::Cut);
+    pub(crate) fn may_respond(&self) -> Result<(), DiscardReason> {
+        if self.cancelled.load(Ordering::SeqCst) == Cancel::All as u8 {
+            return Err(DiscardReason::Cancel);
         }
-        if probes::is_broken(Rule::ResponseChecksLease) {
+        if probes::is_broken(SafetyRule::ResponseChecksLease) {
             return Ok(());
         }
-        if self.is_leased() { Ok(()) } else { Err(Refusal::LeaseLost) }
+        if self.is_leased() { Ok(()) } else { Err(DiscardReason::LeaseLost) }
     }
 
-    /// Returns whether the gate is closed, or being sealed. The answer may be out of date at once.
+    /// Returns `true` if the gate is closed or being sealed. The result is only a hint, as the state can change
+    /// concurrently.
     #[inline]
     pub(crate) fn is_closing(&self) -> bool {
         self.state.load(Ordering::Relaxed) >= SEALING
@@ -193,94 +208,105 @@ impl Gate {
         self.set(CLOSED);
     }
 
-    /// Sets the state. Calls that enter from now on see it, and the counts include all calls that have entered.
+    /// Sets the state and issues a barrier. On return, new calls observe the new state, and the counters include every
+    /// call that has already entered.
     fn set(&self, state: u8) {
         self.state.store(state, Ordering::SeqCst);
         fence();
     }
 
-    /// Returns a number that tells this opening of the gate from all others.
-    pub(crate) fn opening(&self) -> u64 {
-        *self.opening.lock()
+    /// Returns the gate's current generation, which changes whenever the gate is opened or retired.
+    pub(crate) fn generation(&self) -> u64 {
+        *self.generation.lock()
     }
 
-    /// Runs `act`, unless the gate has been opened again or closed for good since `opening`. A task that was begun for
-    /// a move may go on after the move is over.
-    pub(crate) fn during(&self, opening: u64, act: impl FnOnce()) {
-        let known = self.opening.lock();
-        if *known == opening {
+    /// Runs `act` only if the gate's generation is still `generation`.
+    ///
+    /// A task that was spawned for a move can outlive that move. This check prevents it from affecting a gate that has
+    /// since been reopened or retired.
+    pub(crate) fn if_generation(&self, generation: u64, act: impl FnOnce()) {
+        let known = self.generation.lock();
+        if *known == generation {
             act();
         }
     }
 
-    /// Closes the gate for good.
-    pub(crate) fn give_up(&self) {
-        *self.opening.lock() += 1;
+    /// Closes the gate and starts a new generation, so that tasks left over from a move can no longer act on it.
+    pub(crate) fn retire(&self) {
+        *self.generation.lock() += 1;
         self.close();
     }
 
-    /// Closes the gate and cuts off the calls inside. Nothing opens the gate again, so another node may take over.
+    /// Closes the gate permanently and cancels all in-flight calls, so that another node can safely take over.
     pub(crate) fn fence(&self) {
         self.fenced.store(true, Ordering::SeqCst);
-        self.give_up();
-        self.cut(Cut::All);
+        self.retire();
+        self.cancel(Cancel::All);
     }
 
-    /// Closes the gate to all calls but those that calls inside wait for. See [`Gate::sealed`].
+    /// Starts sealing the gate. From this point on, it only admits the nested calls that in-flight calls need in order
+    /// to finish.
+    ///
+    /// Use [`Gate::sealed`] to wait for sealing to complete.
     pub(crate) fn seal(&self, term: u64) {
         self.term.store(term, Ordering::SeqCst);
         self.set(SEALING);
     }
 
-    /// Opens the gate at an epoch, for as long as the lease of this term holds. Term 0 needs no lease.
+    /// Opens the gate for `epoch`. The gate stays open as long as the lease with the given `term` is valid. A term of 0
+    /// means that no lease is required.
     ///
-    /// Calls that were refused for want of a lease should be woken when it holds again:
-    /// the driver does so through the slot.
+    /// This does not wake calls that were rejected because the lease had expired. The driver wakes those through the
+    /// slot once the lease is valid again.
     pub(crate) fn open(&self, epoch: Epoch, term: u64) {
-        let mut opening = self.opening.lock();
+        // `fence` sets its flag and then takes this lock before it closes the gate, so a concurrent `open` cannot undo
+        // it.
+        let mut generation = self.generation.lock();
         if self.fenced.load(Ordering::SeqCst) {
             return;
         }
-        *opening += 1;
+        *generation += 1;
         self.epoch.store(epoch.0, Ordering::SeqCst);
         self.term.store(term, Ordering::SeqCst);
-        self.cut.store(Cut::Nothing as u8, Ordering::SeqCst);
+        self.cancelled.store(Cancel::Nothing as u8, Ordering::SeqCst);
+        // Store the state last, so that a call that finds the gate open also sees the new epoch and term.
         self.state.store(if term == 0 { OPEN } else { LEASED }, Ordering::SeqCst);
     }
 
-    /// Returns how many calls are inside. Exact only while the gate is closed.
+    /// Returns the number of in-flight calls. The result is only exact while the gate is closed.
     pub(crate) fn inside(&self) -> usize {
-        self.tally.inside()
+        self.in_flight_counters.inside()
     }
 
-    /// Returns how many calls were inside and have left, by origin: here, a client, another node.
+    /// Returns the number of completed calls for each origin, as `[local, client, remote node]`.
     pub(crate) fn ended(&self) -> [u64; 3] {
-        self.tally.ended()
+        self.in_flight_counters.ended()
     }
 
-    /// Returns how many of the calls inside are streaming responses.
+    /// Returns the number of in-flight calls with a streaming response.
     pub(crate) fn streams(&self) -> usize {
         self.streams.load(Ordering::SeqCst)
     }
 
-    /// Waits until no call is inside. The gate must be closed or being sealed.
+    /// Waits for all in-flight calls to complete. The gate must be closed or being sealed.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the gate as it is.
+    /// This method is cancel safe.
     pub(crate) async fn drained(&self) {
-        self.until(|| self.inside() == 0).await;
+        self.wait_until(|| self.inside() == 0).await;
     }
 
-    /// Waits until no call inside is streaming responses.
+    /// Waits for all streaming responses to complete.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the gate as it is.
-    pub(crate) async fn without_streams(&self) {
-        self.until(|| self.streams() == 0).await;
+    /// This method is cancel safe.
+    pub(crate) async fn streams_drained(&self) {
+        self.wait_until(|| self.streams() == 0).await;
     }
 
-    async fn until(&self, done: impl Fn() -> bool) {
+    async fn wait_until(&self, done: impl Fn() -> bool) {
         loop {
+            // Create the future before checking the condition to avoid missing a notification.
             let left = self.left.notified();
             if done() {
                 return;
@@ -289,35 +315,38 @@ impl Gate {
         }
     }
 
-    /// Waits until no call is inside a gate that is being sealed, and closes it.
+    /// Waits for a gate that is being sealed to drain, and then closes it.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the gate as it is.
-    pub(crate) async fn sealed(&self, opening: u64) {
+    /// This method is cancel safe. If it is cancelled, the gate remains in the sealing state.
+    pub(crate) async fn sealed(&self, generation: u64) {
         loop {
             self.drained().await;
-            self.during(opening, || self.close());
-            // A call may have entered in between.
+            self.if_generation(generation, || self.close());
+            // A nested call may have entered just before the gate closed. If so, go back to sealing, since that call
+            // may need to make nested calls of its own.
             if self.inside() == 0 {
                 return;
             }
-            self.during(opening, || self.set(SEALING));
+            self.if_generation(generation, || self.set(SEALING));
         }
     }
 
-    /// Cuts calls off. Each of them ends with an error when it is next polled.
-    pub(crate) fn cut(&self, cut: Cut) {
-        self.cut.fetch_max(cut as u8, Ordering::SeqCst);
+    /// Cancels the specified in-flight calls. Each one fails with an error the next time it is polled.
+    pub(crate) fn cancel(&self, scope: Cancel) {
+        // Use `fetch_max` so that cancelling only streams does not undo an earlier cancellation of all calls.
+        self.cancelled.fetch_max(scope as u8, Ordering::SeqCst);
         let wakers: Vec<Waker> = self.waiting.lock().iter_mut().filter_map(|(_, waker)| waker.take()).collect();
         for waker in wakers {
             waker.wake();
         }
     }
 
-    /// Returns whether a call inside was cut off. `streams` says whether the call is streaming responses.
+    /// Returns `true` if an in-flight call has been cancelled. `streams` indicates whether the call has a streaming
+    /// response.
     #[inline]
-    pub(crate) fn is_cut(&self, streams: bool) -> bool {
-        match self.cut.load(Ordering::SeqCst) {
+    pub(crate) fn is_cancelled(&self, streams: bool) -> bool {
+        match self.cancelled.load(Ordering::SeqCst) {
             0 => false,
             1 => streams,
             _ => true,
@@ -325,32 +354,33 @@ impl Gate {
     }
 }
 
-/// The reason why an answer does not count.
+/// The reason that a call's response must be discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    Cut,
+pub(crate) enum DiscardReason {
+    Cancel,
     LeaseLost,
 }
 
-impl Refusal {
-    /// Returns the error for the caller.
+impl DiscardReason {
+    /// Converts this reason into the error that is returned to the caller.
     pub(crate) fn of(self, module: &ModuleName, epoch: Epoch) -> CallError {
         let module = module.clone();
         match self {
-            Self::Cut => CallError::CancelledByMove { module, epoch },
+            Self::Cancel => CallError::CancelledByMove { module, epoch },
             Self::LeaseLost => CallError::LeaseLost { module, epoch },
         }
     }
 }
 
-/// The registration of a waiting call inside a gate, which is woken when it is cut off.
+/// A waker registration that notifies a pending call when the gate cancels it.
 #[derive(Debug, Default)]
-pub(crate) struct CutWait(Option<usize>);
+pub(crate) struct CancelRegistration(Option<usize>);
 
-impl CutWait {
-    /// Returns `Ready` once the call was cut off. Must be polled when the call itself has to wait. `streams` says
-    /// whether the call is streaming responses.
-    pub(crate) fn poll_cut(&mut self, gate: &Gate, streams: bool, cx: &Context<'_>) -> Poll<()> {
+impl CancelRegistration {
+    /// Polls for cancellation of the call. `streams` indicates whether the call has a streaming response.
+    ///
+    /// This must be called whenever the call itself returns `Pending`.
+    pub(crate) fn poll_cancelled(&mut self, gate: &Gate, streams: bool, cx: &Context<'_>) -> Poll<()> {
         {
             let mut waiting = gate.waiting.lock();
             let key = *self.0.get_or_insert_with(|| waiting.insert(None));
@@ -359,11 +389,11 @@ impl CutWait {
                 empty => *empty = Some(cx.waker().clone()),
             }
         }
-        // A cut that comes now finds the waker. An earlier one is seen here.
-        if gate.is_cut(streams) { Poll::Ready(()) } else { Poll::Pending }
+        // Check after registering the waker, so that a concurrent cancellation either wakes us or is observed here.
+        if gate.is_cancelled(streams) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Ends the wait. Must be called before the registration is dropped.
+    /// Removes the waker from the gate. This must be called before the registration is dropped.
     #[inline]
     pub(crate) fn end(&mut self, gate: &Gate) {
         if let Some(key) = self.0.take() {
@@ -372,21 +402,21 @@ impl CutWait {
     }
 }
 
-/// A call inside a gate. Leaves the gate when dropped.
+/// An RAII guard for an in-flight call. The call leaves the gate when the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct Pass {
+pub(crate) struct GateGuard {
     gate: Arc<Gate>,
-    entered: Ticket,
-    waits: CutWait,
+    entered: GateTicket,
+    waits: CancelRegistration,
     streams: bool,
-    /// The call's share of the budget. All parts of the call hold it.
+    /// The call's budget permit, shared by all guards that belong to the call.
     permit: Option<Arc<Permit>>,
 }
 
-impl Pass {
-    /// Returns the pass of a call that has entered.
-    pub(crate) fn of(gate: &Arc<Gate>, entered: Ticket) -> Self {
-        Self { gate: Arc::clone(gate), entered, waits: CutWait::default(), streams: false, permit: None }
+impl GateGuard {
+    /// Creates a guard for a call that has already entered `gate`.
+    pub(crate) fn of(gate: &Arc<Gate>, entered: GateTicket) -> Self {
+        Self { gate: Arc::clone(gate), entered, waits: CancelRegistration::default(), streams: false, permit: None }
     }
 
     pub(crate) fn with(mut self, permit: Permit) -> Self {
@@ -394,53 +424,56 @@ impl Pass {
         self
     }
 
-    /// Gives up this part's share of the budget.
-    pub(crate) fn leave_budget(&mut self) {
+    /// Drops this guard's reference to the budget permit.
+    pub(crate) fn release_permit(&mut self) {
         self.permit = None;
     }
 
-    /// Marks the call as streaming responses.
+    /// Marks the call as having a streaming response.
     pub(crate) fn streams(&mut self) {
         if !std::mem::replace(&mut self.streams, true) {
             self.gate.streams.fetch_add(1, Ordering::SeqCst);
         }
     }
 
-    /// Checks whether the call's answer counts: see [`Gate::may_respond`].
+    /// Checks whether the call may return its response. See [`Gate::may_respond`] for details.
     #[inline]
-    pub(crate) fn may_respond(&self) -> Result<(), Refusal> {
+    pub(crate) fn may_respond(&self) -> Result<(), DiscardReason> {
         self.gate.may_respond()
     }
 
-    /// Checks whether the call's effects are part of the module's state: the call was not cut off. Whether the answer
-    /// may leave is another question: see [`Gate::may_respond`].
-    pub(crate) fn is_in_time(&self) -> Result<(), Refusal> {
-        if self.gate.is_cut(false) { Err(Refusal::Cut) } else { Ok(()) }
+    /// Checks that the call has not been cancelled. If the check passes, the call's effects are part of the module's
+    /// state.
+    ///
+    /// Unlike [`Gate::may_respond`], this does not check the lease, so it is not sufficient for returning a response.
+    pub(crate) fn check_not_cancelled(&self) -> Result<(), DiscardReason> {
+        if self.gate.is_cancelled(false) { Err(DiscardReason::Cancel) } else { Ok(()) }
     }
 
-    /// Returns whether the call was cut off.
+    /// Returns `true` if the call has been cancelled.
     #[inline]
-    pub(crate) fn is_cut(&self) -> bool {
-        self.gate.is_cut(self.streams)
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.gate.is_cancelled(self.streams)
     }
 
-    /// Returns the epoch that the call is served at.
+    /// Returns the epoch in which the call is being served.
     pub(crate) fn epoch(&self) -> Epoch {
         self.gate.epoch()
     }
 
-    /// Returns whether the call is streaming responses.
+    /// Returns `true` if the call has a streaming response.
     pub(crate) fn is_stream(&self) -> bool {
         self.streams
     }
 
-    /// Returns `Ready` once the call was cut off: see [`CutWait::poll_cut`].
-    pub(crate) fn poll_cut(&mut self, cx: &Context<'_>) -> Poll<()> {
-        self.waits.poll_cut(&self.gate, self.streams, cx)
+    /// Polls for cancellation of the call. See [`CancelRegistration::poll_cancelled`] for details.
+    pub(crate) fn poll_cancelled(&mut self, cx: &Context<'_>) -> Poll<()> {
+        self.waits.poll_cancelled(&self.gate, self.streams, cx)
     }
 
-    /// Returns another pass for a part of the call that goes on by itself. A closed gate admits it too, since the call
-    /// is inside.
+    /// Creates an additional guard for a part of the call that runs independently.
+    ///
+    /// This succeeds even if the gate is closed, because the call has already been admitted.
     pub(crate) fn again(&self) -> Self {
         let mut part = self.gate.part();
         part.permit.clone_from(&self.permit);
@@ -448,12 +481,13 @@ impl Pass {
     }
 }
 
-impl Drop for Pass {
+impl Drop for GateGuard {
     fn drop(&mut self) {
         self.waits.end(&self.gate);
         if self.streams {
             self.gate.streams.fetch_sub(1, Ordering::SeqCst);
-            // [`Gate::without_streams`] also waits while the gate is open, when `leave` wakes nobody.
+            // `leave` only notifies waiters when the gate is closing, but `Gate::streams_drained` can also be waiting
+            // while it is open.
             self.gate.left.notify_waiters();
         }
         self.gate.leave(self.entered);
@@ -468,48 +502,51 @@ mod tests {
     use crate::machine::CoarseInstant;
 
     #[test]
-    fn closed_gate_refuses_calls_until_reopened() {
+    fn closed_gate_rejects_calls_until_reopened() {
         let gate = Arc::new(Gate::default());
-        let pass = gate.pass(CallPath::default(), Origin::Here).expect("it is open");
+        let pass = gate.pass(CallPath::default(), CallOrigin::Here).expect("gate should be open");
         gate.close();
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_none());
-        assert_eq!(gate.inside(), 1, "who was refused is not counted");
+        assert!(gate.pass(CallPath::default(), CallOrigin::Here).is_none());
+        assert_eq!(gate.inside(), 1, "rejected calls should not be counted");
         drop(pass);
         assert_eq!(gate.inside(), 0);
         gate.open(Epoch(1), 0);
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_some());
+        assert!(gate.pass(CallPath::default(), CallOrigin::Here).is_some());
     }
 
     #[test]
-    fn ended_lease_closes_the_gate() {
-        let lease = Arc::new(LeaseEnd::default());
+    fn expired_lease_closes_the_gate() {
+        let lease = Arc::new(LeaseExpiry::default());
         let gate = Arc::new(Gate::closed(Arc::clone(&lease), Arc::default()));
         gate.open(Epoch(1), 1);
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "there is no lease yet");
+        assert!(gate.pass(CallPath::default(), CallOrigin::Here).is_none(), "gate should reject calls without a lease");
         assert_eq!(lease.grant(CoarseInstant::now() + Duration::from_secs(60), 0), Some(1));
-        let pass = gate.pass(CallPath::default(), Origin::Here).expect("it holds");
+        let pass = gate.pass(CallPath::default(), CallOrigin::Here).expect("lease should be valid");
         assert_eq!(pass.may_respond(), Ok(()));
         lease.revoke();
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "it has ended");
-        assert_eq!(pass.may_respond(), Err(Refusal::LeaseLost));
+        assert!(
+            gate.pass(CallPath::default(), CallOrigin::Here).is_none(),
+            "gate should reject calls after revocation"
+        );
+        assert_eq!(pass.may_respond(), Err(DiscardReason::LeaseLost));
         assert_eq!(
             lease.grant(CoarseInstant::now() + Duration::from_secs(60), 0),
             None,
-            "it was asked for before that"
+            "a grant requested before the revocation should be ignored"
         );
         assert_eq!(lease.grant(CoarseInstant::now() + Duration::from_secs(60), 1), Some(2));
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "others may have taken over in between");
-        assert_eq!(pass.may_respond(), Err(Refusal::LeaseLost));
+        assert!(gate.pass(CallPath::default(), CallOrigin::Here).is_none(), "a new term should not reopen the gate");
+        assert_eq!(pass.may_respond(), Err(DiscardReason::LeaseLost));
         gate.open(Epoch(1), 2);
-        assert_eq!(pass.may_respond(), Ok(()), "nobody has");
+        assert_eq!(pass.may_respond(), Ok(()), "reopening in the new term should allow the response");
         gate.open(Epoch(1), 0);
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_some(), "a gate that needs none does not look");
+        assert!(gate.pass(CallPath::default(), CallOrigin::Here).is_some(), "term 0 should skip the lease check");
     }
 
     #[test]
-    fn closed_gate_admits_second_pass_for_an_open_call() {
+    fn in_flight_call_can_fork_its_guard_after_close() {
         let gate = Arc::new(Gate::default());
-        let pass = gate.pass(CallPath::NONE, Origin::Here).expect("it is open");
+        let pass = gate.pass(CallPath::NONE, CallOrigin::Here).expect("gate should be open");
         gate.close();
         let part = pass.again();
         drop(pass);
@@ -519,9 +556,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_drain_ends_with_the_last_call() {
+    async fn drain_completes_when_last_call_leaves() {
         let gate = Arc::new(Gate::default());
-        let pass = gate.pass(CallPath::default(), Origin::Here).expect("it is open");
+        let pass = gate.pass(CallPath::default(), CallOrigin::Here).expect("gate should be open");
         gate.close();
         let mut drained = std::pin::pin!(gate.drained());
         assert!(futures_util::poll!(drained.as_mut()).is_pending());
@@ -530,49 +567,49 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gate_being_sealed_admits_nested_calls_of_open_calls() {
+    async fn sealing_gate_admits_nested_calls() {
         let sealing = Arc::new(SealingModules::default());
         let gate = Arc::new(Gate::closed(Arc::default(), Arc::clone(&sealing)));
         let mine = CallPath::of("cart");
         let other = CallPath::of("orders");
         gate.open(Epoch(1), 0);
-        let pass = gate.pass(CallPath::default(), Origin::Here).expect("it is open");
+        let pass = gate.pass(CallPath::default(), CallOrigin::Here).expect("gate should be open");
         sealing.set(mine);
         gate.seal(0);
-        assert!(gate.pass(CallPath::default(), Origin::Here).is_none());
-        assert!(gate.pass(other, Origin::Here).is_none());
-        let nested = gate.pass(mine.with(other), Origin::Here).expect("the call inside waits for it");
-        let mut sealed = std::pin::pin!(gate.sealed(gate.opening()));
+        assert!(gate.pass(CallPath::default(), CallOrigin::Here).is_none());
+        assert!(gate.pass(other, CallOrigin::Here).is_none());
+        let nested = gate.pass(mine.with(other), CallOrigin::Here).expect("nested call should be admitted");
+        let mut sealed = std::pin::pin!(gate.sealed(gate.generation()));
         drop(pass);
         assert!(futures_util::poll!(sealed.as_mut()).is_pending());
         drop(nested);
         sealed.await;
-        assert!(gate.pass(mine, Origin::Here).is_none(), "nobody is inside any more that could wait for it");
+        assert!(gate.pass(mine, CallOrigin::Here).is_none(), "sealed gate should reject nested calls");
     }
 
     #[tokio::test]
-    async fn cut_wakes_waiting_call_and_voids_its_answer() {
+    async fn cancel_wakes_pending_call_and_discards_its_response() {
         let gate = Arc::new(Gate::default());
-        let mut pass = gate.pass(CallPath::default(), Origin::Here).expect("it is open");
-        let mut stream = gate.pass(CallPath::default(), Origin::Here).expect("it is open");
+        let mut pass = gate.pass(CallPath::default(), CallOrigin::Here).expect("gate should be open");
+        let mut stream = gate.pass(CallPath::default(), CallOrigin::Here).expect("gate should be open");
         stream.streams();
-        let mut cut = std::pin::pin!(std::future::poll_fn(|cx| pass.poll_cut(cx)));
-        let mut stream_cut = std::pin::pin!(std::future::poll_fn(|cx| stream.poll_cut(cx)));
-        assert!(futures_util::poll!(cut.as_mut()).is_pending());
-        assert!(futures_util::poll!(stream_cut.as_mut()).is_pending());
-        gate.cut(Cut::Streams);
-        assert!(futures_util::poll!(cut.as_mut()).is_pending());
-        stream_cut.await;
+        let mut cancelled = std::pin::pin!(std::future::poll_fn(|cx| pass.poll_cancelled(cx)));
+        let mut stream_cancelled = std::pin::pin!(std::future::poll_fn(|cx| stream.poll_cancelled(cx)));
+        assert!(futures_util::poll!(cancelled.as_mut()).is_pending());
+        assert!(futures_util::poll!(stream_cancelled.as_mut()).is_pending());
+        gate.cancel(Cancel::Streams);
+        assert!(futures_util::poll!(cancelled.as_mut()).is_pending());
+        stream_cancelled.await;
         assert_eq!(gate.may_respond(), Ok(()));
-        let ((), ()) = tokio::join!(cut, async { gate.cut(Cut::All) });
-        assert_eq!(gate.may_respond(), Err(Refusal::Cut));
+        let ((), ()) = tokio::join!(cancelled, async { gate.cancel(Cancel::All) });
+        assert_eq!(gate.may_respond(), Err(DiscardReason::Cancel));
         gate.open(Epoch(1), 0);
         assert_eq!(gate.may_respond(), Ok(()));
     }
 
-    /// A call that is inside after closing and draining would be lost in a move.
+    /// If a call could still be running after the gate has closed and drained, a move would lose its effects.
     #[test]
-    fn no_call_is_inside_a_gate_that_was_closed_and_drained() {
+    fn no_call_runs_after_close_and_drain() {
         const ROUNDS: usize = 2_000;
         let gate = Arc::new(Gate::default());
         let inside = Arc::new(AtomicUsize::new(0));
@@ -584,7 +621,7 @@ mod tests {
                 let stop = Arc::clone(&stop);
                 thread::spawn(move || {
                     while !stop.load(Ordering::Relaxed) {
-                        if let Some(entered) = gate.enter(CallPath::default(), Origin::Here) {
+                        if let Some(entered) = gate.enter(CallPath::default(), CallOrigin::Here) {
                             inside.fetch_add(1, Ordering::SeqCst);
                             inside.fetch_sub(1, Ordering::SeqCst);
                             gate.leave(entered);
@@ -598,12 +635,12 @@ mod tests {
             while gate.inside() > 0 {
                 thread::yield_now();
             }
-            assert_eq!(inside.load(Ordering::SeqCst), 0, "a call was inside a closed gate");
+            assert_eq!(inside.load(Ordering::SeqCst), 0, "no call should run after the gate has drained");
             gate.open(Epoch(1), 0);
         }
         stop.store(true, Ordering::Relaxed);
         for caller in callers {
-            caller.join().expect("a caller panicked");
+            caller.join().expect("caller thread panicked");
         }
     }
 }

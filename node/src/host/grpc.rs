@@ -1,4 +1,4 @@
-//! Serves an admitted gRPC request by the module's server, or from the answers that the instance keeps.
+//! Serves an admitted gRPC request, either by calling the module's server or from the instance's dedupe cache.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use outpost_proto::{text::with_causes, v1::Delivery};
 use tonic::{Code, Status};
 
 use super::{
-    bulkhead::crossing::Crossing,
-    dedupe::{Dedupe, EarlierTries, RunResult},
-    execution::{Execution, Work},
-    gate::Pass,
+    bulkhead::handoff::ThreadHandoff,
+    dedupe::{Dedupe, DedupeOutcome, PriorAttempts},
+    execution::{Execution, Invocation},
+    gate::GateGuard,
     local::GrpcService,
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     context::{
         caller::BaggageGuard,
         delivery,
-        direct_response::as_from_wire,
+        direct_response::normalize_status,
         error::CallError,
         error_marks::is_committed,
         headers,
@@ -27,108 +27,116 @@ use crate::{
     },
 };
 
-/// The call of a gRPC server.
-struct GrpcWork<'a> {
+/// A request together with the gRPC server that will handle it.
+struct GrpcInvocation<'a> {
     service: &'a Arc<dyn GrpcService>,
     request: Request,
 }
 
-impl<'a> Work<'a> for GrpcWork<'_> {
+impl<'a> Invocation<'a> for GrpcInvocation<'_> {
     type Outcome = Result<Response, BoxError>;
 
     fn begin(self) -> BoxFuture<'a, Self::Outcome> {
         self.service.call(self.request)
     }
 
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
+    fn hand_off(self, handoff: ThreadHandoff) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
         let service = Arc::clone(self.service);
         let request = self.request;
-        crossing.respond(async move { service.call(request).await })
+        handoff.respond(async move { service.call(request).await })
     }
 }
 
 impl Execution<'_> {
-    /// Serves a gRPC request. A call that the module has answered under the same id gets that answer, if its `delivery`
-    /// asks for that. `hash` is the hash of the call's key, by which kept answers follow a split.
+    /// Serves a gRPC request.
+    ///
+    /// If `delivery` enables deduplication and the module has already responded to a call with the same ID, the cached
+    /// response is returned. `hash` is the hash of the call's key, which determines the shard that inherits the cached
+    /// response after a split.
     ///
     /// # Errors
-    /// The errors of [`Execution::run`], and those of the server itself.
+    /// Returns any error from [`Execution::run`] or from the server itself.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call, unless its answer is to be kept.
+    /// Dropping the future cancels the call, unless the call is deduplicated.
     pub(crate) async fn serve(
         &mut self,
         request: Request,
         delivery: Delivery,
         hash: Option<u16>,
     ) -> Result<Response, Status> {
-        match &self.local.kept {
-            Some(kept) if delivery == Delivery::Dedupe => Box::pin(self.deduplicate(kept, request, hash)).await,
+        match &self.local.dedupe {
+            Some(dedupe) if delivery == Delivery::Dedupe => Box::pin(self.deduplicate(dedupe, request, hash)).await,
             _ => self.respond(request).await,
         }
     }
 
-    /// Runs the call in a task of the table of answers, unless the table knows the call.
+    /// Runs the call in a task owned by the dedupe table, unless it is already running or has a cached response.
     async fn deduplicate(
         &self,
-        kept: &Arc<Dedupe>,
+        dedupe: &Arc<Dedupe>,
         mut request: Request,
         hash: Option<u16>,
     ) -> Result<Response, Status> {
-        delivery::identify(request.headers_mut(), true)?;
-        let earlier = match headers::take_repeat(request.headers_mut()) {
-            None => EarlierTries::None,
-            // A take-over has begun with other answers than the ones that the earlier try has left.
-            Some(epoch) if epoch < self.shard.fence() => EarlierTries::Lost,
-            Some(_) => EarlierTries::Remembered,
+        delivery::ensure_call_id(request.headers_mut(), true)?;
+        let earlier = match headers::take_retry_marker(request.headers_mut()) {
+            None => PriorAttempts::None,
+            // A failover happened after the earlier attempt, so its response may be missing from this instance's cache.
+            Some(epoch) if epoch < self.shard.fence() => PriorAttempts::Lost,
+            Some(_) => PriorAttempts::Remembered,
         };
-        let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
-        let reply = kept.respond(key.with_hash(hash), earlier, || self.detached(request)).await?;
+        let (key, request) = dedupe.buffer_request(self.path, self.context.baggage, request).await?;
+        let reply = dedupe.respond(key.with_hash(hash), earlier, || self.detached(request)).await?;
+        // A cached response must not be returned after the lease was lost either, so check for every caller.
         self.shard.may_respond(&self.pass)?;
         Ok(reply.response())
     }
 
-    /// Returns a run of the call that may outlast its caller.
-    fn detached(&self, request: Request) -> impl Future<Output = RunResult> + use<> {
-        let local = self.local.not_keeping();
+    /// Returns a future that runs the call independently of its caller.
+    fn detached(&self, request: Request) -> impl Future<Output = DedupeOutcome> + use<> {
+        let local = self.local.without_dedupe();
         let shard = Arc::clone(self.shard);
         let path = self.path.to_owned();
         let pass = self.pass.again();
         let baggage = BaggageGuard::again(self.context.baggage);
-        let context = self.context.started_by(baggage.as_ref().map(BaggageGuard::id));
+        let context = self.context.with_baggage(baggage.as_ref().map(BaggageGuard::id));
         async move {
             let _baggage = baggage;
-            // The table must keep the answer of each call that has had its effect, even if the lease is lost. Each caller
-            // checks the lease for itself.
-            let check = Pass::is_in_time;
+            // The response must be cached whenever the call took effect, even if the lease was lost in the meantime.
+            // Each caller checks the lease separately before returning the response.
+            let check = GateGuard::check_not_cancelled;
             let mut execution = Execution { local: &local, shard: &shard, path: &path, context, pass, check };
             match execution.respond(request).await {
-                Ok(response) => context.around(RunResult::read(response)).await,
+                Ok(response) => context.around(DedupeOutcome::read(response)).await,
                 Err(status) => Reply::of(status).into(),
             }
         }
     }
 
-    /// Has a request answered by a service of the instance.
+    /// Sends a request to one of the instance's services.
     ///
     /// # Errors
-    /// The errors of [`Execution::run`], and those of the service itself.
+    /// Returns any error from [`Execution::run`] or from the service itself.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the call.
+    /// Dropping the future cancels the call.
     pub(crate) async fn call(&mut self, service: &Arc<dyn GrpcService>, request: Request) -> Result<Response, Status> {
-        let response = self.run(GrpcWork { service, request }).await?;
-        // The client of a page may read slowly, or keep a socket for days. The budget is for the handlers that run.
+        let response = self.run(GrpcInvocation { service, request }).await?;
+        // The budget limits running handlers. A web client may read slowly or keep a WebSocket open for days, so
+        // release the permit as soon as the handler returns.
         if web::is_method(self.path) {
-            self.pass.leave_budget();
+            self.pass.release_permit();
         }
         response.map_err(|error| match Status::try_from_error(error) {
-            Ok(status) => as_from_wire(status),
+            Ok(status) => normalize_status(status),
             Err(error) => CallError::Service { module: self.shard.name.clone(), error: with_causes(&*error) }.into(),
         })
     }
 
     async fn respond(&mut self, request: Request) -> Result<Response, Status> {
         let mut response = self.call(&self.local.wire, request).await?;
-        // The module may hand on a status that it got from a call of its own, with a node's report on that call.
+        // The module may have propagated a status from a nested call. Strip Outpost's headers, since they describe that
+        // call rather than this one.
         if CallError::inside(&response).is_none() {
             headers::strip(response.headers_mut());
         }
@@ -143,8 +151,10 @@ impl Execution<'_> {
     }
 }
 
-/// Returns whether tonic has refused a message for its size. It says OUT_OF_RANGE, where the listeners and gRPC's own table
-/// say RESOURCE_EXHAUSTED. Only the text tells that from a module's own error.
+/// Returns `true` if tonic rejected a message for being too large.
+///
+/// tonic reports this as `OUT_OF_RANGE`, whereas the ingress and the gRPC specification use `RESOURCE_EXHAUSTED`. The
+/// message text is the only way to distinguish it from an error returned by the module.
 fn is_too_large(status: &Status) -> bool {
     status.code() == Code::OutOfRange && status.message().starts_with("Error, decoded message length too large")
 }

@@ -1,62 +1,66 @@
-//! Passes the orders of operators from the admin API to a task of the module. The admin API must not run a module's code.
+//! Forwards operator commands from the admin API to one of the module's tasks, because the admin API must never run
+//! module code.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-/// The number of items that an order has changed, or the reason why it failed.
-pub(crate) type OrderResult = Result<u64, OrderError>;
+/// The result of an operator command. On success, contains the number of affected items.
+pub(crate) type CommandResult = Result<u64, CommandError>;
 
-/// The reason why an order failed. The texts are for operators.
+/// Error returned when an operator command fails. The message is shown to the operator.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OrderError {
-    /// The module can't read an entity of the order.
+pub(crate) enum CommandError {
+    /// The module failed to deserialize one of the entities in the command.
     #[error("{0}")]
     Unreadable(String),
-    /// The shard could not carry out the order now. The operator may retry it.
+    /// The shard was temporarily unable to execute the command. The command can be retried.
     #[error("{0}")]
     Failed(String),
 }
 
-impl OrderError {
-    /// Returns the error of an order that was cut off.
+impl CommandError {
+    /// Creates the error for a command that was interrupted.
     pub(crate) fn interrupted() -> Self {
-        Self::Failed("the shard is moving or restarting, or the module has panicked".to_owned())
+        Self::Failed(
+            "the command was interrupted because the shard is moving or restarting, or the module panicked".to_owned(),
+        )
     }
 }
 
-/// The orders that operators are waiting for.
+/// A queue of pending operator commands.
 #[derive(Debug)]
-pub(crate) struct Inbox<A> {
-    waiting: Mutex<VecDeque<(A, oneshot::Sender<OrderResult>)>>,
+pub(crate) struct CommandQueue<A> {
+    waiting: Mutex<VecDeque<(A, oneshot::Sender<CommandResult>)>>,
     added: Notify,
 }
 
-impl<A> Default for Inbox<A> {
+impl<A> Default for CommandQueue<A> {
     fn default() -> Self {
         Self { waiting: Mutex::default(), added: Notify::new() }
     }
 }
 
-impl<A> Inbox<A> {
-    /// Queues an order. Dropping the receiver cancels it, unless it has started.
-    pub(crate) fn add(&self, order: A) -> oneshot::Receiver<OrderResult> {
+impl<A> CommandQueue<A> {
+    /// Enqueues a command. Dropping the returned receiver cancels the command if it has not started yet.
+    pub(crate) fn add(&self, command: A) -> oneshot::Receiver<CommandResult> {
         let (done, result) = oneshot::channel();
         let mut waiting = self.waiting.lock();
+        // Prune cancelled commands, so that the queue does not grow while no task is serving it.
         waiting.retain(|(_, done)| !done.is_closed());
-        waiting.push_back((order, done));
+        waiting.push_back((command, done));
         self.added.notify_one();
         result
     }
 
-    /// Carries out one order after another. Never returns.
-    pub(crate) async fn serve<F: Future<Output = OrderResult>>(&self, carry_out: impl Fn(A) -> F) {
+    /// Executes commands sequentially as they arrive. This method never returns.
+    pub(crate) async fn serve<F: Future<Output = CommandResult>>(&self, execute: impl Fn(A) -> F) {
         loop {
             let next = self.waiting.lock().pop_front();
             match next {
-                // The operator may give up meanwhile.
-                Some((order, done)) if !done.is_closed() => drop(done.send(carry_out(order).await)),
+                // Ignore send errors, since the operator may disconnect while the command is running.
+                Some((command, done)) if !done.is_closed() => drop(done.send(execute(command).await)),
                 Some(_) => {}
                 None => self.added.notified().await,
             }

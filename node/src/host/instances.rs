@@ -1,4 +1,5 @@
-//! Keeps the gates of all instances of one module on this node, to count their calls and to fence them.
+//! Tracks the admission gate of every instance of a module on this node. This makes it possible to count calls across
+//! all instances and to fence them all at once.
 
 use std::sync::Arc;
 
@@ -6,53 +7,53 @@ use parking_lot::Mutex;
 
 use super::gate::Gate;
 
-/// The instances that a module has, or has had, on this node.
+/// The current and past instances of a module on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Instances(Mutex<Gates>);
 
 #[derive(Debug, Default)]
 struct Gates {
-    /// Whether there ever was an instance.
+    /// Whether an instance has ever been registered.
     any: bool,
-    /// Whether no instance may serve any more.
+    /// Whether all current and future instances are fenced.
     fenced: bool,
-    there: Vec<Arc<Gate>>,
-    /// The calls of instances that are gone, by origin.
+    live: Vec<Arc<Gate>>,
+    /// Number of calls completed by instances that have since been dropped, indexed by origin.
     past: [u64; 3],
 }
 
 impl Gates {
-    /// Adds up the calls of gates that nobody else holds any more, and drops those gates.
-    fn settle(&mut self) {
-        for gone in self.there.extract_if(.., |gate| Arc::get_mut(gate).is_some()) {
-            self.past = with_calls_of(self.past, &gone);
+    /// Drops the gates that are no longer referenced elsewhere, adding their call counts to `past`.
+    fn prune(&mut self) {
+        for gone in self.live.extract_if(.., |gate| Arc::get_mut(gate).is_some()) {
+            self.past = add_completed_calls(self.past, &gone);
         }
     }
 }
 
-/// Adds the calls that have left a gate to the counts of other calls.
-fn with_calls_of(counts: [u64; 3], gate: &Arc<Gate>) -> [u64; 3] {
+/// Returns the sum of `counts` and the gate's completed call counts.
+fn add_completed_calls(counts: [u64; 3], gate: &Arc<Gate>) -> [u64; 3] {
     let ended = gate.ended();
     std::array::from_fn(|origin| counts[origin] + ended[origin])
 }
 
 impl Instances {
-    /// Includes the calls of an instance.
+    /// Registers an instance's gate, fencing it immediately if the module is already fenced.
     pub(crate) fn watch(&self, gate: &Arc<Gate>) {
         let mut gates = self.0.lock();
-        gates.settle();
+        gates.prune();
         gates.any = true;
-        gates.there.push(Arc::clone(gate));
+        gates.live.push(Arc::clone(gate));
         if gates.fenced {
             gate.fence();
         }
     }
 
-    /// Fences the gates of all instances, and of those to come: see [`Gate::fence`].
+    /// Fences the gates of all current and future instances. See [`Gate::fence`] for details.
     pub(crate) fn fence(&self) {
         let mut gates = self.0.lock();
         gates.fenced = true;
-        for gate in gates.there.iter() {
+        for gate in gates.live.iter() {
             gate.fence();
         }
     }
@@ -61,18 +62,18 @@ impl Instances {
         self.0.lock().fenced
     }
 
-    /// Returns whether there ever was an instance.
+    /// Returns `true` if the module has ever had an instance on this node.
     pub(crate) fn any(&self) -> bool {
         self.0.lock().any
     }
 
-    /// Returns the calls of all instances: how many have ended, by origin (here, a client, another node), and how many
-    /// are inside now.
+    /// Returns the number of completed calls by origin (local, client, remote node) and the number of in-flight calls,
+    /// summed over all instances.
     pub(crate) fn admitted(&self) -> ([u64; 3], usize) {
         let mut gates = self.0.lock();
-        gates.settle();
-        let ended = gates.there.iter().fold(gates.past, with_calls_of);
-        (ended, gates.there.iter().map(|gate| gate.inside()).sum())
+        gates.prune();
+        let ended = gates.live.iter().fold(gates.past, add_completed_calls);
+        (ended, gates.live.iter().map(|gate| gate.inside()).sum())
     }
 }
 
@@ -81,25 +82,25 @@ mod tests {
     use outpost_proto::id::Epoch;
 
     use super::*;
-    use crate::context::{call_path::CallPath, origin::Origin};
+    use crate::context::{call_path::CallPath, origin::CallOrigin};
 
     #[test]
-    fn calls_of_ended_instance_stay_counted() {
+    fn call_counts_survive_dropped_instance() {
         let instances = Instances::default();
         let gate = Arc::new(Gate::default());
         instances.watch(&gate);
-        let pass = gate.pass(CallPath::NONE, Origin::Client).expect("it is open");
-        drop(gate.pass(CallPath::NONE, Origin::Node));
+        let pass = gate.pass(CallPath::NONE, CallOrigin::Client).expect("gate should be open");
+        drop(gate.pass(CallPath::NONE, CallOrigin::Node));
         assert_eq!(instances.admitted(), ([0, 0, 1], 1));
         gate.close();
-        assert!(gate.pass(CallPath::NONE, Origin::Here).is_none());
+        assert!(gate.pass(CallPath::NONE, CallOrigin::Here).is_none());
         drop(pass);
-        assert_eq!(instances.admitted(), ([0, 1, 1], 0), "who was turned away is not counted");
+        assert_eq!(instances.admitted(), ([0, 1, 1], 0), "rejected calls should not be counted");
         drop(gate);
         let next = Arc::new(Gate::default());
         next.open(Epoch(2), 0);
         instances.watch(&next);
-        drop(next.pass(CallPath::NONE, Origin::Here));
+        drop(next.pass(CallPath::NONE, CallOrigin::Here));
         assert_eq!(instances.admitted(), ([1, 1, 1], 0));
     }
 }

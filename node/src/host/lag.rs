@@ -1,4 +1,4 @@
-//! Measures how long a task waits for a shared worker.
+//! Measures scheduling delay on the shared worker threads.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -9,22 +9,22 @@ use tokio::time::Instant;
 
 use crate::util::requeue;
 
-/// The age of a probe: an empty task that waits in the workers' queue.
+/// Tracks how long a probe (an empty task) has been waiting in the workers' run queue.
 #[derive(Debug)]
-pub(crate) struct Lag {
+pub(crate) struct SchedulerLag {
     base: Instant,
-    /// The microseconds from `base` to the start of the probe; 0 if no probe waits.
+    /// Time at which the pending probe was spawned, in microseconds since `base`, or 0 if no probe is pending.
     sent: AtomicU64,
 }
 
-impl Default for Lag {
+impl Default for SchedulerLag {
     fn default() -> Self {
         Self { base: Instant::now(), sent: AtomicU64::new(0) }
     }
 }
 
-impl Lag {
-    /// Returns how long the probe has waited; zero if none waits.
+impl SchedulerLag {
+    /// Returns how long the pending probe has been waiting, or zero if no probe is pending.
     pub(crate) fn get(&self, now: Instant) -> Duration {
         match self.sent.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
@@ -32,13 +32,17 @@ impl Lag {
         }
     }
 
-    /// Notes that a probe starts now. Returns `false` if the last one still waits.
+    /// Records the start of a new probe. Returns `false` if the previous probe is still pending.
     pub(crate) fn begin(&self) -> bool {
+        // Clamp to at least 1, because 0 means that no probe is pending.
         let now = u64::try_from(self.base.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
         self.sent.compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// Runs the probe. A task from another thread overtakes a worker's own queue, so the probe queues once more.
+    /// Runs the probe.
+    ///
+    /// Tasks spawned from outside the runtime can overtake a worker's local queue, so the probe requeues itself once to
+    /// measure that queue too.
     pub(crate) async fn probe(&self) {
         requeue().await;
         self.sent.store(0, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A service of an instance in this process, and the forms in which calls reach it.
+//! A service hosted in this process, with its direct, encoded and gRPC entry points.
 
 use std::{any::Any, sync::Arc};
 
@@ -19,17 +19,18 @@ use crate::{
     context::message::{Request, Response},
 };
 
-/// A service in this process. Cheap to clone.
+/// A handle to a service hosted in this process. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Local {
-    /// The trait behind the server, for direct calls. A server has one only if `outpost-build` generated its code and
-    /// no interceptor or layer wraps it: to bypass those would change what a call means.
+    /// The service implementation behind the server, used for direct calls. Only available if the server was generated
+    /// by `outpost-build` and is not wrapped in an interceptor or layer, since bypassing those would change the call's
+    /// behavior.
     direct: Option<Direct>,
     pub(super) wire: Arc<dyn GrpcService>,
-    /// The gate of the instance that the service belongs to.
+    /// Gate of the instance that this service belongs to.
     pub(crate) gate: Arc<Gate>,
-    /// The answers that the instance keeps, for methods that ask for it. The node's own services have none.
-    pub(super) kept: Option<Arc<Dedupe>>,
+    /// The instance's dedupe table, used by `DEDUPE` methods. `None` for the node's built-in services.
+    pub(super) dedupe: Option<Arc<Dedupe>>,
     pub(super) bulkhead: Option<Arc<Bulkhead>>,
 }
 
@@ -37,14 +38,14 @@ debug_fields!(Local { direct });
 
 impl Local {
     pub(crate) fn new(direct: Option<Direct>, wire: Box<dyn GrpcService>) -> Self {
-        Self { direct, wire: wire.into(), gate: Arc::default(), kept: None, bulkhead: None }
+        Self { direct, wire: wire.into(), gate: Arc::default(), dedupe: None, bulkhead: None }
     }
 
     pub(crate) fn without_direct(self) -> Self {
         Self { direct: None, ..self }
     }
 
-    /// Puts the service behind a bulkhead, if its module has a limiter or threads.
+    /// Wraps the service in a bulkhead if its module has a concurrency limit or dedicated threads.
     pub(crate) fn within(self, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
         if limiter.is_none() && executor.is_none() {
             return self;
@@ -52,38 +53,38 @@ impl Local {
         Self { bulkhead: Some(Arc::new(Bulkhead { limiter, executor })), ..self }
     }
 
-    /// Puts the service behind the gate that all services of its instance share.
-    pub(crate) fn behind(self, gate: Arc<Gate>) -> Self {
+    /// Sets the gate, which is shared by all services of an instance.
+    pub(crate) fn with_gate(self, gate: Arc<Gate>) -> Self {
         Self { gate, ..self }
     }
 
-    /// Makes the service keep answers in the table that all services of its instance share.
-    pub(crate) fn keeping(self, kept: Arc<Dedupe>) -> Self {
-        Self { kept: Some(kept), ..self }
+    /// Sets the dedupe table, which is shared by all services of an instance.
+    pub(crate) fn with_dedupe(self, dedupe: Arc<Dedupe>) -> Self {
+        Self { dedupe: Some(dedupe), ..self }
     }
 
-    /// Returns the service without its table of answers, for a run that the table itself started.
-    pub(crate) fn not_keeping(&self) -> Self {
-        Self { kept: None, ..self.clone() }
+    /// Returns a clone without the dedupe table, for use in tasks that the table itself owns.
+    pub(crate) fn without_dedupe(&self) -> Self {
+        Self { dedupe: None, ..self.clone() }
     }
 
-    /// Returns whether the module has a limiter or threads of its own.
+    /// Returns `true` if the module has a concurrency limit or dedicated threads.
     #[inline]
     pub(crate) fn has_budget(&self) -> bool {
         self.bulkhead.is_some()
     }
 
-    /// Returns the limiter of the module's budget, if it has one.
+    /// Returns the module's concurrency limiter, if it has one.
     pub(super) fn limiter(&self) -> Option<&Arc<Limiter>> {
         self.bulkhead.as_ref()?.limiter.as_ref()
     }
 
-    /// Returns whether calls of both services pass the same limiter and the same gate.
-    pub(crate) fn has_admission_of(&self, other: &Self) -> bool {
+    /// Returns `true` if both services share the same gate and limiter.
+    pub(crate) fn shares_admission_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.gate, &other.gate) && self.limiter().map(Arc::as_ptr) == other.limiter().map(Arc::as_ptr)
     }
 
-    /// Returns the service's trait, if a call needs nothing but the gate to reach it.
+    /// Returns the service implementation if it can be called inline, which requires that the module has no budget.
     #[inline]
     pub(crate) fn direct<L: ?Sized + 'static>(&self) -> Option<&L> {
         if self.has_budget() {
@@ -92,14 +93,16 @@ impl Local {
         self.local_trait::<L>().map(|local| &**local)
     }
 
-    /// Returns the service's trait, for a call that [`Local::admit`] will admit.
+    /// Returns the service implementation for a call that goes through [`Local::admit`].
     #[inline]
     pub(crate) fn local_trait<L: ?Sized + 'static>(&self) -> Option<&Arc<L>> {
         self.direct.as_ref()?.local.downcast_ref()
     }
 
-    /// Returns the service's methods on encoded messages, if they are known. Returns `None` for a request that needs the
-    /// tonic server: only that refuses a message for its `size`, and compresses an answer.
+    /// Returns the entry point for encoded messages, if the service has one.
+    ///
+    /// Returns `None` if the request has to go through the tonic server, either because `size` exceeds the server's
+    /// limit or because the response may need to be compressed.
     pub(crate) fn encoded(&self, size: usize, headers: &HeaderMap) -> Option<&Arc<dyn EncodedService>> {
         let EncodedMethods { service, max, compresses } = self.direct.as_ref()?.encoded.as_ref()?;
         let is_compressed = *compresses && headers.contains_key("grpc-accept-encoding");
@@ -110,13 +113,13 @@ impl Local {
 #[derive(Clone)]
 struct EncodedMethods {
     service: Arc<dyn EncodedService>,
-    /// The size of the largest message that the server takes.
+    /// Maximum message size that the server accepts.
     max: usize,
-    /// Whether the server compresses answers for the clients that accept that.
+    /// Whether the server compresses responses for clients that support it.
     compresses: bool,
 }
 
-/// An `Arc` of a service's generated, object-safe trait.
+/// A type-erased `Arc` of a service's generated, object-safe trait.
 #[derive(Clone)]
 pub struct Direct {
     local: Arc<dyn Any + Send + Sync>,
@@ -124,30 +127,32 @@ pub struct Direct {
 }
 
 impl Direct {
-    /// Erases the type of the trait.
+    /// Creates a `Direct` by erasing the type of `local`.
     #[must_use]
     pub fn new<L: ?Sized + Send + Sync + 'static>(local: Arc<L>) -> Self {
         Self { local: Arc::new(local), encoded: None }
     }
 
-    /// Adds the service's methods on encoded messages. Their server takes messages of at most `max` bytes, and may compress.
+    /// Adds an entry point for encoded messages.
+    ///
+    /// `max` and `compresses` must match the tonic server's message size limit and whether it compresses responses.
     #[must_use]
-    pub fn carrying(self, service: Arc<dyn EncodedService>, max: Option<usize>, compresses: bool) -> Self {
+    pub fn with_encoded(self, service: Arc<dyn EncodedService>, max: Option<usize>, compresses: bool) -> Self {
         Self { encoded: Some(EncodedMethods { service, max: max.unwrap_or(usize::MAX), compresses }), ..self }
     }
 }
 
 debug_fields!(Direct {});
 
-/// A gRPC server with its type erased.
+/// A type-erased gRPC server.
 pub(crate) trait GrpcService: Send + Sync {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>>;
 }
 
-/// Any server that a stock tonic `Router` would take.
-pub(crate) struct Tonic<S>(pub(crate) S);
+/// Adapts any server that tonic's `Router` accepts to [`GrpcService`].
+pub(crate) struct TonicService<S>(pub(crate) S);
 
-impl<S, B> GrpcService for Tonic<S>
+impl<S, B> GrpcService for TonicService<S>
 where
     S: tower::Service<Request, Response = http::Response<B>> + Clone + Send + Sync + 'static,
     S::Error: Into<BoxError>,

@@ -1,4 +1,4 @@
-//! The facts that all instances of one module on this node share.
+//! State shared by all instances of a module on this node.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -13,31 +13,31 @@ use super::{
         limiter::{Limiter, Permit},
         shedding::Shedder,
     },
-    fair_queue::Claim,
+    fair_queue::QueueClaim,
     instances::Instances,
-    lag::Lag,
+    lag::SchedulerLag,
 };
 use crate::{
-    context::{call_path::CallPath, error::CallError, marks::Site},
+    context::{call_path::CallPath, error::CallError, marks::PollSite},
     observe::module::ModuleObserver,
 };
 
-/// A module, as the node that runs its calls knows it.
+/// Per-module state needed to admit and execute calls on this node.
 #[derive(Debug)]
 pub(crate) struct HostedModule {
-    /// The module's mark, by which samples of threads name it.
-    pub(crate) site: Site,
-    /// The module as an element of a call path.
+    /// Marker used to attribute a sampled thread's activity to this module.
+    pub(crate) site: PollSite,
+    /// A call path containing only this module.
     pub(crate) call_path: CallPath,
     pub(crate) instances: Instances,
     pub(crate) observer: Arc<ModuleObserver>,
-    /// The lag of the shared workers; `None` if no call is refused for overload.
-    lag: Option<Arc<Lag>>,
+    /// Scheduling delay of the shared workers, or `None` if load shedding is disabled.
+    lag: Option<Arc<SchedulerLag>>,
     shedder: Shedder,
 }
 
 impl HostedModule {
-    pub(crate) fn new(observer: Arc<ModuleObserver>, site: Site, lag: Option<Arc<Lag>>) -> Arc<Self> {
+    pub(crate) fn new(observer: Arc<ModuleObserver>, site: PollSite, lag: Option<Arc<SchedulerLag>>) -> Arc<Self> {
         Arc::new(Self {
             site,
             call_path: CallPath::of(observer.name.as_str()),
@@ -48,18 +48,19 @@ impl HostedModule {
         })
     }
 
-    /// Returns how many calls would be cut off if the node ended now: calls of clients, wherever the module is, or
-    /// calls inside the instances here.
-    pub(crate) fn under_way(&self) -> usize {
-        // If the module is here, the calls of clients are among the calls inside.
-        self.observer.metrics.of_clients().max(self.instances.admitted().1)
+    /// Returns the number of calls that would be cancelled if the node exited now.
+    ///
+    /// This covers both client calls, regardless of where the module runs, and calls executing in local instances.
+    pub(crate) fn in_flight_calls(&self) -> usize {
+        // Use the maximum rather than the sum, because client calls to a local module appear in both counts.
+        self.observer.metrics.in_flight_client_calls().max(self.instances.admitted().1)
     }
 
-    /// Waits for a permit as [`Limiter::acquire`] does, and counts the wait or the refusal.
+    /// Acquires a permit with [`Limiter::acquire`], recording the wait time and any rejection in the module's metrics.
     pub(crate) async fn permit(
         &self,
         limiter: &Arc<Limiter>,
-        claim: Claim,
+        claim: QueueClaim,
         deadline: Option<Instant>,
         size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Permit, CallError> {
@@ -72,10 +73,11 @@ impl HostedModule {
         permit.map_err(|exceeded| CallError::OverBudget { module: self.observer.name.clone(), exceeded })
     }
 
-    /// Checks whether a call of `shard` should begin that has waited for a thread from `arrived` until `now`.
+    /// Decides whether to shed a call to `shard`, based on how long it has waited for a thread (from `arrived` to
+    /// `now`).
     ///
     /// # Errors
-    /// The threads are overloaded, and the answer would miss the deadline.
+    /// Returns an error if the threads are overloaded and the call would miss its deadline.
     #[inline]
     pub(crate) fn shed(
         &self,
@@ -87,7 +89,7 @@ impl HostedModule {
         let Some(deadline) = deadline else { return Ok(()) };
         let Some(lag) = &self.lag else { return Ok(()) };
         let waited = lag.get(now).max(now - arrived);
-        if !self.shedder.refuses(now, waited, || deadline - arrived) {
+        if !self.shedder.should_shed(now, waited, || deadline - arrived) {
             return Ok(());
         }
         self.observer.metrics.shed.fetch_add(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Catches the panics of modules, so that a panic ends one call and nothing else.
+//! Catches panics in module code, so that a panic only fails the call that caused it.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -10,10 +10,12 @@ use std::{
 use super::shard::Shard;
 use crate::context::{CallContext, error::CallError, panics::panic_text};
 
-/// Runs a piece of a module's code in the context of the call. A panic is logged and counted, and becomes an error
-/// without the panic's text.
+/// Runs module code within the context of a call.
 ///
-/// The module must guard the state that its calls share, as in any Rust server (a `Mutex` is poisoned).
+/// A panic is logged, counted and converted into an error that does not expose the panic message.
+///
+/// As in any Rust server, the module is responsible for keeping shared state consistent after a panic, for example by
+/// relying on `Mutex` poisoning.
 #[inline]
 pub(crate) fn run<T>(
     shard: &Shard,
@@ -32,7 +34,7 @@ pub(crate) fn catch<T>(shard: &Shard, path: &str, code: impl FnOnce() -> T) -> R
     })
 }
 
-/// Polls a module's future as [`run`] does, and drops the future at its end.
+/// Polls a module's future inside [`run`], dropping the future once it completes.
 #[inline]
 pub(crate) fn poll<F: Future + Unpin>(
     shard: &Shard,
@@ -42,7 +44,7 @@ pub(crate) fn poll<F: Future + Unpin>(
     cx: &mut Context<'_>,
 ) -> Result<Poll<F::Output>, CallError> {
     run(shard, path, context, || {
-        let polled = Pin::new(future.as_mut().expect("a future is not polled after its end")).poll(cx);
+        let polled = Pin::new(future.as_mut().expect("future polled after completion")).poll(cx);
         if polled.is_ready() {
             *future = None;
         }
@@ -50,10 +52,10 @@ pub(crate) fn poll<F: Future + Unpin>(
     })
 }
 
-/// Drops a module's value, and catches panics: destructors are the module's code too.
+/// Drops a value owned by a module, catching any panic from its destructor.
 #[inline]
 pub(crate) fn discard<T>(shard: &Shard, path: &str, value: T) {
-    // The panic was logged and counted. No caller is left to get an error.
+    // `catch` has already logged and counted the panic, and there is no caller to return the error to.
     let _ = catch(shard, path, || drop(value));
 }
 
@@ -61,5 +63,5 @@ pub(crate) fn discard<T>(shard: &Shard, path: &str, value: T) {
 fn report(shard: &Shard, path: &str, message: &str) {
     shard.module.observer.metrics.panics.fetch_add(1, Ordering::Relaxed);
     shard.panics.fetch_add(1, Ordering::Relaxed);
-    tracing::error!(module = %shard.name, method = path, panic = message, "a call panicked");
+    tracing::error!(module = %shard.name, method = path, panic = message, "method panicked");
 }

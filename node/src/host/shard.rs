@@ -1,4 +1,4 @@
-//! The facts that this node has about one shard. A module that is not sharded is one shard.
+//! A node's local view of a shard. An unsharded module is treated as a single shard.
 
 use std::{
     sync::{
@@ -17,76 +17,78 @@ use tokio::time::Instant;
 use tonic::Response;
 
 use super::{
-    census::Census,
     deliveries::DeliverySources,
-    gate::{Gate, Pass},
+    entity_admin::EntityAdmin,
+    gate::{Gate, GateGuard},
     module::HostedModule,
 };
 use crate::{
     context::{direct_response::strip_response, error::CallError},
-    machine::probes::{self, Rule},
-    observe::{observation::Place, stats::Locality},
+    machine::probes::{self, SafetyRule},
+    observe::{observation::ServingLocation, stats::Locality},
 };
 
-/// The node that serves a shard, as another node has reported it. This node may not know the epoch yet.
-pub(crate) type Hint = (Epoch, NodeId);
+/// A shard's location as reported by another node, possibly for an epoch that this node has not seen yet.
+pub(crate) type LocationHint = (Epoch, NodeId);
 
-/// The lifetime of a hint. At its end, this node knows of the move itself, or is cut off. If it is cut off, the hint may
-/// be out of date.
+/// How long a location hint remains valid.
+///
+/// By the time a hint expires, this node should have learned of the move from the placement log. If it has not, it is
+/// partitioned from the cluster and the hint may be stale.
 const HINT_TTL: Duration = Duration::from_secs(2);
 
-/// The facts that this node has about a shard. All services of the module share them.
+/// This node's view of a shard, shared by all of the module's services.
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) module: Arc<HostedModule>,
     pub(crate) name: ModuleName,
     pub(crate) range: HashRange,
-    /// The epoch of the shard's assignment, as far as this node knows; 0 before it knows one.
+    /// Latest known epoch of the shard's assignment, or 0 if none is known yet.
     epoch: AtomicU64,
-    /// The epoch of the last take-over. Answers of earlier epochs do not count: see `Assignment::fence`.
+    /// Epoch of the most recent failover. Responses from earlier epochs are discarded (see `Assignment::fence`).
     fence: AtomicU64,
-    hint: Mutex<Option<(Hint, Instant)>>,
+    hint: Mutex<Option<(LocationHint, Instant)>>,
     pub(crate) panics: AtomicU64,
-    usage: Mutex<Usage>,
+    usage: Mutex<ShardUsage>,
     children: OnceLock<Vec<Arc<Self>>>,
 }
 
-/// The use of a shard on this node.
+/// Usage statistics for a shard on this node.
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
-    /// The calls of instances that are gone.
+pub(crate) struct ShardUsage {
+    /// Number of calls completed by previous instances.
     past: u64,
-    /// The gate of the instance that serves.
+    /// Gate of the instance that is currently serving, if any.
     gate: Option<Arc<Gate>>,
-    pub(crate) census: Option<Arc<dyn Census>>,
+    pub(crate) entity_admin: Option<Arc<dyn EntityAdmin>>,
     pub(crate) deliveries: DeliverySources,
-    /// The size that the instance's state has last reported.
+    /// Most recently reported size of the instance's state, in bytes.
     pub(crate) bytes: u64,
 }
 
-impl Usage {
-    /// Returns how many calls have ended on this node.
+impl ShardUsage {
+    /// Returns the number of calls completed on this node.
     pub(crate) fn calls(&self) -> u64 {
         self.past + self.gate.iter().flat_map(|gate| gate.ended()).sum::<u64>()
     }
 
     pub(crate) fn entities(&self) -> u64 {
-        self.census.as_ref().map_or(0, |census| census.entities())
+        self.entity_admin.as_ref().map_or(0, |entity_admin| entity_admin.entities())
     }
 
     pub(crate) fn is_here(&self) -> bool {
         self.gate.is_some()
     }
 
-    /// Notes the instance that serves from now on, if one does.
+    /// Records which instance is now serving the shard, or that none is.
     pub(crate) fn served_by(
         &mut self,
         gate: Option<&Arc<Gate>>,
-        census: Option<Arc<dyn Census>>,
+        entity_admin: Option<Arc<dyn EntityAdmin>>,
         deliveries: DeliverySources,
     ) {
         if self.gate.as_ref().map(Arc::as_ptr) != gate.map(Arc::as_ptr) {
-            *self = Self { past: self.calls(), gate: gate.cloned(), census, deliveries, bytes: 0 };
+            *self = Self { past: self.calls(), gate: gate.cloned(), entity_admin, deliveries, bytes: 0 };
         }
     }
 }
@@ -106,7 +108,7 @@ impl Shard {
         })
     }
 
-    /// Returns the shards that replace this one.
+    /// Returns the child shards that replace this shard after a split, creating them on first use.
     pub(crate) fn split(&self, count: u16) -> &[Arc<Self>] {
         self.children.get_or_init(|| {
             let children = self.name.shards(count).zip(self.range.divide(count));
@@ -114,42 +116,44 @@ impl Shard {
         })
     }
 
-    /// Returns the shards that this one was split into, or itself if it is whole.
+    /// Returns the leaves of this shard's split tree. A shard that has not been split is its own only leaf.
     pub(crate) fn leaves(self: &Arc<Self>) -> Vec<&Arc<Self>> {
         self.children.get().map_or_else(|| vec![self], |children| children.iter().flat_map(Self::leaves).collect())
     }
 
-    pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
+    pub(crate) fn usage(&self) -> MutexGuard<'_, ShardUsage> {
         self.usage.lock()
     }
 
-    /// Notes the epoch of the shard's assignment. Must be called before that assignment sets the shard's slots.
+    /// Records the epoch of the shard's assignment. This must be called before the assignment is applied to the shard's
+    /// slots.
     pub(crate) fn set_epoch(&self, epoch: Epoch) {
         self.epoch.fetch_max(epoch.0, Ordering::SeqCst);
     }
 
-    /// Returns the epoch of the shard's assignment; 0 before this node knows one.
+    /// Returns the epoch of the shard's assignment, or 0 if it is not known yet.
     pub(crate) fn epoch(&self) -> Epoch {
         Epoch(self.epoch.load(Ordering::SeqCst))
     }
 
-    /// Returns the epoch of the shard's assignment, if this node knows one.
+    /// Returns the epoch of the shard's assignment, or `None` if it is not known yet.
     pub(crate) fn known_epoch(&self) -> Option<Epoch> {
         Some(self.epoch()).filter(|epoch| *epoch > Epoch::default())
     }
 
-    /// Returns the shard as the place that a call has reached.
-    pub(crate) fn place(&self, locality: Locality) -> Place<'_> {
-        Place { locality, route: locality.as_str(), shard: &self.name, epoch: self.known_epoch() }
+    /// Describes this shard as the destination of a call, for use by interceptors and traces.
+    pub(crate) fn place(&self, locality: Locality) -> ServingLocation<'_> {
+        ServingLocation { locality, route: locality.as_str(), shard: &self.name, epoch: self.known_epoch() }
     }
 
-    /// Checks whether the answer of a call in this process counts: see [`Gate::may_respond`].
-    pub(crate) fn may_respond(&self, pass: &Pass) -> Result<(), CallError> {
-        pass.may_respond().map_err(|refusal| refusal.of(&self.name, pass.epoch()))
+    /// Checks whether a local call may return its response. See [`Gate::may_respond`] for details.
+    pub(crate) fn may_respond(&self, pass: &GateGuard) -> Result<(), CallError> {
+        pass.may_respond().map_err(|reason| reason.of(&self.name, pass.epoch()))
     }
 
-    /// Prepares a module's response to leave the instance that serves `epoch`. `encoded` returns the bytes of its message, if
-    /// it has any, for the simulation.
+    /// Prepares a response to be returned from the instance that serves `epoch`.
+    ///
+    /// `encoded` returns the encoded message, if available, and is only used by the simulation.
     #[inline]
     pub(crate) fn prepare_response<T>(
         &self,
@@ -161,44 +165,47 @@ impl Shard {
         probes::passes(&self.name, epoch, None, encoded(response.get_ref()));
     }
 
-    /// Returns the error that ends a stream because its module moves. The stream was served at `epoch`. The error names
-    /// the epoch at which the caller gets the rest: this node knows it before it ends a stream.
-    pub(crate) fn goes_on(&self, epoch: Epoch) -> CallError {
+    /// Returns the error used to terminate a stream when its module moves. `epoch` is the epoch in which the stream was
+    /// served.
+    ///
+    /// The error carries the epoch in which the caller can resume the stream. This node always learns that epoch before
+    /// it terminates streams.
+    pub(crate) fn moved_error(&self, epoch: Epoch) -> CallError {
         CallError::Moved { module: self.name.clone(), epoch: self.epoch().max(epoch) }
     }
 
-    /// Returns whether another node has taken over from the owner at this epoch without a handover.
+    /// Returns `true` if the owner at `epoch` has been replaced by a failover, as opposed to an orderly handover.
     pub(crate) fn is_fenced_off(&self, epoch: Epoch) -> bool {
-        if probes::is_broken(Rule::CallerChecksFence) {
+        if probes::is_broken(SafetyRule::CallerChecksFence) {
             return false;
         }
         epoch < self.fence()
     }
 
-    /// Rejects answers of epochs before this one from now on.
+    /// Raises the fence so that responses from epochs before `epoch` are rejected.
     pub(crate) fn fence_off(&self, epoch: Epoch) {
         self.fence.fetch_max(epoch.0, Ordering::SeqCst);
     }
 
-    /// Returns the epoch of the last take-over. Answers of earlier epochs do not count.
+    /// Returns the epoch of the most recent failover. Responses from earlier epochs must be discarded.
     pub(crate) fn fence(&self) -> Epoch {
         Epoch(self.fence.load(Ordering::SeqCst))
     }
 
-    /// Returns where another node has lately reported the shard to be.
-    pub(crate) fn hint(&self) -> Option<Hint> {
+    /// Returns the shard's location as last reported by another node, unless the hint has expired.
+    pub(crate) fn hint(&self) -> Option<LocationHint> {
         let mut hint = self.hint.lock();
-        hint.take_if(|(_, told)| told.elapsed() >= HINT_TTL);
+        hint.take_if(|(_, received_at)| received_at.elapsed() >= HINT_TTL);
         hint.as_ref().map(|(hint, _)| hint.clone())
     }
 
-    /// Notes where the shard is, as another node has reported. Returns whether that is news.
+    /// Records a location hint from another node. Returns `true` if it is newer than the current hint.
     pub(crate) fn moved(&self, epoch: Epoch, node: &NodeId) -> bool {
         let mut hint = self.hint.lock();
-        let is_news = hint.as_ref().is_none_or(|((known, _), _)| *known < epoch);
-        if is_news {
+        let is_newer = hint.as_ref().is_none_or(|((known, _), _)| *known < epoch);
+        if is_newer {
             *hint = Some(((epoch, node.clone()), Instant::now()));
         }
-        is_news
+        is_newer
     }
 }

@@ -1,4 +1,4 @@
-//! Serves the calls of a web module by its router.
+//! Dispatches calls to a web module's router.
 
 pub(crate) mod read_body;
 mod upgrade;
@@ -27,23 +27,29 @@ use crate::{
         headers,
         message::{PREFIX, Request, Response},
         web::{
-            self, Exchange,
-            parts::{JoinedParts, WholeFrames},
+            self, WebMethod,
+            parts::{CoalescedBody, FrameAlignedBody},
         },
     },
 };
 
-/// The size of fields from which a response is refused. Far larger ones would end a connection between nodes.
-const MAX_HEAD: usize = 1 << 20;
+/// Size limit for response headers, in bytes. Much larger headers would cause the connection between nodes to be
+/// closed.
+const MAX_HEADER_SIZE: usize = 1 << 20;
 
-/// The body of a request to a web module.
+/// The request body type that web modules receive.
 pub type Body = tonic::body::Body;
 
-/// A tower service of HTTP, such as an `axum::Router`.
+/// A tower service that handles HTTP requests, such as an `axum::Router`.
+///
+/// This trait is implemented automatically for all compatible services.
+///
+/// Requests are normalized to HTTP/1.1 regardless of the protocol that the client used, so an HTTP/2 WebSocket
+/// handshake arrives as a `GET` request. Request trailers are discarded.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a service of HTTP",
-    note = "the factory of a web module builds a `tower::Service<http::Request<outpost::web::Body>>` that is `Clone`, `Send` \
-            and `Sync`; an `axum::Router` is one once `with_state` has given it its state"
+    message = "`{Self}` is not an HTTP service",
+    note = "a web module's factory must return a `tower::Service<http::Request<outpost::web::Body>>` that is `Clone`, \
+         `Send` and `Sync`; if this is an `axum::Router`, provide its state with `with_state`"
 )]
 pub trait WebService: Clone + Send + Sync + 'static {
     #[doc(hidden)]
@@ -62,29 +68,29 @@ where
     B::Error: Into<BoxError>,
 {
     async fn respond(self, request: http::Request<Body>) -> Result<http::Response<Body>, BoxError> {
-        for_the_way(self.oneshot(request).await.map_err(Into::into)?)
+        prepare_for_forwarding(self.oneshot(request).await.map_err(Into::into)?)
     }
 }
 
-/// Returns the router of a web module as a service in this process.
+/// Wraps a web module's router as a local service.
 pub(crate) fn local(router: impl WebService) -> Local {
-    let direct: Arc<dyn GrpcService> = Arc::new(Pages(router.clone()));
-    Local::new(Some(Direct::new(direct)), Box::new(Router(router)))
+    let direct: Arc<dyn GrpcService> = Arc::new(DirectRouter(router.clone()));
+    Local::new(Some(Direct::new(direct)), Box::new(TunneledRouter(router)))
 }
 
-/// The router of a web module, as a service that takes the requests of this node's clients as they are.
-struct Pages<S>(S);
+/// Adapter that passes HTTP requests from this node's clients to the router unchanged.
+struct DirectRouter<S>(S);
 
-impl<S: WebService> GrpcService for Pages<S> {
+impl<S: WebService> GrpcService for DirectRouter<S> {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
         Box::pin(self.0.clone().respond(request))
     }
 }
 
-/// The router of a web module, as a service that takes calls.
-struct Router<S>(S);
+/// Adapter that unwraps HTTP requests tunneled as gRPC calls before passing them to the router.
+struct TunneledRouter<S>(S);
 
-impl<S: WebService> GrpcService for Router<S> {
+impl<S: WebService> GrpcService for TunneledRouter<S> {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
         Box::pin(serve(self.0.clone(), request))
     }
@@ -92,21 +98,23 @@ impl<S: WebService> GrpcService for Router<S> {
 
 async fn serve(router: impl WebService, request: Request) -> Result<Response, BoxError> {
     let (mut head, mut messages) = request.into_parts();
-    let exchange = match Exchange::of(head.uri.path()) {
-        Some(exchange) if web::unwrap_request(&mut head).is_some() => exchange,
-        _ => return Err(Status::from(CallError::MalformedCall("it is no request of HTTP".to_owned())).into()),
+    let kind = match WebMethod::of(head.uri.path()) {
+        Some(kind) if web::unwrap_request(&mut head).is_some() => kind,
+        _ => return Err(Status::from(CallError::MalformedCall("expected an HTTP request".to_owned())).into()),
     };
     let verb = head.method.clone();
     let is_websocket =
         head.headers.get(header::UPGRADE).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    let response = match exchange {
-        Exchange::Request => {
-            let whole = messages.frame().await.transpose()?.map(unframed).and_then(|frame| frame.into_data().ok());
+    let response = match kind {
+        WebMethod::Request => {
+            let whole = messages.frame().await.transpose()?.map(strip_prefix).and_then(|frame| frame.into_data().ok());
             router.respond(Request::from_parts(head, Body::new(Full::new(whole.unwrap_or_default())))).await?
         }
-        Exchange::Upload => router.respond(Request::from_parts(head, Body::new(messages.map_frame(unframed)))).await?,
-        Exchange::Upgrade => {
-            let inbound = Body::new(messages.map_frame(unframed));
+        WebMethod::Upload => {
+            router.respond(Request::from_parts(head, Body::new(messages.map_frame(strip_prefix)))).await?
+        }
+        WebMethod::Upgrade => {
+            let inbound = Body::new(messages.map_frame(strip_prefix));
             Box::pin(upgrade::offer(inbound, |offer| {
                 head.extensions.insert(offer);
                 router.respond(Request::from_parts(head, Body::empty()))
@@ -117,27 +125,29 @@ async fn serve(router: impl WebService, request: Request) -> Result<Response, Bo
     let (mut head, body) = response.into_parts();
     let has_frames = is_websocket && head.status == StatusCode::SWITCHING_PROTOCOLS;
     web::wrap_response(&mut head, &verb);
-    Ok(Response::from_parts(head, if has_frames { WholeFrames::of(body) } else { JoinedParts::of(body) }))
+    Ok(Response::from_parts(head, if has_frames { FrameAlignedBody::of(body) } else { CoalescedBody::of(body) }))
 }
 
-/// The intake gives one message in each frame.
-fn unframed(frame: Frame<Bytes>) -> Frame<Bytes> {
+/// Strips the gRPC length prefix from a frame. The intake guarantees that each frame holds exactly one message.
+fn strip_prefix(frame: Frame<Bytes>) -> Frame<Bytes> {
     frame.map_data(|mut message| {
         message.advance(PREFIX.min(message.len()));
         message
     })
 }
 
-/// Returns a response whose length, trailers and errors outlast the way to the client.
-fn for_the_way<B>(response: http::Response<B>) -> Result<Response, BoxError>
+/// Prepares a router's response for forwarding, so that its length, trailers and body errors reach the client intact.
+fn prepare_for_forwarding<B>(response: http::Response<B>) -> Result<Response, BoxError>
 where
     B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     let (mut head, body) = response.into_parts();
-    if let size @ MAX_HEAD.. = headers::size(&head.headers) {
-        return Err(format!("the fields of a response have {size} bytes, and must have fewer than {MAX_HEAD}").into());
+    if let size @ MAX_HEADER_SIZE.. = headers::size(&head.headers) {
+        return Err(
+            format!("response headers are {size} bytes, but must be smaller than {MAX_HEADER_SIZE} bytes").into()
+        );
     }
-    // The length of an empty body needs no field.
+    // The size hint is lost when the response is forwarded, so record it in a header. Empty bodies do not need one.
     let has_body = !matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if has_body && let Some(length @ 1..) = body.size_hint().exact() {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
@@ -146,8 +156,9 @@ where
 }
 
 pin_project! {
-    /// The body of a router's response. An error becomes a status in the trailers: between nodes it would reset the stream,
-    /// which takes back what is on its way.
+    /// A response body that reports errors as a status in the trailers.
+    ///
+    /// Returning the error instead would reset the stream between nodes and discard any data still in flight.
     struct RouterBody<B> {
         #[pin]
         body: B,
@@ -169,7 +180,7 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>>> http_body::Body fo
             }
             Some(Err(error)) => {
                 let error: BoxError = error.into();
-                tracing::debug!(error, "the body of a response has failed");
+                tracing::debug!(error, "error while streaming response body");
                 Frame::trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, (Code::Internal as i32).into())]))
             }
         };

@@ -1,25 +1,27 @@
-//! Checks that a request between nodes is for this cluster, since a node's address may now belong to another cluster.
+//! Detects requests that were meant for a different cluster, which can happen when a node's address is reused.
 //!
-//! The request's authority names the node and its cluster, `node-2.CLUSTER`, as it names one of several sites in HTTP. The
-//! services between nodes name only the node there, since their messages name the cluster.
+//! Like a virtual host in HTTP, the request's `:authority` identifies the target node and cluster (`node-2.CLUSTER`).
+//! Internal node-to-node services only put the node name there, because their messages already include the cluster ID.
 
 use http::uri::Authority;
 use outpost_proto::id::NodeId;
 
-/// The number of hexadecimal digits in the id of a cluster.
+/// Length of a cluster ID in hex digits.
 const DIGITS: usize = 32;
 
-/// Returns the authority of requests to a node of a cluster.
+/// Returns the `:authority` for requests to the given node and cluster.
 pub(crate) fn authority(node: &NodeId, cluster: &str) -> Authority {
     let text = if cluster.is_empty() { node.to_string() } else { format!("{node}.{cluster}") };
-    text.parse().expect("a node's name is a host's, and so is one with digits behind it")
+    text.parse().expect("node names and cluster IDs are valid hostname labels")
 }
 
-/// Returns whether a request is meant for a node of another cluster than this one. A node that has no cluster yet may get any,
-/// and a stream that it took now would outlast that moment.
-pub(crate) fn for_others(authority: Option<&Authority>, cluster: &str) -> bool {
-    let meant = authority.and_then(|authority| authority.host().rsplit_once('.')).map(|(_, cluster)| cluster);
-    meant.is_some_and(|meant| is_id(meant) && meant != cluster)
+/// Returns `true` if the request is addressed to a cluster other than `cluster`.
+///
+/// If this node has not joined a cluster yet, every cluster ID is treated as foreign. This is because a stream accepted
+/// now might still be open after the node has joined a different cluster.
+pub(crate) fn is_for_other_cluster(authority: Option<&Authority>, cluster: &str) -> bool {
+    let target = authority.and_then(|authority| authority.host().rsplit_once('.')).map(|(_, cluster)| cluster);
+    target.is_some_and(|target| is_id(target) && target != cluster)
 }
 
 fn is_id(text: &str) -> bool {
@@ -31,13 +33,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_for_another_cluster_is_known_by_its_authority() {
+    fn detects_request_for_other_cluster_from_authority() {
         let [mine, other] = ["a", "b"].map(|digit| digit.repeat(DIGITS));
         let node = NodeId::parse("node-2").unwrap();
-        let for_others = |meant: &str| super::for_others(Some(&authority(&node, meant)), &mine);
-        assert!(for_others(&other));
-        assert!(!for_others(&mine));
-        assert!(!for_others(""), "a service between nodes names no cluster");
-        assert!(super::for_others(Some(&authority(&node, &other)), ""), "this node has no cluster yet");
+        let is_for_other_cluster = |target: &str| super::is_for_other_cluster(Some(&authority(&node, target)), &mine);
+        assert!(is_for_other_cluster(&other));
+        assert!(!is_for_other_cluster(&mine));
+        assert!(!is_for_other_cluster(""), "requests without a cluster ID should be accepted");
+        assert!(
+            super::is_for_other_cluster(Some(&authority(&node, &other)), ""),
+            "should be rejected before joining a cluster"
+        );
     }
 }

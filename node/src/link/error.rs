@@ -1,32 +1,32 @@
-//! The errors of a connection to another node.
+//! Error type for node-to-node connections.
 
 use std::{io, time::Duration};
 
 use humantime::format_duration;
 use tonic::Status;
 
-/// The reason why a connection could not be made, or has ended.
+/// Error returned when a connection to another node cannot be established or is lost.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Http(#[from] hyper::Error),
-    /// The shared stream was refused, or has ended with an error.
+    /// The peer rejected the mux stream or closed it with an error.
     #[error("{}", .0.message())]
     Status(#[from] Status),
-    #[error("no connection within {}", format_duration(*.0))]
+    #[error("connection timed out after {}", format_duration(*.0))]
     ConnectTimeout(Duration),
-    #[error("no answer within {}", format_duration(*.0))]
+    #[error("timed out after {} waiting for a response", format_duration(*.0))]
     ResponseTimeout(Duration),
-    #[error("the connection ended")]
+    #[error("connection closed")]
     Closed,
-    #[error("the connection did not last")]
+    #[error("connection closed shortly after it was established")]
     ShortLived,
-    #[error("the other node ended the stream")]
+    #[error("stream closed by peer")]
     StreamEnded,
-    #[error("the node is not there any more")]
+    #[error("peer node is no longer available")]
     PeerGone,
-    #[error("the node stops")]
+    #[error("this node is shutting down")]
     Stopping,
 }

@@ -1,9 +1,10 @@
-//! Keeps connections to the servers of external modules, and chooses one for each call.
+//! Connection management and load balancing for the servers of external modules.
 //!
 //! ```text
-//! address ─▶ lookup ─▶ each server: subchannel ─▶ interface: fits? ─▶ health, each second ─▶ up, or ejected
+//! address ─▶ DNS lookup ─▶ subchannel per server ─▶ compatibility check ─▶ health check every second ─▶ up or ejected
 //! ```
-//! **Invariant:** a call goes only to a server whose services fit, and that has not failed its last health check.
+//! **Invariant:** calls are only sent to servers that have compatible services and did not fail their last health
+//! check.
 
 mod connection;
 mod details;
@@ -35,27 +36,28 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{machine::Threads, security::ExternalTrust};
 use subchannel::Subchannel;
 
-/// The things that a node knows of a module, in case the module is external.
+/// The interface and connection settings that apply to a module when it is hosted externally.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Contract {
+pub(crate) struct ExternalModuleSpec {
     pub(crate) services: Vec<String>,
-    /// The encoded descriptors to compare, by service.
+    /// Encoded descriptor sets for the compatibility check, keyed by service name.
     pub(crate) descriptors: BTreeMap<String, &'static [u8]>,
     pub(crate) trust: ExternalTrust,
-    /// The address in the node's settings.
+    /// Address from the node's configuration, if any.
     pub(crate) address: Option<String>,
-    /// Whether the program has no code for the module.
+    /// Whether the module has no implementation in this program.
     pub(crate) lacks_code: bool,
-    /// A service whose methods the program does not know. No call of it may leave the program.
+    /// Name of a service that has no descriptors, if there is one. Calls to such a service must not be sent to an
+    /// external server.
     pub(crate) undescribed: Option<String>,
-    /// The largest message of an answer, in bytes.
+    /// Maximum size of a response message, in bytes.
     pub(crate) max_message: usize,
 }
 
-/// The external services of a node. Dropping this value closes all connections.
+/// Registry of a node's external modules. All connections are closed when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Externals {
-    contracts: BTreeMap<ModuleName, Contract>,
+pub(crate) struct ExternalModules {
+    contracts: BTreeMap<ModuleName, ExternalModuleSpec>,
     open: Mutex<BTreeMap<(ModuleName, String), Weak<Upstream>>>,
     workers: Threads,
     /// Notified when the health of a server changes.
@@ -63,110 +65,122 @@ pub(crate) struct Externals {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// The servers behind one address. They are watched until this value is dropped. Their calls may end after that.
+/// The set of servers that an address resolves to.
+///
+/// Dropping this stops DNS lookups and health checks, but lets in-flight calls complete.
 #[derive(Debug)]
 pub(crate) struct Upstream {
     pub(crate) address: String,
-    /// The mark in the header `via` of each call, which shows a loop (RFC 9110, section 7.6.3).
+    /// Value added to the `via` header of each call to detect routing loops (RFC 9110, section 7.6.3).
     pub(crate) via: HeaderValue,
     pub(crate) max_message: usize,
-    servers: watch::Receiver<Servers>,
-    turn: AtomicUsize,
+    servers: watch::Receiver<UpstreamServers>,
+    rotation: AtomicUsize,
     _watching: DropGuard,
 }
 
 #[derive(Debug, Default)]
-struct Servers {
-    all: BTreeMap<SocketAddr, Server>,
-    /// The reason why the last lookup has failed. The servers of an earlier one stay.
+struct UpstreamServers {
+    all: BTreeMap<SocketAddr, UpstreamServer>,
+    /// Error from the most recent lookup, if it failed. Servers found by earlier lookups remain in use.
     lookup: Option<String>,
 }
 
 #[derive(Debug, Default)]
-struct Server {
-    /// The priority of the SRV record. The lowest that is up gets all calls.
+struct UpstreamServer {
+    /// SRV record priority. Among the healthy servers, only those with the lowest value receive calls.
     priority: u16,
-    /// The connections, while the server takes calls.
+    /// Connections to the server, or `None` while it is ineligible for calls.
     subchannel: Option<Arc<Subchannel>>,
-    /// Whether the server is alive, but too busy for its health check. It gets calls if no other server is up.
+    /// Whether the server is alive but its health check timed out. Slow servers are only used as a last resort.
     is_slow: bool,
     lacks_method: bool,
     problem: Option<String>,
 }
 
-impl Servers {
-    /// Returns the servers that take calls, except those that were `tried`.
-    fn up(&self, tried: &[SocketAddr]) -> impl Iterator<Item = (&Server, &Arc<Subchannel>)> + Clone {
+impl UpstreamServers {
+    /// Returns the healthy servers, excluding those in `tried`.
+    fn up(&self, tried: &[SocketAddr]) -> impl Iterator<Item = (&UpstreamServer, &Arc<Subchannel>)> + Clone {
         let untried = self.all.iter().filter(|(address, _)| !tried.contains(address));
         untried.filter_map(|(_, server)| Some((server, server.subchannel.as_ref()?)))
     }
 
-    /// Returns whether the lookup has failed, or each server was checked once.
+    /// Returns `true` if the lookup failed or every server has been checked at least once.
     fn are_checked(&self) -> bool {
-        self.lookup.is_some() || !self.all.is_empty() && self.all.values().all(Server::is_checked)
+        self.lookup.is_some() || !self.all.is_empty() && self.all.values().all(UpstreamServer::is_checked)
     }
 }
 
-impl Server {
+impl UpstreamServer {
     fn is_checked(&self) -> bool {
         self.subchannel.is_some() || self.problem.is_some()
     }
 
-    /// Returns whether both are up or both are down, with the same problem.
+    /// Returns `true` if both servers have the same up/down state and report the same problem.
     fn has_same_health(&self, other: &Self) -> bool {
         self.subchannel.is_some() == other.subchannel.is_some() && self.problem == other.problem
     }
 }
 
-/// The health of an address, as this node sees it.
+/// Aggregate health of an upstream's servers, as observed by this node.
 #[derive(Debug, Clone)]
-pub(crate) struct Health {
+pub(crate) struct UpstreamHealth {
     pub(crate) up: usize,
     pub(crate) known: usize,
-    /// Whether the module can move there without a failed call.
+    /// Whether the module can be moved to this address without causing calls to fail.
     pub(crate) is_ready: bool,
     pub(crate) problem: Option<String>,
 }
 
-/// The task that watches one address.
-struct Watcher {
+/// State for the background tasks that resolve an address and health-check its servers.
+struct UpstreamMonitor {
     module: ModuleName,
-    contract: Contract,
-    servers: watch::Sender<Servers>,
-    externals: Weak<Externals>,
+    contract: ExternalModuleSpec,
+    servers: watch::Sender<UpstreamServers>,
+    externals: Weak<ExternalModules>,
 }
 
-impl Externals {
-    pub(crate) fn new(contracts: BTreeMap<ModuleName, Contract>, workers: Threads, changed: Arc<Notify>) -> Arc<Self> {
+impl ExternalModules {
+    pub(crate) fn new(
+        contracts: BTreeMap<ModuleName, ExternalModuleSpec>,
+        workers: Threads,
+        changed: Arc<Notify>,
+    ) -> Arc<Self> {
         Arc::new(Self { contracts, open: Mutex::default(), workers, changed, tasks: Mutex::default() })
     }
 
-    pub(crate) fn contract(&self, module: &ModuleName) -> Option<&Contract> {
+    pub(crate) fn contract(&self, module: &ModuleName) -> Option<&ExternalModuleSpec> {
         self.contracts.get(module)
     }
 
-    /// Returns the servers of an address, and begins to watch them unless somebody does.
+    /// Returns the upstream for an address, starting to monitor it if it is not already in use.
     pub(crate) fn open(self: &Arc<Self>, module: &ModuleName, address: &str) -> Arc<Upstream> {
         let mut open = self.open.lock();
         let key = (module.clone(), address.to_owned());
         if let Some(upstream) = open.get(&key).and_then(Weak::upgrade) {
             return upstream;
         }
-        let (sender, servers) = watch::channel(Servers::default());
+        let (sender, servers) = watch::channel(UpstreamServers::default());
         let end = CancellationToken::new();
         let contract = self.contract(module).cloned().unwrap_or_default();
         let max_message = contract.max_message;
-        let watcher =
-            Arc::new(Watcher { module: module.clone(), contract, servers: sender, externals: Arc::downgrade(self) });
-        self.spawn(end.clone().run_until_cancelled_owned(watcher.discover(address.to_owned())).map(drop).boxed());
+        let monitor = Arc::new(UpstreamMonitor {
+            module: module.clone(),
+            contract,
+            servers: sender,
+            externals: Arc::downgrade(self),
+        });
+        self.spawn(end.clone().run_until_cancelled_owned(monitor.discover(address.to_owned())).map(drop).boxed());
         let upstream = Arc::new(Upstream {
             address: address.to_owned(),
-            via: HeaderValue::try_from(format!("2 outpost-{:08x}", rand::random::<u32>())).expect("it is ASCII"),
+            // The random suffix distinguishes this upstream from any others that a call passes through.
+            via: HeaderValue::try_from(format!("2 outpost-{:08x}", rand::random::<u32>())).expect("the value is ASCII"),
             max_message,
             servers,
-            turn: AtomicUsize::new(0),
+            rotation: AtomicUsize::new(0),
             _watching: end.drop_guard(),
         });
+        // Remove the entries of upstreams that have been dropped, so that the map doesn't grow without bound.
         open.retain(|_, upstream| upstream.strong_count() > 0);
         open.insert(key, Arc::downgrade(&upstream));
         upstream
@@ -174,13 +188,14 @@ impl Externals {
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         let mut tasks = self.tasks.lock();
+        // Reap finished tasks so that the `JoinSet` doesn't grow without bound.
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(task, self.workers.handle());
     }
 }
 
-impl Watcher {
-    fn change(&self, change: impl FnOnce(&mut Servers)) {
+impl UpstreamMonitor {
+    fn change(&self, change: impl FnOnce(&mut UpstreamServers)) {
         self.servers.send_modify(change);
         if let Some(externals) = self.externals.upgrade() {
             externals.changed.notify_one();
@@ -189,34 +204,36 @@ impl Watcher {
 }
 
 impl Upstream {
-    /// Chooses the server with the fewest calls. Equal servers take turns, and ejected ones come last.
+    /// Picks the server with the fewest in-flight calls, breaking ties round-robin. Ejected servers are only used as a
+    /// last resort.
     pub(crate) fn choose(
         &self,
         tried: &[SocketAddr],
         is_ejected: impl Fn(SocketAddr) -> bool,
     ) -> Option<Arc<Subchannel>> {
         let servers = self.servers.borrow();
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
         let up = servers.up(tried);
-        let first = turn.checked_rem(up.clone().count())?;
-        // Each call holds its subchannel.
+        // Rotate the starting point, because `min_by_key` returns the first of several equal candidates.
+        let first = rotation.checked_rem(up.clone().count())?;
+        // Every in-flight call holds a reference to its subchannel, so the strong count measures load.
         let best = up.clone().skip(first).chain(up.take(first)).min_by_key(|(it, subchannel)| {
             (is_ejected(subchannel.server), it.is_slow, it.priority, Arc::strong_count(subchannel))
         });
         best.map(|(_, subchannel)| Arc::clone(subchannel))
     }
 
-    /// Returns the number of servers that are up.
+    /// Returns the number of healthy servers.
     pub(crate) fn count(&self) -> usize {
         self.servers.borrow().up(&[]).count()
     }
 
-    pub(crate) fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> UpstreamHealth {
         let servers = self.servers.borrow();
         let up = servers.up(&[]).count();
         let mut problems =
             servers.all.iter().filter_map(|(address, it)| Some(format!("{address}: {}", it.problem.as_ref()?)));
-        Health {
+        UpstreamHealth {
             up,
             known: servers.all.len(),
             is_ready: up > 0 && !servers.up(&[]).any(|(server, _)| server.lacks_method),
@@ -224,9 +241,9 @@ impl Upstream {
         }
     }
 
-    /// Waits until each server was checked once.
-    pub(crate) async fn checked(&self) -> Health {
-        drop(self.servers.clone().wait_for(Servers::are_checked).await);
+    /// Waits until every server has been checked at least once, then returns the upstream's health.
+    pub(crate) async fn checked(&self) -> UpstreamHealth {
+        drop(self.servers.clone().wait_for(UpstreamServers::are_checked).await);
         self.health()
     }
 }

@@ -1,6 +1,7 @@
-//! Encodes and decodes the calls and answers of a shared stream: see `link.proto`.
+//! Encoding and decoding of calls and responses on a mux stream (see `link.proto`).
 //!
-//! Pure. Whatever a peer sends is checked here, and refused at worst.
+//! This module performs no I/O. All input from peers is validated here, and malformed frames result in an error rather
+//! than a panic.
 
 use std::{
     mem,
@@ -15,8 +16,8 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
 use outpost_proto::{
     cluster::v1::{
-        CarryRequest, CarryResponse, MuxCall, MuxField, MuxHead, MuxOwner, MuxReply, MuxTrailers, carry_request,
-        carry_response, mux_reply::Trailers,
+        MultiplexRequest, MultiplexResponse, MuxCall, MuxField, MuxHead, MuxOwner, MuxReply, MuxTrailers,
+        multiplex_request, multiplex_response, mux_reply::Trailers,
     },
     id::Epoch,
     keys::KNOWN_FIELDS,
@@ -26,7 +27,7 @@ use tonic::{Status, body::Body};
 
 use super::lane::Lane;
 use crate::context::{
-    arrival::{self, Arrival},
+    arrival::{self, ForwardedContext},
     call_path::CallPath,
     caller::BaggageId,
     deadline, headers,
@@ -34,49 +35,50 @@ use crate::context::{
     requester::Requester,
 };
 
-/// The most bytes of header fields in a call or an answer on a shared stream.
+/// Maximum total header size of a multiplexed call or response, in bytes.
 const MAX_FIELDS: usize = 8 << 10;
 
-/// The reasons why a frame is no valid call or answer.
+/// Error returned when a frame does not contain a valid call or response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    #[error("`{0}` is no path of a method")]
+    #[error("invalid method path `{0}`")]
     Path(String),
-    #[error("a field has no name that is known here (number {0})")]
+    #[error("unknown static header index {0}")]
     Unknown(u32),
-    #[error("`{0}` is no name of a field")]
+    #[error("invalid header name `{0}`")]
     Name(String),
-    #[error("the value of field `{0}` is not valid")]
+    #[error("invalid value for header `{0}`")]
     Value(String),
-    #[error("{0} is no status of HTTP")]
+    #[error("invalid HTTP status code {0}")]
     Status(u32),
-    #[error("it has {0} fields")]
+    #[error("too many headers ({0})")]
     Fields(usize),
 }
 
-/// Returns whether the header fields of a request are small enough for a shared stream.
+/// Returns `true` if the headers are small enough to be sent on a mux stream.
 pub(crate) fn fits(headers: &HeaderMap) -> bool {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>() <= MAX_FIELDS
 }
 
-/// The body of a request, read as far as a shared stream allows.
+/// The result of buffering a request body up to a lane's size limit.
 pub(crate) enum RequestBody {
     Whole(Bytes),
-    /// A body that is too large: the bytes that were read, and the rest.
+    /// The body exceeds the limit. The returned body yields the buffered bytes followed by the remainder.
     Larger(Body),
 }
 
-/// Reads a body to its end, or until it is too large for a lane.
+/// Buffers a request body, stopping early if it exceeds the lane's size limit.
 ///
 /// # Errors
-/// Fails if the body broke off.
+/// Returns an error if reading the body fails.
 pub(crate) async fn request_body(body: Body, lane: Lane) -> Result<RequestBody, Status> {
     let mut read = BufferedBody::new(body);
     let is_whole = read.fill(lane).await?;
     Ok(if is_whole { RequestBody::Whole(read.data()) } else { RequestBody::Larger(Body::new(read)) })
 }
 
-/// Reads an answer to its end. Returns the answer as an error if it is too large for its lane.
+/// Buffers an entire response. If it is too large for the lane, the response is handed back intact in the `Err`
+/// variant.
 pub(crate) async fn whole(response: Response, lane: Lane) -> Result<Reply, Box<Response>> {
     let (parts, body) = response.into_parts();
     let mut read = BufferedBody::new(body);
@@ -86,14 +88,15 @@ pub(crate) async fn whole(response: Response, lane: Lane) -> Result<Reply, Box<R
         Err(status) => return Ok(broken(&parts.headers, status)),
     }
     if !fits(&parts.headers) || !read.trailers.as_ref().is_none_or(fits) {
+        // The body has already been read to the end, so it must not be polled again.
         let body = Body::new(BufferedBody { rest: Body::empty(), ..read });
         return Err(Box::new(Response::from_parts(parts, body)));
     }
     Ok(Reply { status: parts.status, headers: parts.headers, body: read.data(), trailers: read.trailers })
 }
 
-/// Returns the status of an answer that broke off. The epochs in its head stay; headers that only nodes may write are
-/// removed from the module's status.
+/// Builds the error reply for a response whose body failed partway through. The epochs from the original headers are
+/// preserved, and reserved headers are stripped from the module's status.
 fn broken(head: &HeaderMap, status: Status) -> Reply {
     let mut reply = Reply::of(status);
     headers::strip(&mut reply.headers);
@@ -105,28 +108,30 @@ fn broken(head: &HeaderMap, status: Status) -> Reply {
     reply
 }
 
-/// Encodes a call whose body is whole. The call gets its id when it is queued.
-pub(crate) fn call(path: &PathAndQuery, headers: &HeaderMap, body: Bytes, way: Arrival) -> MuxCall {
+/// Builds a [`MuxCall`] from a fully buffered request. The call ID is assigned later, when the call is queued.
+pub(crate) fn call(path: &PathAndQuery, headers: &HeaderMap, body: Bytes, arrival: ForwardedContext) -> MuxCall {
     let path = Bytes::copy_from_slice(path.as_str().as_bytes());
     let mut fields = fields(headers);
-    let head = (way.hops == 1 && way.range.is_none()).then(|| head(way, None));
+    // The compact head implies one hop and has no field for a range, so other calls send this metadata as regular
+    // headers.
+    let head = (arrival.hops == 1 && arrival.range.is_none()).then(|| head(arrival, None));
     if head.is_none() {
-        let mut told = HeaderMap::new();
-        arrival::write_arrival(&mut told, way);
-        fields.extend(told.iter().map(|(name, value)| field(name, value)));
+        let mut metadata = HeaderMap::new();
+        arrival::write_forwarded_context(&mut metadata, arrival);
+        fields.extend(metadata.iter().map(|(name, value)| field(name, value)));
     }
     MuxCall { id: 0, path, fields, body, head }
 }
 
-/// The Protobuf tag of the call in a `CarryRequest`, and of the answer in a `CarryResponse`.
+/// Protobuf tag of the call field in `MultiplexRequest` and of the reply field in `MultiplexResponse`.
 const FRAME: u8 = 1 << 3 | 2;
-/// The Protobuf tag of the body in a `MuxCall`, and in a `MuxReply`.
+/// Protobuf tag of the body field in both `MuxCall` and `MuxReply`.
 const BODY: u8 = 4 << 3 | 2;
 
-/// The bytes that most calls have beside their body: a path, a head and a few fields.
-const USUAL_HEAD: usize = 256;
+/// Typical encoded size of a call excluding its body, used to preallocate buffers.
+const TYPICAL_OVERHEAD: usize = 256;
 
-/// An encoded call without its id, which it gets when it is queued.
+/// A call that has been encoded except for its ID, which is assigned when the call is queued.
 #[derive(Debug)]
 pub(crate) struct EncodedCall {
     bytes: Vec<u8>,
@@ -134,30 +139,32 @@ pub(crate) struct EncodedCall {
 }
 
 impl EncodedCall {
-    /// Encodes a call that has its body.
+    /// Encodes a call whose body is already set.
     pub(crate) fn new(call: &MuxCall) -> Self {
         Self { bytes: call.encode_to_vec(), lane: Lane::of(call.body.len()) }
     }
 
-    /// Encodes a call whose body is a message.
+    /// Encodes a call, serializing `message` directly into the buffer as its body.
     pub(crate) fn with(message: &impl Message, call: &MuxCall) -> Self {
         let size = message.encoded_len();
         let body = PREFIX + size;
-        let mut bytes = Vec::with_capacity(USUAL_HEAD + body);
-        call.encode(&mut bytes).expect(ROOM);
+        let mut bytes = Vec::with_capacity(TYPICAL_OVERHEAD + body);
+        call.encode(&mut bytes).expect(ENCODE_CANNOT_FAIL);
         bytes.put_u8(BODY);
-        encode_length_delimiter(body, &mut bytes).expect(ROOM);
+        encode_length_delimiter(body, &mut bytes).expect(ENCODE_CANNOT_FAIL);
         put_prefix(size, &mut bytes);
-        message.encode(&mut bytes).expect(ROOM);
+        message.encode(&mut bytes).expect(ENCODE_CANNOT_FAIL);
         Self { bytes, lane: Lane::of(body) }
     }
 
-    /// Writes the call as a message of the stream. Returns the rest of a large message, which is not copied.
+    /// Writes the call to `to` as a gRPC message. For bulk calls, only the prefix is written and the remainder is
+    /// returned to avoid a copy.
     pub(crate) fn put(&mut self, id: u64, to: &mut BytesMut) -> Option<Bytes> {
-        // prost encodes a number as a message that has it as its first field, and the first field of a call is its id.
+        // prost encodes a `u64` as a wrapper message with the value in field 1, which is also the field number of the
+        // call ID.
         let size = id.encoded_len() + self.bytes.len();
         put_frame_head(size, to);
-        id.encode(to).expect(ROOM);
+        id.encode(to).expect(ENCODE_CANNOT_FAIL);
         if self.lane == Lane::Bulk {
             return Some(mem::take(&mut self.bytes).into());
         }
@@ -166,62 +173,64 @@ impl EncodedCall {
     }
 }
 
-/// Writes the start of a message of the stream, for a call or an answer of this size.
+/// Writes the gRPC prefix and Protobuf field header for a call or reply of the given size.
 #[inline]
 fn put_frame_head(size: usize, to: &mut BytesMut) {
     put_prefix(1 + length_delimiter_len(size) + size, to);
     to.put_u8(FRAME);
-    encode_length_delimiter(size, to).expect(ROOM);
+    encode_length_delimiter(size, to).expect(ENCODE_CANNOT_FAIL);
 }
 
-const ROOM: &str = "a buffer that grows has room";
+const ENCODE_CANNOT_FAIL: &str = "encoding into a growable buffer cannot fail";
 
-/// Writes, as a message of the stream, that nobody waits for a call any more.
+/// Writes a cancellation frame for the call with the given ID.
 pub(crate) fn put_cancelled(id: u64, to: &mut BytesMut) {
-    put_message(&CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) }, to);
+    put_message(&MultiplexRequest { frame: Some(multiplex_request::Frame::Cancelled(id)) }, to);
 }
 
-/// Writes a frame of the host as a message of the stream. Returns the rest of a large message, which is not copied.
-pub(crate) fn put_response(frame: carry_response::Frame, to: &mut BytesMut) -> Option<Bytes> {
+/// Writes a response frame to `to` as a gRPC message. The body of a bulk reply is returned instead of being copied.
+pub(crate) fn put_response(frame: multiplex_response::Frame, to: &mut BytesMut) -> Option<Bytes> {
     match frame {
-        carry_response::Frame::Reply(mux_reply) if Lane::of(mux_reply.body.len()) == Lane::Bulk => {
+        multiplex_response::Frame::Reply(mux_reply) if Lane::of(mux_reply.body.len()) == Lane::Bulk => {
             Some(put_large(mux_reply, to))
         }
         frame => {
-            put_message(&CarryResponse { frame: Some(frame) }, to);
+            put_message(&MultiplexResponse { frame: Some(frame) }, to);
             None
         }
     }
 }
 
-/// Writes an answer up to its body, and returns that. Protobuf takes fields in any order.
+/// Writes everything except the reply's body, and returns the body. Protobuf allows fields in any order, so the body
+/// can go last.
 fn put_large(mut mux_reply: MuxReply, to: &mut BytesMut) -> Bytes {
     put_frame_head(mux_reply.encoded_len(), to);
     let body = mem::take(&mut mux_reply.body);
-    mux_reply.encode(to).expect(ROOM);
+    mux_reply.encode(to).expect(ENCODE_CANNOT_FAIL);
     to.put_u8(BODY);
-    encode_length_delimiter(body.len(), to).expect(ROOM);
+    encode_length_delimiter(body.len(), to).expect(ENCODE_CANNOT_FAIL);
     body
 }
 
-/// Writes the prefix last. prost measures the message anyhow, and a second measurement would be wasted.
+/// Writes a length-prefixed gRPC message. The prefix is filled in afterwards to avoid computing the encoded length
+/// twice.
 fn put_message(message: &impl Message, to: &mut BytesMut) {
     let start = to.len();
     to.put_slice(&[0; PREFIX]);
-    message.encode(to).expect(ROOM);
+    message.encode(to).expect(ENCODE_CANNOT_FAIL);
     let size = to.len() - start - PREFIX;
     put_prefix(size, &mut &mut to[start..]);
 }
 
-/// Returns the head of a call that no node has forwarded before this one.
-pub(crate) fn head(way: Arrival, left: Option<Duration>) -> MuxHead {
-    let (chain_low, chain_high) = way.call_path.to_bits();
+/// Builds the compact metadata for a call on its first hop.
+pub(crate) fn head(arrival: ForwardedContext, left: Option<Duration>) -> MuxHead {
+    let (chain_low, chain_high) = arrival.call_path.to_bits();
     let timeout_us = left.map(|left| u64::try_from(left.as_micros()).unwrap_or(u64::MAX));
-    let (client, entities) = way.baggage.map(BaggageId::encode).unwrap_or_default();
-    let requester = way.requester.0;
+    let (client, entities) = arrival.baggage.map(BaggageId::encode).unwrap_or_default();
+    let requester = arrival.requester.0;
     MuxHead {
-        epoch: way.epoch.0,
-        depth: way.depth.into(),
+        epoch: arrival.epoch.0,
+        depth: arrival.depth.into(),
         chain_low,
         chain_high,
         timeout_us,
@@ -231,9 +240,9 @@ pub(crate) fn head(way: Arrival, left: Option<Duration>) -> MuxHead {
     }
 }
 
-/// Encodes header fields, without those of a connection. (The peer assumes that there are trailers.)
+/// Encodes headers, omitting connection-specific ones. `te: trailers` is implied on a mux stream.
 pub(crate) fn fields(headers: &HeaderMap) -> Vec<MuxField> {
-    const OF_A_CONNECTION: [HeaderName; 6] = [
+    const CONNECTION_HEADERS: [HeaderName; 6] = [
         header::TE,
         header::CONNECTION,
         header::HOST,
@@ -241,22 +250,26 @@ pub(crate) fn fields(headers: &HeaderMap) -> Vec<MuxField> {
         header::UPGRADE,
         header::CONTENT_LENGTH,
     ];
-    // Most calls of handles, and their answers, have no fields.
+    // Fast path: most calls made through handles have no headers, and neither do their responses.
     if headers.is_empty() {
         return Vec::new();
     }
-    headers.iter().filter(|(name, _)| !OF_A_CONNECTION.contains(name)).map(|(name, value)| field(name, value)).collect()
+    headers
+        .iter()
+        .filter(|(name, _)| !CONNECTION_HEADERS.contains(name))
+        .map(|(name, value)| field(name, value))
+        .collect()
 }
 
-/// Returns a call of which only the body shares the buffer that it was read into. That buffer is then free as soon as the
-/// message is decoded.
+/// Copies everything except the body out of the receive buffer, so that the buffer can be freed as soon as the body has
+/// been decoded.
 pub(crate) fn detached(mut call: MuxCall) -> MuxCall {
     let body = mem::take(&mut call.body);
-    let head = MuxCall::decode(&*call.encode_to_vec()).expect("prost reads what it has written");
+    let head = MuxCall::decode(&*call.encode_to_vec()).expect("a freshly encoded message can be decoded");
     MuxCall { body, ..head }
 }
 
-/// Decodes a call of a peer.
+/// Converts a call received from a peer into an HTTP request.
 pub(crate) fn request(call: MuxCall) -> Result<Request, FrameError> {
     let MuxCall { path, fields, body, head, .. } = call;
     let path = PathAndQuery::from_maybe_shared(path.clone())
@@ -273,7 +286,7 @@ pub(crate) fn request(call: MuxCall) -> Result<Request, FrameError> {
     Ok(request)
 }
 
-/// Encodes an answer that is whole.
+/// Converts a fully buffered reply into a [`MuxReply`].
 pub(crate) fn to_mux_reply(id: u64, reply: Reply) -> MuxReply {
     let Reply { status, headers, body, trailers } = reply;
     let trailers = trailers.map(|trailers| {
@@ -283,21 +296,21 @@ pub(crate) fn to_mux_reply(id: u64, reply: Reply) -> MuxReply {
     MuxReply { id, http_status, headers: fields(&headers), body, trailers, owner: None }
 }
 
-/// Returns whether an answer is small enough for its lane.
-pub(crate) fn small_enough(mux_reply: &MuxReply, lane: Lane) -> bool {
+/// Returns `true` if the reply is within the lane's size limits.
+pub(crate) fn fits_lane(mux_reply: &MuxReply, lane: Lane) -> bool {
     let header_size: usize = mux_reply.headers.iter().map(|field| field.name.len() + field.value.len()).sum();
     mux_reply.body.len() <= lane.max_size() && header_size <= MAX_FIELDS
 }
 
-/// Writes the head of a call as header fields.
+/// Expands a call's compact metadata into regular headers.
 fn write_head(head: MuxHead, headers: &mut HeaderMap) {
     let MuxHead { epoch, depth, chain_low, chain_high, timeout_us, client, entities, requester } = head;
     headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/grpc"));
     let depth = u8::try_from(depth).unwrap_or(u8::MAX);
     let call_path = CallPath::from_bits(chain_low, chain_high);
-    arrival::write_arrival(
+    arrival::write_forwarded_context(
         headers,
-        Arrival {
+        ForwardedContext {
             hops: 1,
             epoch: Epoch(epoch),
             depth,
@@ -313,7 +326,7 @@ fn write_head(head: MuxHead, headers: &mut HeaderMap) {
     }
 }
 
-/// Decodes an answer of a peer.
+/// Converts a reply received from a peer into an HTTP response.
 pub(crate) fn response(mux_reply: MuxReply) -> Result<Response, FrameError> {
     let MuxReply { http_status, headers: fields, body, trailers, owner, .. } = mux_reply;
     let trailers = match trailers {
@@ -336,8 +349,8 @@ pub(crate) fn response(mux_reply: MuxReply) -> Result<Response, FrameError> {
     Ok(Reply { status, headers, body, trailers }.into_response())
 }
 
-/// Returns an answer to a client: header fields, a message, and the status OK. `held` is dropped once all of it is on its
-/// way.
+/// Builds a successful unary gRPC response from headers and a single message. `held` is kept alive until the entire
+/// body has been produced.
 pub(crate) fn message(mut fields: HeaderMap, body: Bytes, held: impl Send + Unpin + 'static) -> Response {
     fields.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let mut response = Response::new(Body::new(MessageBody { body: Some(body), held: Some(held) }));
@@ -345,7 +358,7 @@ pub(crate) fn message(mut fields: HeaderMap, body: Bytes, held: impl Send + Unpi
     response
 }
 
-/// The body of an answer by [`message`]. It does not say how long it is: to a browser, trailers are a part of the body.
+/// The response body returned by [`message`]. It has no size hint, because gRPC-Web appends the trailers to the body.
 struct MessageBody<H> {
     body: Option<Bytes>,
     held: Option<H>,
@@ -364,12 +377,12 @@ impl<H: Unpin> http_body::Body for MessageBody<H> {
     }
 }
 
-/// Returns the trailers of an answer that is OK.
+/// Returns the trailers for a successful response.
 pub(crate) fn ok() -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))])
 }
 
-/// Returns whether trailers have the status OK, and nothing else.
+/// Returns `true` if the trailers consist of nothing but an OK status.
 pub(crate) fn is_ok(trailers: &HeaderMap) -> bool {
     trailers.len() == 1 && trailers.get("grpc-status").is_some_and(|status| status == "0")
 }
@@ -377,17 +390,19 @@ pub(crate) fn is_ok(trailers: &HeaderMap) -> bool {
 fn field(name: &HeaderName, value: &HeaderValue) -> MuxField {
     let value = Bytes::copy_from_slice(value.as_bytes());
     match KNOWN_FIELDS.iter().position(|known| *known == name.as_str()) {
-        Some(place) => MuxField { known: place as u32 + 1, name: Bytes::new(), value },
+        // Indices are one-based, because 0 means that the name is sent literally.
+        Some(index) => MuxField { known: index as u32 + 1, name: Bytes::new(), value },
         None => MuxField { known: 0, name: Bytes::copy_from_slice(name.as_str().as_bytes()), value },
     }
 }
 
-/// Decodes header fields.
+/// Decodes mux header fields into a [`HeaderMap`].
 pub(crate) fn headers(fields: Vec<MuxField>) -> Result<HeaderMap, FrameError> {
     if fields.is_empty() {
         return Ok(HeaderMap::new());
     }
-    // Each field takes a few bytes at least, so no call that was sent has more.
+    // Every header takes at least one byte, so a well-behaved peer never sends this many. The check also keeps
+    // `with_capacity` from panicking.
     if fields.len() > MAX_FIELDS {
         return Err(FrameError::Fields(fields.len()));
     }
@@ -396,19 +411,19 @@ pub(crate) fn headers(fields: Vec<MuxField>) -> Result<HeaderMap, FrameError> {
         let name = match known {
             0 => HeaderName::from_bytes(&name)
                 .map_err(|_| FrameError::Name(String::from_utf8_lossy(&name).into_owned()))?,
-            place => {
-                let known = KNOWN_FIELDS.get(place as usize - 1).ok_or(FrameError::Unknown(place))?;
+            index => {
+                let known = KNOWN_FIELDS.get(index as usize - 1).ok_or(FrameError::Unknown(index))?;
                 HeaderName::from_static(known)
             }
         };
         let value = HeaderValue::from_maybe_shared(value).map_err(|_| FrameError::Value(name.to_string()))?;
-        // A `HeaderMap` that is full refuses the field.
+        // Use `try_append`, because `append` panics if the map is full.
         headers.try_append(name.clone(), value).map_err(|_| FrameError::Value(name.to_string()))?;
     }
     Ok(headers)
 }
 
-/// A body whose beginning is buffered.
+/// A partially buffered body, which yields the buffered data before reading from the inner body.
 struct BufferedBody {
     first: Bytes,
     more: BytesMut,
@@ -421,11 +436,11 @@ impl BufferedBody {
         Self { first: Bytes::new(), more: BytesMut::new(), trailers: None, rest: body }
     }
 
-    /// Reads until the body ends, or is too large for a lane. Returns whether it has ended.
+    /// Buffers data until the body ends or exceeds the lane's size limit. Returns `true` if the end was reached.
     async fn fill(&mut self, lane: Lane) -> Result<bool, Status> {
         while let Some(frame) = self.rest.frame().await {
             match frame?.into_data() {
-                // Most bodies have a single frame of data.
+                // Most bodies consist of a single data frame, which doesn't need to be copied.
                 Ok(data) if self.size() == 0 => self.first = data,
                 Ok(data) => self.more.extend_from_slice(&data),
                 Err(frame) => self.trailers = frame.into_trailers().ok(),
@@ -462,8 +477,8 @@ impl http_body::Body for BufferedBody {
         }
     }
 
-    /// Ends an answer that is only a head with that head. A frame without data behind it makes clients lose a head of over
-    /// 8 KiB.
+    /// Ensures that a trailers-only response is sent as a single `HEADERS` frame. If an empty `DATA` frame followed,
+    /// clients would lose headers larger than 8 KiB.
     fn is_end_stream(&self) -> bool {
         self.size() == 0 && self.trailers.is_none() && self.rest.is_end_stream()
     }
@@ -505,7 +520,7 @@ mod tests {
         for hops in 1..3 {
             let client = Arc::new(ClientIdentity::new(Some("web".to_owned()), None));
             let held = BaggageGuard::of(Arc::clone(&client));
-            let way = Arrival {
+            let arrival = ForwardedContext {
                 hops,
                 epoch: Epoch(9),
                 depth: 2,
@@ -514,19 +529,19 @@ mod tests {
                 range: None,
                 requester: Requester(hops.into()),
             };
-            let sent = call(&path, &headers, Bytes::from_static(b"body"), way);
+            let sent = call(&path, &headers, Bytes::from_static(b"body"), arrival);
             let mut arrived = request(MuxCall::decode(&*sent.encode_to_vec()).unwrap()).unwrap();
             assert_eq!(arrived.uri().path(), "/shop.v1.Cart/Add");
             assert_eq!((arrived.method(), arrived.version()), (&Method::POST, Version::HTTP_2));
-            let (told, held) = Arrival::take(arrived.headers_mut());
+            let (metadata, held) = ForwardedContext::take(arrived.headers_mut());
             assert_eq!(held.unwrap().id().client(), Some(client));
-            assert_eq!(Arrival { baggage: way.baggage, ..told }, way);
+            assert_eq!(ForwardedContext { baggage: arrival.baggage, ..metadata }, arrival);
             assert_eq!(arrived.headers(), &expected);
             assert_eq!(content(arrived.into_body()).await.0, "body");
         }
     }
 
-    /// The hand-written head of a message is what prost would have written.
+    /// The hand-written framing must match what prost would produce.
     #[test]
     fn handwritten_call_encoding_matches_prost() {
         let fields = vec![MuxField { known: 3, value: "1".into(), ..MuxField::default() }];
@@ -545,29 +560,29 @@ mod tests {
                 assert_eq!(tail.is_some(), size > Lane::Small.max_size());
                 sent.extend_from_slice(&tail.unwrap_or_default());
                 assert_eq!((sent.get_u8(), sent.get_u32() as usize), (0, sent.len()));
-                let read = CarryRequest::decode(sent.freeze()).unwrap();
-                assert_eq!(read.frame, Some(carry_request::Frame::Call(whole.clone())));
+                let read = MultiplexRequest::decode(sent.freeze()).unwrap();
+                assert_eq!(read.frame, Some(multiplex_request::Frame::Call(whole.clone())));
             }
         }
     }
 
     #[test]
-    fn large_answer_is_written_without_a_copy_of_its_body() {
+    fn large_response_body_is_not_copied() {
         let body = Bytes::from(vec![7; 100_000]);
         let owner = Some(MuxOwner { epoch: 7, fence: 5 });
         let mux_reply =
             MuxReply { id: 9, body: body.clone(), trailers: Some(Trailers::Ok(true)), owner, ..MuxReply::default() };
-        let frame = carry_response::Frame::Reply(mux_reply);
+        let frame = multiplex_response::Frame::Reply(mux_reply);
         let mut sent = BytesMut::new();
         let tail = put_response(frame.clone(), &mut sent).unwrap();
         assert_eq!(tail.as_ptr(), body.as_ptr());
         sent.extend_from_slice(&tail);
         assert_eq!((sent.get_u8(), sent.get_u32() as usize), (0, sent.len()));
-        assert_eq!(CarryResponse::decode(sent.freeze()).unwrap().frame, Some(frame));
+        assert_eq!(MultiplexResponse::decode(sent.freeze()).unwrap().frame, Some(frame));
     }
 
     #[test]
-    fn only_the_body_of_a_detached_call_holds_its_buffer() {
+    fn detached_call_shares_only_its_body_with_the_buffer() {
         let fields = vec![MuxField { known: 0, name: "x-name".into(), value: "1".into() }];
         let sent = MuxCall { id: 9, path: "/a.B/C".into(), fields, body: "body".into(), head: None };
         let buffer = Bytes::from(sent.encode_to_vec());
@@ -581,7 +596,7 @@ mod tests {
     fn compact_head_decodes_like_header_fields() {
         let (chain_low, chain_high) = CallPath::of("cart").to_bits();
         let client = ClientIdentity::new(Some("web".to_owned()), None);
-        let told = client.encoded().clone();
+        let metadata = client.encoded().clone();
         let head = MuxHead {
             epoch: 7,
             depth: 300,
@@ -589,31 +604,31 @@ mod tests {
             chain_high,
             timeout_us: Some(1500),
             entities: Bytes::new(),
-            client: told,
+            client: metadata,
             requester: 9,
         };
         let call = MuxCall { path: Bytes::from_static(b"/a/B"), head: Some(head), ..MuxCall::default() };
         let mut arrived = request(MuxCall::decode(&*call.encode_to_vec()).unwrap()).unwrap();
-        let (way, held) = Arrival::take(arrived.headers_mut());
+        let (arrival, held) = ForwardedContext::take(arrived.headers_mut());
         assert_eq!(held.unwrap().id().client().as_deref(), Some(&client));
-        let expected = Arrival {
+        let expected = ForwardedContext {
             hops: 1,
             epoch: Epoch(7),
             depth: u8::MAX,
             call_path: CallPath::of("cart"),
-            baggage: way.baggage,
+            baggage: arrival.baggage,
             range: None,
             requester: Requester(9),
         };
-        assert_eq!(way, expected);
+        assert_eq!(arrival, expected);
         assert_eq!(
             arrived.headers(),
             &header_map(&[("content-type", "application/grpc"), ("grpc-timeout", "1500000n")])
         );
         let owner = MuxOwner { epoch: 7, fence: 5 };
         let responded = response(MuxReply { owner: Some(owner), ..MuxReply::default() }).unwrap();
-        let told = (headers::epoch_of(responded.headers()), headers::fence_of(responded.headers()));
-        assert_eq!(told, (Some(Epoch(7)), Some(Epoch(5))));
+        let metadata = (headers::epoch_of(responded.headers()), headers::fence_of(responded.headers()));
+        assert_eq!(metadata, (Some(Epoch(7)), Some(Epoch(5))));
     }
 
     #[tokio::test]
@@ -641,49 +656,49 @@ mod tests {
         let pieces: Vec<Bytes> = all.chunks(1000).map(Bytes::copy_from_slice).collect();
         let frames = || pieces.clone().into_iter().map(|piece| Ok::<_, Status>(Frame::data(piece)));
         let body = || Body::new(http_body_util::StreamBody::new(tokio_stream::iter(frames())));
-        let RequestBody::Larger(given_back) = request_body(body(), Lane::Small).await.unwrap() else {
-            panic!("it is too large")
+        let RequestBody::Larger(returned) = request_body(body(), Lane::Small).await.unwrap() else {
+            panic!("expected the body to exceed the limit")
         };
-        assert_eq!(content(given_back).await.0, all);
-        let given_back = whole(Response::new(body()), Lane::Small).await.unwrap_err();
-        assert_eq!(content(given_back.into_body()).await.0, all);
+        assert_eq!(content(returned).await.0, all);
+        let returned = whole(Response::new(body()), Lane::Small).await.unwrap_err();
+        assert_eq!(content(returned.into_body()).await.0, all);
         let RequestBody::Whole(whole) = request_body(Body::new(Full::new(all.slice(1..))), Lane::Small).await.unwrap()
         else {
-            panic!("it is small enough")
+            panic!("expected the body to fit")
         };
         assert_eq!(whole, all.slice(1..));
     }
 
-    /// Clients read an answer that is only a head by another rule than an answer with a body.
+    /// Clients parse trailers-only responses differently from responses that have a body.
     #[tokio::test]
     async fn oversized_trailers_only_response_stays_trailers_only() {
         let long = Status::invalid_argument("x".repeat(MAX_FIELDS + 1));
-        let given_back = whole(long.into_http(), Lane::Small).await.unwrap_err();
-        assert!(http_body::Body::is_end_stream(given_back.body()));
+        let returned = whole(long.into_http(), Lane::Small).await.unwrap_err();
+        assert!(http_body::Body::is_end_stream(returned.body()));
     }
 
     #[test]
-    fn malformed_call_is_refused_with_reason() {
+    fn malformed_call_is_rejected_with_reason() {
         let field = |known, name: &'static [u8], value: &'static [u8]| MuxField {
             known,
             name: Bytes::from_static(name),
             value: Bytes::from_static(value),
         };
-        let refused = |path: &'static [u8], field| {
+        let rejected = |path: &'static [u8], field| {
             let call = MuxCall { path: Bytes::from_static(path), fields: vec![field], ..MuxCall::default() };
             request(call).unwrap_err()
         };
-        assert_eq!(refused(b"/a b", field(0, b"x", b"y")), FrameError::Path("/a b".to_owned()));
-        assert_eq!(refused(b"/a/B", field(0, b"x y", b"y")), FrameError::Name("x y".to_owned()));
-        assert_eq!(refused(b"/a/B", field(0, b"x", b"\n")), FrameError::Value("x".to_owned()));
-        assert_eq!(refused(b"/a/B", field(99, b"", b"y")), FrameError::Unknown(99));
+        assert_eq!(rejected(b"/a b", field(0, b"x", b"y")), FrameError::Path("/a b".to_owned()));
+        assert_eq!(rejected(b"/a/B", field(0, b"x y", b"y")), FrameError::Name("x y".to_owned()));
+        assert_eq!(rejected(b"/a/B", field(0, b"x", b"\n")), FrameError::Value("x".to_owned()));
+        assert_eq!(rejected(b"/a/B", field(99, b"", b"y")), FrameError::Unknown(99));
         let fields = vec![MuxField::default(); 30_000];
         let call = MuxCall { path: Bytes::from_static(b"/a/B"), fields, ..MuxCall::default() };
         assert_eq!(request(call).unwrap_err(), FrameError::Fields(30_000));
     }
 
     proptest! {
-        /// Any bytes of a peer decode to a call, to an answer or to an error.
+        /// Decoding arbitrary input either succeeds or returns an error.
         #[test]
         fn arbitrary_bytes_never_panic_the_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             if let Ok(call) = MuxCall::decode(&*bytes) {
@@ -695,7 +710,7 @@ mod tests {
         }
 
         #[test]
-        fn corrupted_encoding_is_refused_or_harmless(
+        fn corrupted_encoding_never_panics(
             path in "/[a-zA-Z.]{1,20}/[a-zA-Z]{1,10}",
             fields in proptest::collection::vec(("[a-z-]{1,20}", "[ -~]{0,30}"), 0..8),
             body in proptest::collection::vec(any::<u8>(), 0..100),
@@ -709,7 +724,7 @@ mod tests {
                 .collect();
             let headers: HeaderMap = fields.into_iter().collect();
             let path = PathAndQuery::from_maybe_shared(path).unwrap();
-            let mut sent = call(&path, &headers, body.into(), Arrival { hops, ..Arrival::default() }).encode_to_vec();
+            let mut sent = call(&path, &headers, body.into(), ForwardedContext { hops, ..ForwardedContext::default() }).encode_to_vec();
             let at = at.index(sent.len());
             sent[at] = with;
             if let Ok(call) = MuxCall::decode(&*sent) {

@@ -1,7 +1,9 @@
-//! Sorts unary calls by their size, so that no small call waits behind a large message.
+//! Separates unary calls by size to avoid head-of-line blocking of small calls.
 
-/// One of the two shared streams to another node. Each has a connection of its own. A call that fits neither gets a
-/// stream for itself, whose cost no longer counts beside that of its bytes.
+/// One of the two mux streams to a peer, each of which uses its own connection.
+///
+/// Calls that are too large for either lane use a dedicated HTTP/2 stream. At that size, the per-stream overhead is
+/// negligible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Small,
@@ -9,13 +11,13 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    /// Returns the lane of a call by the size of its request, which must fit a lane.
+    /// Returns the lane for a request of the given size. The size must not exceed the limit of the bulk lane.
     #[inline]
     pub(crate) fn of(size: usize) -> Self {
         if size <= Self::Small.max_size() { Self::Small } else { Self::Bulk }
     }
 
-    /// Returns the size of the largest request or answer, in bytes.
+    /// Returns the maximum request or response size for this lane, in bytes.
     #[inline]
     pub(crate) const fn max_size(self) -> usize {
         match self {

@@ -1,12 +1,13 @@
-//! The calling end of a shared stream, which carries many calls to another node.
+//! Client side of a mux stream, which multiplexes many unary calls to a peer over a single gRPC stream.
 //!
 //! ```text
-//! call ─▶ outbox ─▶ one gRPC stream ═══▶ the other node
+//! call ─▶ send queue ─▶ gRPC stream ═══▶ peer node
 //!   ▲                                        │
-//!   └── waiting, by id ◀═════════════════════┘
+//!   └── pending, by ID ◀═════════════════════┘
 //! ```
-//! **Invariant:** each call ends with what is known of it. The call did not run if it was still in the outbox when the
-//! stream ended, or if it came after the last call that the other node says it took. Otherwise it may have run.
+//!
+//! **Invariant:** a failed call is reported as never having run only if it was still in the send queue when the stream
+//! closed, or if its ID is higher than the last ID that the peer accepted. In every other case it may have run.
 
 use std::{
     collections::HashMap,
@@ -23,7 +24,7 @@ use futures_util::StreamExt as _;
 use http_body::Frame;
 use indexmap::IndexMap;
 use outpost_proto::{
-    cluster::v1::{CarryResponse, MuxParcel, MuxReply, carry_response},
+    cluster::v1::{MultiplexResponse, MuxLargeResponse, MuxReply, multiplex_response},
     id::ModuleName,
 };
 use parking_lot::Mutex;
@@ -34,211 +35,228 @@ use tonic::Status;
 use super::{
     error::LinkError,
     frame::{self, EncodedCall},
-    send_queue::{Outbox, Place},
+    send_queue::{QueuePosition, SendQueue},
 };
 
-/// The most calls in flight in a stream. One module may have no more of them than there is room left for others. So a slow
-/// module leaves half of the room to each module that comes after it (Choudhury and Hahne, "Dynamic queue length thresholds
-/// for shared-memory packet switches", 1998). Each call beyond that gets a stream of its own.
+/// Maximum number of in-flight calls per mux stream. Calls over the limit use a dedicated stream.
+///
+/// A module can only take another slot while it holds fewer slots than are still free. A slow module therefore always
+/// leaves half of the available capacity for others (Choudhury and Hahne, "Dynamic queue length thresholds for
+/// shared-memory packet switches", 1998).
 const MAX_WAITING: usize = 2048;
-/// The most bytes that may wait for the connection. Each call beyond that gets a stream of its own.
+/// Maximum size of the send queue, in bytes. While the queue is full, new calls use a dedicated stream.
 const MAX_UNSENT: usize = 8 << 20;
 
-/// How a call ended.
+/// The outcome of a multiplexed call.
 #[derive(Debug)]
 pub(crate) enum MuxOutcome {
     Responded(MuxReply),
-    /// The answer waits at the other node, to be fetched.
-    Parcel {
+    /// The response is too large for the mux stream and must be fetched from the peer separately.
+    LargeResponse {
         token: u64,
         unfetched: PendingFetch,
     },
-    /// The module did not run.
+    /// The call failed before reaching the module.
     NotRun(String),
-    /// The module may have run.
+    /// The call failed, but may have reached the module.
     Broken(String),
 }
 
-/// The client of a shared stream. Cheap to clone.
+/// A cheaply cloneable handle for making calls over a mux stream.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct MuxClient(Arc<Mutex<Calls>>);
+pub(crate) struct MuxClient(Arc<Mutex<MuxClientState>>);
 
 #[derive(Debug, Default)]
-struct Calls {
-    /// The id of the last call.
+struct MuxClientState {
+    /// Most recently assigned call ID.
     last: u64,
-    outbox: Outbox,
-    /// Hashed with a fixed seed, so that each run has the same order.
+    send_queue: SendQueue,
+    /// Calls awaiting a response. The hasher has a fixed seed to make iteration order deterministic.
     waiting: HashMap<u64, PendingCall, foldhash::fast::FixedState>,
-    /// The number of calls in flight of each module.
+    /// Number of in-flight calls per module.
     shares: IndexMap<ModuleName, usize, foldhash::fast::FixedState>,
-    /// The number of answers that wait at the other node to be fetched. They wait only while this stream is open.
-    parcels: usize,
-    /// Wakes the connection when it waits for a frame.
+    /// Number of large responses that have yet to be fetched. The peer only retains them while this stream is open.
+    pending_fetches: usize,
+    /// Waker for the connection task, set while it is waiting for data to send.
     waker: Option<Waker>,
-    /// Another stream takes new calls, and this one ends with its last call.
+    /// Whether the stream has stopped accepting calls and should close once the remaining ones complete.
     retired: bool,
     closed: bool,
 }
 
 #[derive(Debug)]
 struct PendingCall {
-    /// The index of the call's module in `shares`.
+    /// Index of the call's module in `shares`.
     share: usize,
-    /// The place of the call in the outbox.
-    place: Place,
+    /// Position of the call in the send queue.
+    position: QueuePosition,
     response: oneshot::Sender<MuxOutcome>,
 }
 
 impl MuxClient {
-    pub(crate) fn takes_calls(&self) -> bool {
+    pub(crate) fn accepts_calls(&self) -> bool {
         let calls = self.0.lock();
         !calls.closed && !calls.retired
     }
 
-    /// Calls a module, and gives the call its id. Returns `None` if the stream has ended, or is full.
+    /// Sends a call and waits for its outcome. Returns `None` if the stream is closed, retired or full.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the call at the peer.
+    /// Dropping the future cancels the call on the peer.
     pub(crate) async fn call(&self, module: &ModuleName, mut call: EncodedCall) -> Option<MuxOutcome> {
         let (sender, response) = oneshot::channel();
         let id = self.change(|calls| {
-            if calls.closed || calls.retired || calls.outbox.size() >= MAX_UNSENT {
+            if calls.closed || calls.retired || calls.send_queue.size() >= MAX_UNSENT {
                 return None;
             }
             let share = calls.share_of(module);
+            // The threshold is the number of free slots, as described on `MAX_WAITING`.
             if calls.shares[share] >= MAX_WAITING - calls.waiting.len() {
                 return None;
             }
             calls.shares[share] += 1;
+            // The ID is assigned under the same lock that queues the frame, so calls are sent in ID order. The peer's
+            // `Last` frame relies on this.
             calls.last += 1;
             let id = calls.last;
-            let place = calls.outbox.put(|to| call.put(id, to));
-            calls.waiting.insert(id, PendingCall { share, place, response: sender });
+            let position = calls.send_queue.put(|to| call.put(id, to));
+            calls.waiting.insert(id, PendingCall { share, position, response: sender });
             Some(id)
         })?;
+        // The call is in the send queue now, so free its buffer rather than holding it until the response arrives.
         drop(call);
-        let mut given_up = CancelGuard { mux: self, id: Some(id) };
+        let mut cancel_guard = CancelGuard { mux: self, id: Some(id) };
         let ended = response.await;
-        given_up.id = None;
-        Some(ended.unwrap_or_else(|_| MuxOutcome::Broken("the stream ended".to_owned())))
+        // The call has completed, so there is nothing left to cancel.
+        cancel_guard.id = None;
+        Some(ended.unwrap_or_else(|_| MuxOutcome::Broken("stream closed before a response was received".to_owned())))
     }
 
-    /// Returns the body of the request that opens the stream: all that is to be sent.
-    pub(crate) fn requests(&self) -> Requests {
-        Requests(self.clone())
+    /// Returns the request body for the mux stream, which yields frames from the send queue.
+    pub(crate) fn requests(&self) -> MuxRequestBody {
+        MuxRequestBody(self.clone())
     }
 
-    /// Handles answers until there are no more, and returns why.
+    /// Dispatches responses to their callers until the stream closes, and returns the reason it closed.
     pub(crate) async fn take(
         &self,
-        mut responses: impl Stream<Item = Result<CarryResponse, Status>> + Unpin,
+        mut responses: impl Stream<Item = Result<MultiplexResponse, Status>> + Unpin,
     ) -> LinkError {
         let mut arrived = Vec::new();
         let mut last = None;
-        let why = 'taking: loop {
-            // Other tasks get their turn, however many answers there are.
+        let reason = 'taking: loop {
+            // Yield periodically so that a steady flow of responses doesn't starve other tasks.
             consume_budget().await;
             let over = poll_fn(|cx| poll_arrived(&mut responses, &mut arrived, cx)).await;
             let mut ended = Vec::with_capacity(arrived.len());
             for received in arrived.drain(..) {
                 match received.map(|response| response.frame) {
-                    Ok(Some(carry_response::Frame::Reply(received))) => {
+                    Ok(Some(multiplex_response::Frame::Reply(received))) => {
                         ended.push((received.id, MuxOutcome::Responded(received)))
                     }
-                    Ok(Some(carry_response::Frame::Parcel(MuxParcel { id, token }))) => {
-                        self.0.lock().parcels += 1;
+                    Ok(Some(multiplex_response::Frame::LargeResponse(MuxLargeResponse { id, token }))) => {
+                        self.0.lock().pending_fetches += 1;
                         let unfetched = PendingFetch { mux: self.clone(), id, fetched: false };
-                        ended.push((id, MuxOutcome::Parcel { token, unfetched }));
+                        ended.push((id, MuxOutcome::LargeResponse { token, unfetched }));
                     }
-                    Ok(Some(carry_response::Frame::Last(id))) => {
-                        self.end(mem::take(&mut ended));
+                    Ok(Some(multiplex_response::Frame::Last(id))) => {
+                        // Deliver the responses that preceded this frame before failing any calls.
+                        self.complete(mem::take(&mut ended));
                         last = Some(id);
-                        self.end_after(id);
+                        self.reject_after(id);
                     }
-                    // A later version sent a frame that this one does not know.
+                    // Ignore unknown frames from newer versions.
                     Ok(None) => {}
                     Err(status) => {
-                        self.end(ended);
+                        self.complete(ended);
                         break 'taking LinkError::Status(status);
                     }
                 }
             }
-            self.end(ended);
+            self.complete(ended);
             if over {
                 break LinkError::StreamEnded;
             }
         };
-        self.close(last, &why.to_string());
-        why
+        self.close(last, &reason.to_string());
+        reason
     }
 
-    /// Ends calls, and only then wakes their callers, one right after the other. Otherwise the scheduler would wake a
-    /// thread for each caller, to share in the work.
-    fn end(&self, ended: Vec<(u64, MuxOutcome)>) {
+    /// Completes a batch of calls. All of the calls are removed first, and their callers are then woken in quick
+    /// succession. Spacing out the wakeups would make the scheduler wake a separate worker thread for each caller.
+    fn complete(&self, ended: Vec<(u64, MuxOutcome)>) {
         let ended: Vec<_> =
             self.change(|calls| ended.into_iter().map(|(id, ended)| (calls.remove(id), ended)).collect());
         for (waiting, ended) in ended {
             if let Some(waiting) = waiting {
-                // The caller may have given up in this moment.
+                // The receiver is gone if the call was just cancelled.
                 let _ = waiting.response.send(ended);
             }
         }
     }
 
-    /// Ends the calls after `last`, since the other node does not take them.
-    fn end_after(&self, last: u64) {
-        let why = "the other node takes no more calls on this connection";
+    /// Fails all calls with an ID greater than `last`, because the peer has announced that it will not run them.
+    fn reject_after(&self, last: u64) {
+        let reason = "peer is no longer accepting calls on this connection";
         let after = self.change(|calls| {
             calls.retired = true;
-            calls.waiting.keys().filter(|id| **id > last).map(|id| (*id, MuxOutcome::NotRun(why.to_owned()))).collect()
+            calls
+                .waiting
+                .keys()
+                .filter(|id| **id > last)
+                .map(|id| (*id, MuxOutcome::NotRun(reason.to_owned())))
+                .collect()
         });
-        self.end(after);
+        self.complete(after);
     }
 
-    /// Takes no more calls, and closes the stream after the last call in flight.
+    /// Stops accepting new calls, and closes the stream once all in-flight calls have completed.
     pub(crate) fn retire(&self) {
         self.change(|calls| calls.retired = true);
     }
 
-    /// Changes the calls. Wakes the connection if there is something new to send, or if the stream is done.
-    fn change<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
+    /// Runs `change` under the lock, then wakes the connection task if there is new data to send or the stream should
+    /// close.
+    fn change<T>(&self, change: impl FnOnce(&mut MuxClientState) -> T) -> T {
         let (changed, waker) = {
             let mut calls = self.0.lock();
-            let before = calls.outbox.size();
+            let before = calls.send_queue.size();
             let changed = change(&mut calls);
-            // When the stream of requests ends, the other node ends the stream of answers.
-            let done = calls.retired && calls.waiting.is_empty() && calls.parcels == 0;
+            // Ending the request stream causes the peer to end the response stream.
+            let done = calls.retired && calls.waiting.is_empty() && calls.pending_fetches == 0;
             calls.closed |= done;
-            let waker = if done || calls.outbox.size() > before { calls.waker.take() } else { None };
+            let waker = if done || calls.send_queue.size() > before { calls.waker.take() } else { None };
             (changed, waker)
         };
+        // Wake after releasing the lock, because the connection task needs it.
         if let Some(waker) = waker {
             waker.wake();
         }
         changed
     }
 
-    /// Ends all calls, since the stream is over. `last` is the last call that the other node took, if it said so.
-    pub(crate) fn close(&self, last: Option<u64>, why: &str) {
-        let (waiting, outbox, waker) = {
+    /// Closes the stream and fails all pending calls. `last` is the ID of the last call that the peer accepted, if
+    /// known.
+    pub(crate) fn close(&self, last: Option<u64>, reason: &str) {
+        let (waiting, send_queue, waker) = {
             let mut calls = self.0.lock();
             calls.closed = true;
-            (mem::take(&mut calls.waiting), mem::take(&mut calls.outbox), calls.waker.take())
+            (mem::take(&mut calls.waiting), mem::take(&mut calls.send_queue), calls.waker.take())
         };
-        // The stream of requests ends, and with it the work of the other node for these calls.
+        // Wake the connection so that it ends the request stream, which cancels these calls on the peer.
         if let Some(waker) = waker {
             waker.wake();
         }
-        for (id, PendingCall { place, response, .. }) in waiting {
-            let not_run = !outbox.is_taken(&place) || last.is_some_and(|last| id > last);
-            let ended = if not_run { MuxOutcome::NotRun(why.to_owned()) } else { MuxOutcome::Broken(why.to_owned()) };
+        for (id, PendingCall { position, response, .. }) in waiting {
+            let not_run = !send_queue.is_taken(&position) || last.is_some_and(|last| id > last);
+            let ended =
+                if not_run { MuxOutcome::NotRun(reason.to_owned()) } else { MuxOutcome::Broken(reason.to_owned()) };
             let _ = response.send(ended);
         }
     }
 }
 
-/// Reads all answers that have arrived, at most [`MAX_WAITING`]. Returns whether the stream has ended.
+/// Reads up to [`MAX_WAITING`] responses that are ready. Returns `true` if the stream has ended.
 fn poll_arrived<T>(
     responses: &mut (impl Stream<Item = T> + Unpin),
     to: &mut Vec<T>,
@@ -255,7 +273,7 @@ fn poll_arrived<T>(
     Poll::Ready(false)
 }
 
-/// A guard that tells the other node when a caller has given up.
+/// Cancels a call on the peer if the caller's future is dropped.
 struct CancelGuard<'a> {
     mux: &'a MuxClient,
     id: Option<u64>,
@@ -265,9 +283,9 @@ impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         let Some(id) = self.id else { return };
         self.mux.change(|calls| {
-            // The other node need not hear of a call that was not sent.
-            if let Some(PendingCall { place, .. }) = calls.remove(id)
-                && !calls.outbox.withdraw(place)
+            // If the call is still in the send queue, withdrawing it is enough and no cancellation frame is needed.
+            if let Some(PendingCall { position, .. }) = calls.remove(id)
+                && !calls.send_queue.withdraw(position)
             {
                 calls.cancel(id);
             }
@@ -275,30 +293,31 @@ impl Drop for CancelGuard<'_> {
     }
 }
 
-impl Calls {
-    /// Returns the index at which a module's calls are counted.
+impl MuxClientState {
+    /// Returns the index of a module's counter in `shares`, inserting it if necessary.
     fn share_of(&mut self, module: &ModuleName) -> usize {
         let known = self.shares.get_index_of(module);
         known.unwrap_or_else(|| self.shares.insert_full(module.clone(), 0).0)
     }
 
-    /// Removes a call that is over.
+    /// Removes a pending call and releases its slot.
     fn remove(&mut self, id: u64) -> Option<PendingCall> {
         let waiting = self.waiting.remove(&id)?;
         self.shares[waiting.share] -= 1;
         Some(waiting)
     }
 
-    /// Tells the other node that nobody waits for a call any more.
+    /// Queues a cancellation frame for a call.
     fn cancel(&mut self, id: u64) {
-        self.outbox.put(|to| {
+        self.send_queue.put(|to| {
             frame::put_cancelled(id, to);
             None
         });
     }
 }
 
-/// An answer that waits at the other node. Dropping this lets the other node forget the answer.
+/// A large response that has yet to be fetched from the peer. Dropping this without fetching tells the peer to discard
+/// the response.
 #[derive(Debug)]
 pub(crate) struct PendingFetch {
     mux: MuxClient,
@@ -307,7 +326,7 @@ pub(crate) struct PendingFetch {
 }
 
 impl PendingFetch {
-    /// Notes that the answer was fetched, so that it need not be cancelled.
+    /// Marks the response as fetched, so that no cancellation is sent.
     pub(crate) fn fetched(mut self) {
         self.fetched = true;
     }
@@ -316,7 +335,7 @@ impl PendingFetch {
 impl Drop for PendingFetch {
     fn drop(&mut self) {
         self.mux.change(|calls| {
-            calls.parcels -= 1;
+            calls.pending_fetches -= 1;
             if !self.fetched && !calls.closed {
                 calls.cancel(self.id);
             }
@@ -324,17 +343,18 @@ impl Drop for PendingFetch {
     }
 }
 
-/// The body of the request. It ends with the connection: whatever is in the outbox then was not sent.
+/// The request body of a mux stream. Any frames still queued when the connection closes are known not to have been
+/// sent.
 #[derive(Debug)]
-pub(crate) struct Requests(MuxClient);
+pub(crate) struct MuxRequestBody(MuxClient);
 
-impl http_body::Body for Requests {
+impl http_body::Body for MuxRequestBody {
     type Data = Bytes;
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let mut calls = self.0.0.lock();
-        if let Some(bytes) = calls.outbox.take() {
+        if let Some(bytes) = calls.send_queue.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
         if calls.closed {
@@ -355,7 +375,7 @@ mod tests {
     use bytes::Buf as _;
     use futures_util::{FutureExt as _, poll};
     use http_body_util::BodyExt as _;
-    use outpost_proto::cluster::v1::{CarryRequest, MuxCall, carry_request};
+    use outpost_proto::cluster::v1::{MultiplexRequest, MuxCall, multiplex_request};
     use prost::Message as _;
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
@@ -366,14 +386,14 @@ mod tests {
         EncodedCall::new(&MuxCall { path: "/shop.v1.Cart/Add".into(), ..MuxCall::default() })
     }
 
-    /// Calls a module.
-    async fn made(mux: &MuxClient, module: &str, call: EncodedCall) -> Option<MuxOutcome> {
+    /// Sends `call` to the named module.
+    async fn send_call(mux: &MuxClient, module: &str, call: EncodedCall) -> Option<MuxOutcome> {
         mux.call(&ModuleName::parse(module).unwrap(), call).await
     }
 
-    /// The frames that the connection gets.
+    /// A mock connection that decodes the frames sent by the client.
     struct Connection {
-        requests: Requests,
+        requests: MuxRequestBody,
         read: Bytes,
     }
 
@@ -382,84 +402,84 @@ mod tests {
             Self { requests: mux.requests(), read: Bytes::new() }
         }
 
-        async fn next(&mut self) -> Option<carry_request::Frame> {
+        async fn next(&mut self) -> Option<multiplex_request::Frame> {
             if self.read.is_empty() {
                 self.read = self.requests.frame().now_or_never()??.unwrap().into_data().unwrap();
             }
             let _is_compressed = self.read.get_u8();
             let size = self.read.get_u32();
             let message = self.read.split_to(size as usize);
-            CarryRequest::decode(message).unwrap().frame
+            MultiplexRequest::decode(message).unwrap().frame
         }
 
         async fn id(&mut self) -> u64 {
             match self.next().await {
-                Some(carry_request::Frame::Call(call)) => call.id,
-                other => panic!("not a call: {other:?}"),
+                Some(multiplex_request::Frame::Call(call)) => call.id,
+                other => panic!("expected a call frame, got {other:?}"),
             }
         }
     }
 
-    fn reply_frame(id: u64) -> Result<CarryResponse, Status> {
+    fn reply_frame(id: u64) -> Result<MultiplexResponse, Status> {
         let response = MuxReply { id, ..MuxReply::default() };
-        Ok(CarryResponse { frame: Some(carry_response::Frame::Reply(response)) })
+        Ok(MultiplexResponse { frame: Some(multiplex_response::Frame::Reply(response)) })
     }
 
-    /// Delivers all messages of the peer at once.
-    async fn said(mux: &MuxClient, responses: Vec<Result<CarryResponse, Status>>) {
+    /// Feeds `responses` to the client and then ends the stream.
+    async fn feed_responses(mux: &MuxClient, responses: Vec<Result<MultiplexResponse, Status>>) {
         mux.take(tokio_stream::iter(responses)).await;
     }
 
     #[tokio::test]
-    async fn answers_match_their_calls_in_any_order() {
+    async fn responses_are_matched_to_calls_in_any_order() {
         let mux = MuxClient::default();
         let mut connection = Connection::of(&mux);
         let (to, responses) = mpsc::channel(4);
-        let mut taking = pin!(mux.take(ReceiverStream::new(responses)));
-        let mut one = pin!(made(&mux, "cart", call()));
-        let mut two = pin!(made(&mux, "cart", call()));
+        let mut receiving = pin!(mux.take(ReceiverStream::new(responses)));
+        let mut one = pin!(send_call(&mux, "cart", call()));
+        let mut two = pin!(send_call(&mux, "cart", call()));
         assert!(poll!(one.as_mut()).is_pending() && poll!(two.as_mut()).is_pending());
         assert_eq!((connection.id().await, connection.id().await), (1, 2));
         to.send(reply_frame(2)).await.unwrap();
-        // An answer to an unknown call, and a frame of a later version.
+        // Responses to unknown calls and frames from newer versions are ignored.
         to.send(reply_frame(77)).await.unwrap();
-        to.send(Ok(CarryResponse::default())).await.unwrap();
-        assert!(poll!(taking.as_mut()).is_pending());
+        to.send(Ok(MultiplexResponse::default())).await.unwrap();
+        assert!(poll!(receiving.as_mut()).is_pending());
         assert!(matches!(two.await, Some(MuxOutcome::Responded(_))));
         assert!(poll!(one.as_mut()).is_pending());
         to.send(reply_frame(1)).await.unwrap();
-        assert!(poll!(taking.as_mut()).is_pending());
+        assert!(poll!(receiving.as_mut()).is_pending());
         assert!(matches!(one.await, Some(MuxOutcome::Responded(_))));
     }
 
     #[tokio::test]
-    async fn ended_stream_tells_which_calls_did_not_run() {
+    async fn closed_stream_reports_which_calls_did_not_run() {
         let mux = MuxClient::default();
         let mut connection = Connection::of(&mux);
-        let [mut sent, mut after_last, mut left] = [0; 3].map(|_| Box::pin(made(&mux, "cart", call())));
+        let [mut sent, mut after_last, mut left] = [0; 3].map(|_| Box::pin(send_call(&mux, "cart", call())));
         assert!(poll!(sent.as_mut()).is_pending() && poll!(after_last.as_mut()).is_pending());
         assert_eq!((connection.id().await, connection.id().await), (1, 2));
         assert!(poll!(left.as_mut()).is_pending());
-        said(&mux, vec![Ok(CarryResponse { frame: Some(carry_response::Frame::Last(1)) })]).await;
-        assert!(matches!(sent.await, Some(MuxOutcome::Broken(_))), "it was taken, and has no answer");
-        assert!(matches!(after_last.await, Some(MuxOutcome::NotRun(_))), "the peer says that it did not take it");
-        assert!(matches!(left.await, Some(MuxOutcome::NotRun(_))), "it was not sent");
-        assert!(!mux.takes_calls());
-        assert!(made(&mux, "cart", call()).await.is_none(), "it takes no more");
-        assert!(connection.next().await.is_none(), "the stream of requests ends too");
+        feed_responses(&mux, vec![Ok(MultiplexResponse { frame: Some(multiplex_response::Frame::Last(1)) })]).await;
+        assert!(matches!(sent.await, Some(MuxOutcome::Broken(_))), "an accepted call may have run");
+        assert!(matches!(after_last.await, Some(MuxOutcome::NotRun(_))), "the peer did not accept this call");
+        assert!(matches!(left.await, Some(MuxOutcome::NotRun(_))), "this call was never sent");
+        assert!(!mux.accepts_calls());
+        assert!(send_call(&mux, "cart", call()).await.is_none(), "new calls should be rejected");
+        assert!(connection.next().await.is_none(), "the request stream should have ended");
     }
 
     #[tokio::test]
     async fn sent_call_may_have_run_when_stream_breaks() {
         let mux = MuxClient::default();
         let mut connection = Connection::of(&mux);
-        let mut sent = pin!(made(&mux, "cart", call()));
-        let mut left = pin!(made(&mux, "cart", call()));
+        let mut sent = pin!(send_call(&mux, "cart", call()));
+        let mut left = pin!(send_call(&mux, "cart", call()));
         assert!(poll!(sent.as_mut()).is_pending());
         assert_eq!(connection.id().await, 1);
         assert!(poll!(left.as_mut()).is_pending());
-        said(&mux, vec![Err(Status::unavailable("reset"))]).await;
-        assert!(matches!(sent.await, Some(MuxOutcome::Broken(why)) if why == "reset"));
+        feed_responses(&mux, vec![Err(Status::unavailable("reset"))]).await;
+        assert!(matches!(sent.await, Some(MuxOutcome::Broken(reason)) if reason == "reset"));
         assert!(matches!(left.await, Some(MuxOutcome::NotRun(_))));
     }
 
@@ -468,8 +488,8 @@ mod tests {
         let mux = MuxClient::default();
         let mut connection = Connection::of(&mux);
         {
-            let mut sent = pin!(made(&mux, "cart", call()));
-            let mut left = pin!(made(&mux, "cart", call()));
+            let mut sent = pin!(send_call(&mux, "cart", call()));
+            let mut left = pin!(send_call(&mux, "cart", call()));
             assert!(poll!(sent.as_mut()).is_pending());
             assert_eq!(connection.id().await, 1);
             assert!(poll!(left.as_mut()).is_pending());
@@ -478,7 +498,7 @@ mod tests {
         while let Some(frame) = connection.next().await {
             rest.push(frame);
         }
-        assert_eq!(rest, [carry_request::Frame::Cancelled(1)], "what was not sent is not sent");
+        assert_eq!(rest, [multiplex_request::Frame::Cancelled(1)], "the queued call should have been withdrawn");
         assert!(mux.0.lock().waiting.is_empty());
     }
 
@@ -487,21 +507,21 @@ mod tests {
         let mux = MuxClient::default();
         let mut connection = Connection::of(&mux);
         let mut calls = Vec::new();
-        // A module with as many calls as it may have leaves half of the rest to each module that follows.
+        // Each module can use at most half of the capacity left by the previous ones.
         for (module, max) in [("cart", 1024), ("orders", 512), ("payment", 256)] {
             let before = calls.len();
-            calls.extend(iter::repeat_with(|| Box::pin(made(&mux, module, call()))).map_while(|mut call| {
+            calls.extend(iter::repeat_with(|| Box::pin(send_call(&mux, module, call()))).map_while(|mut call| {
                 let is_taken = call.as_mut().now_or_never().is_none();
                 is_taken.then_some(call)
             }));
-            assert_eq!(calls.len() - before, max, "of {module}");
+            assert_eq!(calls.len() - before, max, "wrong call limit for {module}");
         }
-        // Callers give up again and again, while the connection takes nothing.
+        // Keep cancelling calls while the connection is stalled.
         calls.clear();
         let large = || EncodedCall::new(&MuxCall { body: vec![0; 32 << 10].into(), ..MuxCall::default() });
-        let taken = (0..1000).take_while(|_| made(&mux, "cart", large()).now_or_never().is_none()).count();
-        assert!((200..300).contains(&taken), "{taken} of 32 KiB each");
-        assert!(connection.next().await.is_none(), "nobody waits for any of them");
-        assert!(made(&mux, "cart", call()).now_or_never().is_none(), "there is room again");
+        let taken = (0..1000).take_while(|_| send_call(&mux, "cart", large()).now_or_never().is_none()).count();
+        assert!((200..300).contains(&taken), "queued {taken} calls of 32 KiB");
+        assert!(connection.next().await.is_none(), "cancelled calls should not be sent");
+        assert!(send_call(&mux, "cart", call()).now_or_never().is_none(), "the queue should have capacity again");
     }
 }

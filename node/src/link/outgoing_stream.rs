@@ -1,8 +1,8 @@
-//! Ends a stream of requests to another process together with its answer.
+//! Ties the lifetime of an outgoing request stream to its response.
 //!
-//! Once the head of the answer has come, hyper cancels a call only if both directions are dropped. It never drops a request
-//! that waits for the peer's window. A client that fills that window and hangs up would leave its call behind, with its
-//! permit.
+//! Once the response headers have arrived, hyper only cancels a call when both directions are dropped, and it never
+//! drops a request body that is blocked on flow control. Without this wrapper, a client that fills the window and then
+//! disconnects would leak the call and its permit.
 
 use std::{
     pin::Pin,
@@ -18,10 +18,10 @@ use tonic::{Status, body::Body};
 use super::SendError;
 use crate::{
     context::message::{Request, Response},
-    executor::end_stream_at,
+    executor::reset_stream_on,
 };
 
-/// Sends a request that is reset when the body of its answer is dropped.
+/// Sends a request, resetting its stream when the response body is dropped.
 pub(crate) async fn send<F>(request: Request, send: impl FnOnce(Request) -> F) -> Result<Response, SendError>
 where
     F: Future<Output = Result<Response, SendError>>,
@@ -36,7 +36,7 @@ where
                 frame
             }))
         })),
-        // The request may yet go elsewhere.
+        // The request can still be retried elsewhere, so it must not be cancelled.
         Err(unsent @ SendError::NotSent(..)) => {
             guard.disarm();
             Err(unsent)
@@ -48,7 +48,7 @@ where
 struct OutgoingStream {
     body: Body,
     is_polled: bool,
-    /// The signal, until the stream's task has it.
+    /// Cancellation signal, held here until it is handed over to the stream's task.
     ended: Option<CancellationToken>,
 }
 
@@ -57,13 +57,14 @@ impl http_body::Body for OutgoingStream {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        // hyper polls a body in the connection's task at first, and gives it a task of its own once it has to wait.
+        // hyper first polls the body on the connection task, and only spawns a separate task once it returns `Pending`.
+        // Force that to happen, so that the signal is registered with the stream's own task.
         if !std::mem::replace(&mut self.is_polled, true) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         if let Some(ended) = self.ended.take() {
-            end_stream_at(Box::pin(ended.cancelled_owned()));
+            reset_stream_on(Box::pin(ended.cancelled_owned()));
         }
         Pin::new(&mut self.body).poll_frame(cx)
     }

@@ -1,7 +1,7 @@
-//! Reads the body of a request or response from a connection, and ends it only if its sender has.
+//! A wrapper for incoming bodies that detects truncation.
 //!
-//! hyper reports a stream of HTTP/2 that was reset with NO_ERROR as a body that has ended. `destroy()` of Node's `http2` sends
-//! that. Half an upload would pass for a whole one.
+//! hyper treats an HTTP/2 stream that was reset with `NO_ERROR` as having ended normally. Node.js sends such a reset
+//! when `destroy()` is called on an `http2` stream, so a partial upload could otherwise be mistaken for a complete one.
 
 use std::{
     pin::Pin,
@@ -14,13 +14,13 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tonic::Status;
 
-use crate::context::message::broken_off;
+use crate::context::message::truncated_body;
 
-/// A body that has come over a connection. Each such body of a call is read through this type.
+/// A request or response body received from the network. All incoming call bodies must be read through this type.
 #[derive(Debug)]
 pub(crate) struct ReceivedBody {
     body: Incoming,
-    /// Whether the body can be reset. With HTTP/1.1, hyper reports each early end as an error.
+    /// Whether the body is an HTTP/2 stream. For HTTP/1.1, hyper already reports truncation as an error.
     is_stream: bool,
 }
 
@@ -29,7 +29,7 @@ impl ReceivedBody {
         Self { body, is_stream: version >= Version::HTTP_2 }
     }
 
-    /// Returns a body of HTTP/2, as tonic takes it.
+    /// Wraps an HTTP/2 body and converts it into a tonic body.
     pub(crate) fn of_stream(body: Incoming) -> tonic::body::Body {
         tonic::body::Body::new(Self::new(body, Version::HTTP_2))
     }
@@ -42,7 +42,7 @@ impl Body for ReceivedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             None if self.is_stream && !self.body.is_end_stream() => {
-                Some(Err(broken_off("the sender has reset the stream before its end: what has come is not whole")))
+                Some(Err(truncated_body("incomplete body: the stream was reset by the sender")))
             }
             frame => frame.map(|frame| frame.map_err(|error| Status::from_error(error.into()))),
         })

@@ -1,27 +1,28 @@
-//! The send queue of a shared stream: encoded frames, one after the other.
+//! A queue of encoded frames waiting to be sent on a mux stream.
 //!
-//! Callers write their frames here. So the connection only forwards bytes, many frames at a time, and the memory is used
-//! again.
+//! Callers encode their frames directly into the queue. This lets the connection task write many frames at once without
+//! doing any encoding itself, and allows buffers to be reused.
 
 use std::{collections::VecDeque, mem, ops::Range};
 
 use bytes::{Bytes, BytesMut};
 
-/// The size of a full chunk, in bytes. The connection takes one chunk at a time; frames in the other chunks were not sent.
-const CHUNK: usize = 32 << 10;
-/// The first capacity of a chunk, in bytes: room for the frames that mostly go out together.
-const FIRST: usize = 8 << 10;
+/// Size at which a chunk is considered full, in bytes. The connection takes one chunk at a time, so frames in the
+/// remaining chunks are known to be unsent.
+const CHUNK_SIZE: usize = 32 << 10;
+/// Initial capacity of a chunk, in bytes. This is enough for a typical batch of frames.
+const INITIAL_CAPACITY: usize = 8 << 10;
 
-/// The frames that wait to be sent.
+/// A queue of encoded frames, grouped into chunks.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    /// The chunks that are full, oldest first.
+pub(crate) struct SendQueue {
+    /// Full chunks, oldest first.
     full: VecDeque<Chunk>,
-    /// The chunk that new frames go into.
+    /// The chunk that new frames are appended to.
     open: Chunk,
-    /// The tail of the chunk that the connection has taken last.
+    /// Unsent tail of the most recently taken chunk.
     tail: Option<Bytes>,
-    /// The number of chunks that the connection has taken.
+    /// Number of chunks taken by the connection so far.
     taken: u64,
     size: usize,
 }
@@ -29,34 +30,36 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct Chunk {
     bytes: BytesMut,
-    /// The rest of the last frame, if that is too large to copy.
+    /// Remainder of the last frame, stored separately if it is too large to be worth copying.
     tail: Option<Bytes>,
-    /// The frames that must not be sent any more.
+    /// Byte ranges of frames that were withdrawn and must be skipped.
     withdrawn: Vec<Range<usize>>,
 }
 
-/// The place of a frame in the queue.
+/// The position of a frame in the send queue.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct QueuePosition {
     chunk: u64,
     bytes: Range<usize>,
 }
 
-impl Outbox {
-    /// Adds a frame to the queue. `write` may return the rest of the frame, which is not copied.
-    pub(crate) fn put(&mut self, write: impl FnOnce(&mut BytesMut) -> Option<Bytes>) -> Place {
+impl SendQueue {
+    /// Appends a frame to the queue. To avoid a copy, `write` can return the remainder of a large frame instead of
+    /// writing it to the buffer.
+    pub(crate) fn put(&mut self, write: impl FnOnce(&mut BytesMut) -> Option<Bytes>) -> QueuePosition {
         let start = self.open.bytes.len();
         self.open.tail = write(&mut self.open.bytes);
         let end = self.open.size();
         self.size += end - start;
-        let place = Place { chunk: self.taken + self.full.len() as u64, bytes: start..end };
-        if end >= CHUNK || self.open.tail.is_some() {
+        let position = QueuePosition { chunk: self.taken + self.full.len() as u64, bytes: start..end };
+        // Nothing can be appended after a tail, so a chunk that has one is full regardless of its size.
+        if end >= CHUNK_SIZE || self.open.tail.is_some() {
             self.full.push_back(self.open.split());
         }
-        place
+        position
     }
 
-    /// Removes the bytes that go to the connection next, and returns them.
+    /// Removes and returns the next bytes to send, or `None` if the queue is empty.
     pub(crate) fn take(&mut self) -> Option<Bytes> {
         if let Some(tail) = self.tail.take() {
             self.size -= tail.len();
@@ -70,25 +73,28 @@ impl Outbox {
             };
             self.taken += 1;
             self.size -= chunk.size();
-            let (bytes, tail) = chunk.left();
+            let (bytes, tail) = chunk.remaining();
+            // The tail is only returned by the next call, so it still counts as queued.
             self.size += tail.as_ref().map_or(0, Bytes::len);
             self.tail = tail;
+            // If every frame in the chunk was withdrawn, move on to the next chunk.
             if !bytes.is_empty() {
                 return Some(bytes);
             }
         }
     }
 
-    /// Returns whether the connection has taken a frame.
-    pub(crate) fn is_taken(&self, place: &Place) -> bool {
-        place.chunk < self.taken
+    /// Returns `true` if the frame has already been handed to the connection.
+    pub(crate) fn is_taken(&self, position: &QueuePosition) -> bool {
+        position.chunk < self.taken
     }
 
-    /// Withdraws a frame that was not sent. Returns `false` if the connection has already taken it.
-    pub(crate) fn withdraw(&mut self, place: Place) -> bool {
-        let Some(index) = place.chunk.checked_sub(self.taken) else { return false };
+    /// Withdraws an unsent frame. Returns `false` if it has already been handed to the connection.
+    pub(crate) fn withdraw(&mut self, position: QueuePosition) -> bool {
+        let Some(index) = position.chunk.checked_sub(self.taken) else { return false };
         let chunk = usize::try_from(index).ok().and_then(|index| self.full.get_mut(index)).unwrap_or(&mut self.open);
-        chunk.withdrawn.push(place.bytes);
+        // Removing the bytes now would shift the positions of later frames, so just mark them to be skipped.
+        chunk.withdrawn.push(position.bytes);
         true
     }
 
@@ -100,8 +106,9 @@ impl Outbox {
 
 impl Default for Chunk {
     fn default() -> Self {
-        // Memory that is reserved later gets this capacity too, instead of growing bit by bit.
-        Self { bytes: BytesMut::with_capacity(FIRST), tail: None, withdrawn: Vec::new() }
+        // `BytesMut` remembers its original capacity, so later reallocations start at this size instead of growing
+        // gradually.
+        Self { bytes: BytesMut::with_capacity(INITIAL_CAPACITY), tail: None, withdrawn: Vec::new() }
     }
 }
 
@@ -110,27 +117,28 @@ impl Chunk {
         self.bytes.len() + self.tail.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Removes the frames of the chunk, and returns them. Their memory is used again once they are sent.
+    /// Splits off the frames in this chunk, leaving it empty. The buffer is reclaimed once they have been sent.
     fn split(&mut self) -> Self {
         Self { bytes: self.bytes.split(), tail: self.tail.take(), withdrawn: mem::take(&mut self.withdrawn) }
     }
 
-    /// Returns the frames that were not withdrawn, and the tail of the last one.
-    fn left(mut self) -> (Bytes, Option<Bytes>) {
+    /// Returns the bytes and tail of the chunk, with withdrawn frames removed.
+    fn remaining(mut self) -> (Bytes, Option<Bytes>) {
         if self.withdrawn.is_empty() {
             return (self.bytes.freeze(), self.tail);
         }
         self.withdrawn.sort_unstable_by_key(|frame| frame.start);
-        let mut left = BytesMut::with_capacity(self.bytes.len());
+        let mut remaining = BytesMut::with_capacity(self.bytes.len());
         let mut from = 0;
         for frame in self.withdrawn {
-            left.extend_from_slice(&self.bytes[from..frame.start]);
+            remaining.extend_from_slice(&self.bytes[from..frame.start]);
             from = frame.end;
         }
-        // Only the frame with the tail ends behind the bytes.
+        // `from` is only out of bounds if the last frame was withdrawn and has a tail, in which case the tail is
+        // dropped as well.
         let rest = self.bytes.get(from..);
-        left.extend_from_slice(rest.unwrap_or_default());
-        (left.freeze(), rest.and(self.tail))
+        remaining.extend_from_slice(rest.unwrap_or_default());
+        (remaining.freeze(), rest.and(self.tail))
     }
 }
 
@@ -140,10 +148,10 @@ mod tests {
 
     use super::*;
 
-    fn put(outbox: &mut Outbox, frame: &[u8]) -> Place {
-        // Each seventh size has a tail.
+    fn put(queue: &mut SendQueue, frame: &[u8]) -> QueuePosition {
+        // Give some frames a tail, based on their length.
         let (head, tail) = frame.split_at(if frame.len().is_multiple_of(7) { 3 } else { frame.len() });
-        outbox.put(|to| {
+        queue.put(|to| {
             to.extend_from_slice(head);
             (!tail.is_empty()).then(|| Bytes::copy_from_slice(tail))
         })
@@ -151,48 +159,48 @@ mod tests {
 
     #[test]
     fn small_frames_are_sent_together() {
-        let mut outbox = Outbox::default();
-        let places = [&b"one"[..], b"two"].map(|frame| put(&mut outbox, frame));
-        assert_eq!((outbox.size(), places.iter().any(|place| outbox.is_taken(place))), (6, false));
-        assert_eq!(outbox.take().unwrap(), "onetwo");
-        assert_eq!((outbox.size(), places.iter().all(|place| outbox.is_taken(place))), (0, true));
-        assert_eq!(outbox.take(), None);
+        let mut queue = SendQueue::default();
+        let positions = [&b"one"[..], b"two"].map(|frame| put(&mut queue, frame));
+        assert_eq!((queue.size(), positions.iter().any(|position| queue.is_taken(position))), (6, false));
+        assert_eq!(queue.take().unwrap(), "onetwo");
+        assert_eq!((queue.size(), positions.iter().all(|position| queue.is_taken(position))), (0, true));
+        assert_eq!(queue.take(), None);
     }
 
     proptest! {
-        /// Each frame is sent once and whole, in its turn, unless it was withdrawn before it was taken.
+        /// Every frame is sent exactly once, intact and in order, unless it is withdrawn first.
         #[test]
         fn frames_not_withdrawn_are_sent_once_in_order(
-            steps in proptest::collection::vec((0..4_u8, 1..2 * CHUNK, any::<prop::sample::Index>()), 1..60),
+            steps in proptest::collection::vec((0..4_u8, 1..2 * CHUNK_SIZE, any::<prop::sample::Index>()), 1..60),
         ) {
-            let mut outbox = Outbox::default();
+            let mut queue = SendQueue::default();
             let mut sent = Vec::new();
             let mut expected = Vec::<Vec<u8>>::new();
-            let mut waiting: Vec<(usize, Place)> = Vec::new();
+            let mut waiting: Vec<(usize, QueuePosition)> = Vec::new();
             for (number, (step, size, which)) in steps.into_iter().enumerate() {
                 match step {
-                    0 => sent.extend(outbox.take().into_iter().flatten()),
+                    0 => sent.extend(queue.take().into_iter().flatten()),
                     1 if !waiting.is_empty() => {
-                        let (index, place) = waiting.swap_remove(which.index(waiting.len()));
-                        let was_taken = outbox.is_taken(&place);
-                        prop_assert_eq!(outbox.withdraw(place), !was_taken);
+                        let (index, position) = waiting.swap_remove(which.index(waiting.len()));
+                        let was_taken = queue.is_taken(&position);
+                        prop_assert_eq!(queue.withdraw(position), !was_taken);
                         if !was_taken {
                             expected[index].clear();
                         }
                     }
                     _ => {
                         let frame = vec![number as u8; if step == 2 { size } else { size % 100 + 1 }];
-                        waiting.push((expected.len(), put(&mut outbox, &frame)));
+                        waiting.push((expected.len(), put(&mut queue, &frame)));
                         expected.push(frame);
                     }
                 }
             }
-            while let Some(bytes) = outbox.take() {
+            while let Some(bytes) = queue.take() {
                 prop_assert!(!bytes.is_empty());
                 sent.extend(bytes);
             }
             prop_assert!(sent == expected.concat());
-            prop_assert_eq!(outbox.size(), 0);
+            prop_assert_eq!(queue.size(), 0);
         }
     }
 }

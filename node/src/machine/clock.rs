@@ -1,7 +1,9 @@
-//! Reads the clocks that tokio lacks: the wall clock, for timestamps and expiry dates, and cheap clocks, for checks on
-//! every call. With `--cfg outpost_simulation`, they belong to a simulated machine.
+//! Clocks that tokio does not provide.
 //!
-//! Durations use tokio's clock, which tests can pause.
+//! This includes the wall clock, used for timestamps and expiry times, and coarse clocks that are cheap enough to read
+//! on every call. With `--cfg outpost_simulation`, they are backed by the simulated machine.
+//!
+//! To measure durations, use tokio's clock instead, since tests can pause it.
 
 #[cfg(not(outpost_simulation))]
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,13 +13,13 @@ use outpost_proto::id::Timestamp;
 #[cfg(not(outpost_simulation))]
 use rustix::time::{ClockId, clock_gettime};
 
-/// Returns the time by the wall clock.
+/// Returns the current wall-clock time.
 pub(crate) fn wall() -> Timestamp {
     #[cfg(not(outpost_simulation))]
     let since = {
-        #[expect(clippy::disallowed_methods, reason = "the one place that reads it")]
+        #[expect(clippy::disallowed_methods, reason = "this is the wrapper that all other code must use")]
         let now = SystemTime::now();
-        // A clock before 1970 was never set.
+        // A time before 1970 means that the clock was never set.
         now.duration_since(UNIX_EPOCH).unwrap_or_default()
     };
     #[cfg(outpost_simulation)]
@@ -25,29 +27,29 @@ pub(crate) fn wall() -> Timestamp {
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Returns the CPU time of this process.
+/// Returns the CPU time consumed by this process.
 pub(crate) fn cpu() -> Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
-/// Returns the CPU time of this thread, and how often it has blocked.
+/// Returns the current thread's CPU time and its number of voluntary context switches.
 #[cfg(target_os = "linux")]
 pub(crate) fn thread_usage() -> Option<(Duration, u64)> {
     use nix::sys::resource::{UsageWho, getrusage};
 
-    // The times of `getrusage` lag by up to a tick.
+    // Use `clock_gettime` for the CPU time, because the value from `getrusage` can lag by up to one tick.
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default();
     let blocked = getrusage(UsageWho::RUSAGE_THREAD).ok()?.voluntary_context_switches().try_into().ok()?;
     Some((cpu, blocked))
 }
 
-/// Returns `None`: only Linux reports the usage of a single thread.
+/// Always returns `None`, because per-thread usage is only available on Linux.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn thread_usage() -> Option<(Duration, u64)> {
     None
 }
 
-/// Returns the time since some moment. It never goes back, and excludes the time for which the machine was suspended.
+/// Returns the monotonic time since an arbitrary starting point, excluding any time that the machine was suspended.
 pub(crate) fn monotonic() -> Duration {
     #[cfg(outpost_simulation)]
     return super::simulated::machine().monotonic();
@@ -55,8 +57,9 @@ pub(crate) fn monotonic() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
-/// Returns the time since some moment, including the time for which the machine was suspended, if the system has such a
-/// clock.
+/// Returns the time since an arbitrary starting point, including any time that the machine was suspended.
+///
+/// Falls back to the monotonic clock on platforms other than Linux.
 #[cfg(not(outpost_simulation))]
 pub(crate) fn boottime() -> Duration {
     #[cfg(target_os = "linux")]
@@ -66,17 +69,18 @@ pub(crate) fn boottime() -> Duration {
     Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }
 
-/// Returns the time since some moment on the simulated machine, including its suspensions.
+/// Returns the simulated time since an arbitrary starting point, including any time spent suspended.
 #[cfg(outpost_simulation)]
 pub(crate) fn boottime() -> Duration {
     super::simulated::machine().boottime()
 }
 
-/// A moment by two cheap clocks, in nanoseconds: one never goes back, and one continues while the machine is
-/// suspended.
+/// A low-resolution reading of both the monotonic clock and the wall clock, in nanoseconds.
 ///
-/// On Linux, reading a clock costs a few nanoseconds, and the time is up to some milliseconds old. The kernel updates
-/// the clocks, so they are right at once in a process that was stopped for a while.
+/// The monotonic clock never goes backwards, while the wall clock keeps running when the machine is suspended.
+///
+/// On Linux, reading these clocks takes a few nanoseconds and the result may be a few milliseconds stale. Because the
+/// kernel updates them, they are accurate as soon as a stopped process resumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CoarseInstant {
     pub(crate) monotonic: u64,
@@ -94,7 +98,7 @@ impl CoarseInstant {
         Self { monotonic: read_nanos(CLOCKS[0]), wall: read_nanos(CLOCKS[1]) }
     }
 
-    /// Returns the time of the simulated machine.
+    /// Returns the current time on the simulated machine.
     #[cfg(outpost_simulation)]
     pub(crate) fn now() -> Self {
         let machine = super::simulated::machine();
@@ -115,7 +119,8 @@ impl Add<Duration> for CoarseInstant {
 #[inline]
 fn read_nanos(clock: ClockId) -> u64 {
     let time = clock_gettime(clock);
-    // Each call reads these clocks four times, so this neither divides nor checks. The values fit until 2554.
+    // This runs four times per call, so we avoid divisions and overflow checks. The result does not overflow until the
+    // year 2554.
     (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
 }
 

@@ -1,7 +1,8 @@
-//! Holds what a node knows about its wall clock: whether the other nodes have the same time, and which time they have.
+//! Tracks whether this node's wall clock agrees with the rest of the cluster, and estimates the cluster time.
 //!
-//! A clock is described by its *origin*: its time minus this machine's boot clock, which nobody can set. An origin changes
-//! only when its clock jumps or drifts. So each reading shows a jump since the last comparison, and needs no message.
+//! Each clock is described by its *origin*: its current time minus this machine's boot clock, which cannot be adjusted.
+//! The origin only changes when the clock jumps or drifts, so a jump since the last comparison can be detected locally
+//! on every read.
 
 use std::{
     sync::{
@@ -16,98 +17,100 @@ use tokio::{sync::watch, time::timeout};
 
 use super::clock;
 
-/// A clock has jumped if its origin has changed by more than this, in milliseconds.
+/// A clock is considered to have jumped if its origin changes by more than this many milliseconds.
 const JUMP_MS: u64 = 2_000;
-/// The longest sleep, since the clock may jump meanwhile.
+/// Maximum duration of a single sleep. Sleeps are capped because the clock may jump in the meantime.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 
-/// The result of a comparison of this node's clock with those of other nodes.
+/// The result of comparing this node's clock with the clocks of other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClockVerdict {
-    /// The origin of the cluster's time, in milliseconds. It is that of this node's clock if that is trusted.
+    /// Origin of the cluster time, in milliseconds. Equal to the origin of the local clock if that clock is trusted.
     pub(crate) origin: i64,
     pub(crate) is_trusted: bool,
 }
 
-/// The wall clock for all that acts on a time. Cheap to clone.
+/// A wall clock that is checked against the other nodes' clocks. Used for all time-based scheduling. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterClock {
-    /// `None` before the first comparison.
+    /// Result of the latest comparison, or `None` if there has not been one yet.
     verdict: watch::Sender<Option<ClockVerdict>>,
-    /// The milliseconds by which a test sets this node's clock ahead.
-    error: Arc<AtomicI64>,
-    /// The milliseconds by which a test has turned the time of the whole cluster ahead. Nodes compare their clocks without it.
-    turned: watch::Sender<u64>,
+    /// Artificial skew that tests apply to this node's clock, in milliseconds.
+    skew: Arc<AtomicI64>,
+    /// Milliseconds by which a test has advanced the time of the whole cluster. Ignored when nodes compare clocks.
+    advanced: watch::Sender<u64>,
 }
 
 impl ClusterClock {
-    pub(crate) fn with_error(error: Arc<AtomicI64>) -> Self {
-        Self { error, ..Self::default() }
+    pub(crate) fn with_skew(skew: Arc<AtomicI64>) -> Self {
+        Self { skew, ..Self::default() }
     }
 
-    pub(crate) fn turned_by(self, turned: watch::Sender<u64>) -> Self {
-        Self { turned, ..self }
+    pub(crate) fn with_advance(self, advanced: watch::Sender<u64>) -> Self {
+        Self { advanced, ..self }
     }
 
-    fn turn(&self, time: Timestamp) -> Timestamp {
-        Timestamp(time.0.saturating_add(*self.turned.borrow()))
+    fn apply_advance(&self, time: Timestamp) -> Timestamp {
+        Timestamp(time.0.saturating_add(*self.advanced.borrow()))
     }
 
-    /// Returns the time by which a test has turned the clock ahead.
-    pub(crate) fn turned(&self) -> Duration {
-        Duration::from_millis(*self.turned.borrow())
+    /// Returns how far a test has advanced the clock.
+    pub(crate) fn advanced(&self) -> Duration {
+        Duration::from_millis(*self.advanced.borrow())
     }
 
-    /// Waits for a time, or for [`MAX_SLEEP`], or until a test turns the clock. Cancel safe.
+    /// Sleeps for `time`, capped at [`MAX_SLEEP`], waking early if a test advances the clock. This method is cancel
+    /// safe.
     pub(crate) fn sleep(&self, time: Duration) -> impl Future<Output = ()> + use<> {
-        let mut turns = self.turned.subscribe();
-        async move { drop(timeout(time.min(MAX_SLEEP), turns.changed()).await) }
+        let mut advances = self.advanced.subscribe();
+        async move { drop(timeout(time.min(MAX_SLEEP), advances.changed()).await) }
     }
 
-    /// Waits until the cluster's time is at least `time`. Cancel safe.
+    /// Waits until the cluster time reaches `time`. This method is cancel safe.
     pub(crate) async fn reaches(&self, time: Timestamp) {
         while let left_ms @ 1.. = time.millis_since(self.now()) {
             self.sleep(Duration::from_millis(left_ms)).await;
         }
     }
 
-    /// Returns the time by this node's own clock, right or wrong.
+    /// Returns the time according to the local clock, whether or not it is trusted.
     pub(crate) fn own(&self) -> Timestamp {
-        Timestamp(clock::wall().0.saturating_add_signed(self.error.load(Ordering::Relaxed)))
+        Timestamp(clock::wall().0.saturating_add_signed(self.skew.load(Ordering::Relaxed)))
     }
 
-    /// Returns the time by this node's own clock, if other nodes have confirmed the clock, and it has not jumped since.
+    /// Returns the local time if the clock has been confirmed by other nodes and has not jumped since.
     pub(crate) fn trusted(&self) -> Option<Timestamp> {
         let verdict = (*self.verdict.borrow())?;
         let now = self.own();
-        (verdict.is_trusted && origin_of(now).abs_diff(verdict.origin) <= JUMP_MS).then(|| self.turn(now))
+        (verdict.is_trusted && origin_of(now).abs_diff(verdict.origin) <= JUMP_MS).then(|| self.apply_advance(now))
     }
 
-    /// Waits until this node's clock is trusted, and returns its time. Cancel safe.
+    /// Waits until the local clock is trusted and returns the current time. This method is cancel safe.
     pub(crate) async fn until_trusted(&self) -> Timestamp {
         let mut verdicts = self.verdict.subscribe();
         loop {
             if let Some(now) = self.trusted() {
                 return now;
             }
-            // `self` keeps the channel open.
+            // This cannot fail, because `self` owns the sender.
             let _ = verdicts.changed().await;
         }
     }
 
-    /// Returns the cluster's time, even if this node's clock is wrong. Returns `None` before the first comparison.
+    /// Returns the cluster time, or `None` if clocks have not been compared yet. If the local clock is untrusted, the
+    /// result is an estimate.
     pub(crate) fn agreed(&self) -> Option<Timestamp> {
         let verdict = (*self.verdict.borrow())?;
         if let Some(now) = self.trusted() {
             return Some(now);
         }
         let estimate = Timestamp(boot_ms().saturating_add(verdict.origin).try_into().unwrap_or_default());
-        Some(self.turn(estimate))
+        Some(self.apply_advance(estimate))
     }
 
-    /// Returns the cluster's time, or this node's own before the first comparison.
+    /// Returns the cluster time, falling back to the local time before the first comparison.
     pub(crate) fn now(&self) -> Timestamp {
-        self.agreed().unwrap_or_else(|| self.turn(self.own()))
+        self.agreed().unwrap_or_else(|| self.apply_advance(self.own()))
     }
 
     pub(crate) fn set(&self, verdict: ClockVerdict) {
@@ -115,7 +118,7 @@ impl ClusterClock {
     }
 }
 
-/// Returns the origin of a clock that shows this time now.
+/// Returns the origin of a clock that currently reads `time`.
 pub(crate) fn origin_of(time: Timestamp) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX).saturating_sub(boot_ms())
 }
@@ -129,14 +132,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clock_that_jumps_loses_its_trust_at_once_and_keeps_the_time_of_the_cluster() {
-        let error = Arc::new(AtomicI64::new(0));
-        let clock = ClusterClock::with_error(Arc::clone(&error));
-        assert_eq!(clock.trusted(), None, "nobody has confirmed it");
+    fn clock_jump_revokes_trust_immediately_and_preserves_cluster_time() {
+        let skew = Arc::new(AtomicI64::new(0));
+        let clock = ClusterClock::with_skew(Arc::clone(&skew));
+        assert_eq!(clock.trusted(), None, "an unconfirmed clock should not be trusted");
         assert_eq!(clock.agreed(), None);
         clock.set(ClockVerdict { origin: origin_of(clock.own()), is_trusted: true });
         let before = clock.trusted().unwrap();
-        error.store(3_600_000, Ordering::Relaxed);
+        skew.store(3_600_000, Ordering::Relaxed);
         assert_eq!(clock.trusted(), None);
         assert!(clock.now().0.abs_diff(before.0) < 60_000);
     }

@@ -1,4 +1,4 @@
-//! Runs work that waits for a disk, without holding up other tasks.
+//! Helpers for blocking disk I/O.
 
 use std::{
     fs::File,
@@ -8,20 +8,21 @@ use std::{
 
 use tokio::task::JoinError;
 
-/// Runs the work on a thread that may block.
+/// Runs a blocking closure on the blocking thread pool.
 ///
 /// # Errors
-/// When the work panics, or the runtime ends.
+/// Returns an error if the closure panics or the runtime shuts down.
+///
 /// # Cancel safety
-/// The work goes on after the future is dropped.
+/// The closure keeps running if the future is dropped.
 #[cfg(not(outpost_simulation))]
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    // The types are erased, so that tokio's task is compiled once and not for each caller.
+    // Erase the types so that tokio's task machinery is instantiated once rather than for every caller.
     let work: Box<dyn FnOnce() -> Box<dyn std::any::Any + Send> + Send> = Box::new(|| Box::new(work()));
-    Ok(*tokio::task::spawn_blocking(work).await?.downcast().expect("the work returns its own type"))
+    Ok(*tokio::task::spawn_blocking(work).await?.downcast().expect("the boxed value is always a `T`"))
 }
 
-/// Runs the work on the simulation's only thread, then waits for the simulated time of the disk.
+/// Runs the closure on the simulation thread, then sleeps for the simulated disk latency.
 #[cfg(outpost_simulation)]
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     let machine = super::simulated::machine();
@@ -30,22 +31,24 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     Ok(done)
 }
 
-/// Returns a digest that is the same for all copies of this program's file, and differs for any other build. Returns an empty
-/// text if the file can't be read. The first call blocks.
-pub(crate) fn program_stamp() -> String {
-    static STAMP: LazyLock<String> =
+/// Returns a digest that uniquely identifies the build of the running executable.
+///
+/// Returns an empty string if the executable cannot be read. The first call performs blocking I/O.
+pub(crate) fn program_digest() -> String {
+    static DIGEST: LazyLock<String> =
         LazyLock::new(|| std::env::current_exe().and_then(File::open).and_then(digest_of).unwrap_or_default());
-    if cfg!(outpost_simulation) { "simulated".to_owned() } else { STAMP.clone() }
+    if cfg!(outpost_simulation) { "simulated".to_owned() } else { DIGEST.clone() }
 }
 
 fn digest_of(mut program: impl Read) -> io::Result<String> {
-    /// The type and the owner of the ELF note that holds the linker's digest of the whole program.
+    /// Type and owner fields of the ELF note that contains the GNU build ID.
     const BUILD_ID: &[u8] = b"\x03\0\0\0GNU\0";
     let mut head = Vec::new();
     program.by_ref().take(4096).read_to_end(&mut head)?;
     let mut hasher = blake3::Hasher::new();
     hasher.update(&head);
-    // A build id spares the start the time to read the whole file.
+    // The build ID already covers the whole file, so if one is present we can speed up startup by hashing only the
+    // first page.
     if !head.windows(BUILD_ID.len()).any(|bytes| bytes == BUILD_ID) {
         hasher.update_reader(program)?;
     }
@@ -57,11 +60,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stamp_depends_on_the_build_id_or_else_on_the_whole_file() {
-        let stamp = |head: &[u8], tail: &[u8]| digest_of(&*[head, &[0; 5000], tail].concat()).unwrap();
-        assert_eq!(stamp(b"", b"a"), stamp(b"", b"a"));
-        assert_ne!(stamp(b"", b"a"), stamp(b"", b"b"));
-        assert_ne!(stamp(b"\x03\0\0\0GNU\0a", b""), stamp(b"\x03\0\0\0GNU\0b", b""));
-        assert_eq!(stamp(b"\x03\0\0\0GNU\0a", b"a"), stamp(b"\x03\0\0\0GNU\0a", b"b"));
+    fn digest_uses_the_build_id_and_falls_back_to_the_whole_file() {
+        let digest = |head: &[u8], tail: &[u8]| digest_of(&*[head, &[0; 5000], tail].concat()).unwrap();
+        assert_eq!(digest(b"", b"a"), digest(b"", b"a"));
+        assert_ne!(digest(b"", b"a"), digest(b"", b"b"));
+        assert_ne!(digest(b"\x03\0\0\0GNU\0a", b""), digest(b"\x03\0\0\0GNU\0b", b""));
+        assert_eq!(digest(b"\x03\0\0\0GNU\0a", b"a"), digest(b"\x03\0\0\0GNU\0a", b"b"));
     }
 }

@@ -1,4 +1,4 @@
-//! Holds the deadline of this node's lease, which is its right to serve.
+//! Tracks when this node's lease expires. The node needs a valid lease to serve calls.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,33 +7,35 @@ use tokio::sync::Notify;
 
 use super::{
     clock::CoarseInstant,
-    probes::{self, Rule},
+    probes::{self, SafetyRule},
 };
 
-/// The end of this node's lease, by [`CoarseInstant`], and its term. The term grows each time that the lease was lost
-/// and granted again. At first, there is no lease.
+/// The expiry time and term of this node's lease.
 ///
-/// The lease ends when either clock reaches its end, because only the wall clock continues while the machine is
-/// suspended. If the wall clock was set back just before, by less than the watchdog notices, the lease is too long by
-/// as much.
+/// The node starts without a lease. The term is incremented every time the lease is acquired after being lost.
+///
+/// The lease expires as soon as either clock in [`CoarseInstant`] reaches the deadline. The wall clock is needed
+/// because the monotonic clock stops while the machine is suspended. If the wall clock is set back just before a
+/// suspend and the change is too small for the watchdog to detect, the lease is extended by that amount.
 #[derive(Debug, Default)]
-pub(crate) struct LeaseEnd {
+pub(crate) struct LeaseExpiry {
     end: AtomicU64,
     wall_end: AtomicU64,
     term: AtomicU64,
-    /// The number of revocations. The lock is held while the lease is granted or revoked.
+    /// Number of revocations so far. The lock also serializes grants and revocations.
     revocations: Mutex<u64>,
     revoked: Notify,
 }
 
-impl LeaseEnd {
-    /// Returns the number of revocations. Read it before the lease is asked for.
+impl LeaseExpiry {
+    /// Returns the revocation count. Read this before requesting a lease and pass it to [`Self::grant`].
     pub(crate) fn revocations(&self) -> u64 {
         *self.revocations.lock()
     }
 
-    /// Grants the lease until `end`, unless it was revoked since it was asked for: then nobody knows how long ago that
-    /// was. Returns its term, which is a new one if the lease did not hold.
+    /// Extends the lease until `end` and returns its term, which is incremented if the lease had expired.
+    ///
+    /// Returns `None` if the lease was revoked after it was requested, because the age of the grant is then unknown.
     pub(crate) fn grant(&self, end: CoarseInstant, revocations: u64) -> Option<u64> {
         let known = self.revocations.lock();
         if *known != revocations {
@@ -41,14 +43,14 @@ impl LeaseEnd {
         }
         let term = self.term.load(Ordering::SeqCst);
         let term = if self.holds(term) { term } else { term + 1 };
-        // A reader that sees the new end also sees the other values.
+        // Store `end` last, so that a reader that observes it also observes the other two values.
         self.term.store(term, Ordering::SeqCst);
         self.wall_end.store(end.wall, Ordering::SeqCst);
         self.end.store(end.monotonic, Ordering::SeqCst);
         Some(term)
     }
 
-    /// Revokes the lease, because nobody knows how much time has passed.
+    /// Revokes the lease. Called when the clocks can no longer be relied on to measure elapsed time.
     pub(crate) fn revoke(&self) {
         let mut revocations = self.revocations.lock();
         *revocations += 1;
@@ -61,40 +63,42 @@ impl LeaseEnd {
         self.revoked.notified().await;
     }
 
-    /// Whether the lease holds, in any term.
+    /// Returns `true` if the lease is currently valid, regardless of its term.
     #[inline]
-    pub(crate) fn holds_now(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let end = self.end.load(Ordering::SeqCst);
         let wall_end = self.wall_end.load(Ordering::SeqCst);
         let now = CoarseInstant::now();
         if now.monotonic < end && now.wall >= wall_end {
-            self.lapse(end);
+            self.expire(end);
         }
         now.monotonic < end && now.wall < wall_end
     }
 
-    /// Returns the term of the lease, if the lease holds.
-    pub(crate) fn held_term(&self) -> Option<u64> {
-        self.holds_now().then(|| self.term.load(Ordering::SeqCst))
+    /// Returns the current term, or `None` if the lease is not valid.
+    pub(crate) fn valid_term(&self) -> Option<u64> {
+        self.is_valid().then(|| self.term.load(Ordering::SeqCst))
     }
 
-    /// Ends a lease that the wall clock has ended. Otherwise a clock that is set back would revive the
-    /// lease in its old term, and nothing would wake the calls and tasks that wait for a new term.
+    /// Permanently expires a lease whose wall-clock deadline has passed.
+    ///
+    /// Without this, setting the clock back would revive the lease in its old term, and calls and tasks waiting for a
+    /// new term would never be woken.
     #[cold]
-    fn lapse(&self, end: u64) {
-        // A lease that was granted meanwhile stays.
+    fn expire(&self, end: u64) {
+        // Use a CAS to avoid expiring a lease that was renewed concurrently.
         if self.end.compare_exchange(end, 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
             self.revoked.notify_one();
         }
     }
 
-    /// Whether the lease holds, and has held without a gap since this term began.
+    /// Returns `true` if the lease is valid and has been held continuously since `term` started.
     #[inline]
     pub(crate) fn holds(&self, term: u64) -> bool {
-        if probes::is_broken(Rule::GateChecksLease) {
+        if probes::is_broken(SafetyRule::GateChecksLease) {
             return true;
         }
-        self.holds_now() && self.term.load(Ordering::SeqCst) == term
+        self.is_valid() && self.term.load(Ordering::SeqCst) == term
     }
 }
 
@@ -105,11 +109,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_that_was_seen_to_end_needs_a_new_term() {
-        let lease = LeaseEnd::default();
+    fn lease_observed_as_expired_requires_a_new_term() {
+        let lease = LeaseExpiry::default();
         let end = CoarseInstant::now() + Duration::from_secs(3600);
         let term = lease.grant(end, 0).unwrap();
-        // The wall clock jumps beyond the end, and back.
+        // Simulate the wall clock jumping past the deadline and then back again.
         lease.wall_end.store(0, Ordering::SeqCst);
         assert!(!lease.holds(term));
         lease.wall_end.store(end.wall, Ordering::SeqCst);

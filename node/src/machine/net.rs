@@ -1,5 +1,7 @@
-//! Provides the network. All sockets of this crate come from here. With `--cfg outpost_simulation`, they belong to a
-//! simulated machine.
+//! Networking primitives.
+//!
+//! All sockets in this crate are created through this module, so that they can be replaced with simulated ones under
+//! `--cfg outpost_simulation`.
 
 #[cfg(outpost_simulation)]
 mod simulated;
@@ -14,16 +16,16 @@ pub(crate) use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, lookup
 #[cfg(outpost_simulation)]
 pub(crate) use simulated::*;
 
-/// Whether an address is free for datagrams.
-pub(crate) async fn takes_datagrams(address: std::net::SocketAddr) -> bool {
+/// Returns `true` if a UDP socket can be bound to `address`.
+pub(crate) async fn can_bind_udp(address: std::net::SocketAddr) -> bool {
     #[cfg(not(outpost_simulation))]
     return UdpSocket::bind(address).await.is_ok();
-    // Simulated ports are assigned, and not shared with strangers.
+    // Simulated ports are assigned explicitly and never conflict with other processes.
     #[cfg(outpost_simulation)]
     std::future::ready(address.port() > 0).await
 }
 
-/// Registers a socket with the current runtime, in place of the runtime that accepted it.
+/// Moves a socket from the runtime that accepted it to the current runtime.
 pub(crate) fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     #[cfg(not(outpost_simulation))]
     return TcpStream::from_std(stream.into_std()?);
@@ -31,10 +33,12 @@ pub(crate) fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Yields the connections that wait in a listener's queue, then closes the port. Closing it first would reset them.
+/// Drains a listener's accept queue and then closes the listener.
+///
+/// Closing the listener directly would reset any connections that are still queued.
 #[cfg(not(outpost_simulation))]
 pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<TcpStream>> {
-    // The runtime may not know of these connections yet.
+    // Accept through `std`, because the runtime may not have received a readiness event for these connections yet.
     let listener = listener.into_std().ok();
     std::iter::from_fn(move || {
         let stream = match listener.as_ref()?.accept() {
@@ -45,7 +49,7 @@ pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<Tc
     })
 }
 
-/// Yields the connections that wait in a simulated listener's queue, then closes the port.
+/// Drains a simulated listener's accept queue and then closes the listener.
 #[cfg(outpost_simulation)]
 pub(crate) fn close(listener: TcpListener) -> impl Iterator<Item = io::Result<TcpStream>> {
     std::iter::from_fn(move || {
@@ -64,7 +68,7 @@ mod tests {
     async fn closing_a_listener_accepts_pending_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        // The clients connect without giving the runtime a chance to run.
+        // Use blocking connects so that the runtime has no chance to poll the listener.
         let clients: Vec<_> = (0..3).map(|_| std::net::TcpStream::connect(address).unwrap()).collect();
         let mut accepted: Vec<TcpStream> = close(listener).map(Result::unwrap).collect();
         assert_eq!(accepted.len(), clients.len());

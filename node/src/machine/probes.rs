@@ -1,4 +1,6 @@
-//! Lets a simulation observe calls, and break rules on purpose. In a real node, these functions are empty.
+//! Hooks that let the simulator observe calls and deliberately disable safety checks.
+//!
+//! In regular builds, these functions are no-ops.
 
 #[cfg(not(outpost_simulation))]
 pub(crate) use real::{hops, is_broken, passes};
@@ -6,61 +8,61 @@ pub(crate) use real::{hops, is_broken, passes};
 #[cfg(outpost_simulation)]
 pub(crate) use super::simulated::{hops, is_broken, passes};
 
-/// One step of a call from node to node. The default is that of a call which begins here.
+/// Routing metadata for one hop of a call. The default value describes a call that originated on this node.
 #[derive(Debug, Clone, Copy, Default)]
-#[cfg_attr(not(outpost_simulation), expect(dead_code, reason = "only the simulation reads it"))]
-pub(crate) struct Leg {
-    /// The hops that the call has made with this step.
+#[cfg_attr(not(outpost_simulation), expect(dead_code, reason = "only read by the simulator"))]
+pub(crate) struct HopInfo {
+    /// Number of hops that the call has made, including this one.
     pub(crate) hops: u8,
     pub(crate) epoch: u64,
 }
 
-/// A rule that can be broken on purpose, to see whether the simulation notices.
+/// A safety rule that can be disabled to verify that the simulator detects the resulting violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[cfg_attr(not(outpost_simulation), expect(unreachable_pub, reason = "the simulation names it"))]
-pub enum Rule {
-    /// No node takes over before the owner's lease has ended.
+#[cfg_attr(not(outpost_simulation), expect(unreachable_pub, reason = "only exported in simulation builds"))]
+pub enum SafetyRule {
+    /// Failover waits until the previous owner's lease has expired.
     FailoverWaitsForLease,
-    /// A gate with a lease admits a call only while the lease holds.
+    /// A gate that requires a lease only admits calls while the lease is valid.
     GateChecksLease,
-    /// The gate checks the lease again before an answer leaves.
+    /// The gate checks the lease again before a response is sent.
     ResponseChecksLease,
-    /// A node that knows of a take-over rejects answers from before it.
+    /// A node that is aware of a failover rejects responses from earlier epochs.
     CallerChecksFence,
-    /// A call that may have run is not sent again.
+    /// A call that may have executed is not retried.
     NoSecondAttempt,
-    /// State is sealed only after the calls inside have finished.
+    /// State is only sealed after all in-flight calls have completed.
     SealWaitsForCalls,
-    /// Kept answers move with the state.
+    /// The dedupe cache is transferred along with the state.
     DedupeCacheMoves,
-    /// A store refuses the writes of an earlier owner.
+    /// The store rejects writes from a previous owner.
     FenceIsChecked,
-    /// A copy of the state is served only after its source has released the module.
-    CopyIsNamed,
-    /// A call is forwarded only at a later epoch than the one that it came by.
-    EpochsRise,
-    /// Only a limited number of calls wait for a module.
-    WaitingAreFew,
-    /// Calls wait for a module only for a limited time.
-    WaitingEnds,
-    /// A split divides the state only after the calls inside have finished.
+    /// The target of a move only starts serving after the source has released the module.
+    TargetWaitsForRelease,
+    /// A call is only forwarded if the destination's epoch is higher than the epoch that the call arrived with.
+    EpochsIncrease,
+    /// The number of calls waiting for a module is bounded.
+    WaitQueueIsBounded,
+    /// The time that a call waits for a module is bounded.
+    WaitTimeIsBounded,
+    /// A split only divides the state after all in-flight calls have completed.
     SplitSealsFirst,
-    /// An entity stays in its table while a call uses it. So a key never has two locks.
+    /// An entity is not evicted while a call is using it, which ensures that each key has a single lock.
     EntityStaysWhileUsed,
-    /// A node's repeat of a `DEDUPE` call does not run after a take-over.
-    RepeatNeedsMemory,
-    /// A method that may change its entity runs to its end, whoever hangs up.
-    WriterRunsOn,
-    /// A store refuses the writes of another cluster.
-    FenceKnowsItsCluster,
-    /// The change of a durable entity deletes the entry that has made its call, or is left out.
-    ReceiverTakesTheEntry,
-    /// The later entries of a key wait for one that has failed.
-    KeyKeepsItsOrder,
-    /// `outpost status` lists the problems of modules.
-    StatusNamesCauses,
-    /// A method that returns an error commits nothing.
+    /// A `DEDUPE` call that a node retries after a failover is not executed again.
+    NoRetryAfterFailover,
+    /// A method that can modify its entity runs to completion even if the caller disconnects.
+    WriterRunsToCompletion,
+    /// The store rejects writes from a different cluster.
+    FenceChecksCluster,
+    /// A durable entity only commits a delivery if the same transaction deletes its outbox entry.
+    ReceiverDeletesEntry,
+    /// A failed delivery blocks later outbox entries with the same key.
+    DeliveryIsOrderedByKey,
+    /// `outpost status` reports module problems.
+    StatusReportsProblems,
+    /// A method's changes are rolled back if it returns an error.
     ErrorRollsBack,
 }
 
@@ -69,14 +71,13 @@ mod real {
     use http::HeaderMap;
     use outpost_proto::id::{Epoch, ModuleName, NodeId};
 
-    pub(crate) const fn is_broken(_: super::Rule) -> bool {
+    pub(crate) const fn is_broken(_: super::SafetyRule) -> bool {
         false
     }
 
-    /// Reports a call that goes to another node: the hops and the epoch by which it came here, and those by which it
-    /// goes.
-    pub(crate) const fn hops(_: &ModuleName, _: &NodeId, _: super::Leg, _: super::Leg, _: &HeaderMap) {}
+    /// Reports that a call is being sent to another node. The report includes the incoming and outgoing hop metadata.
+    pub(crate) const fn hops(_: &ModuleName, _: &NodeId, _: super::HopInfo, _: super::HopInfo, _: &HeaderMap) {}
 
-    /// Reports an answer that leaves its host, or that a node takes from another one.
+    /// Reports that this node has sent a response as the host, or has accepted a response from another node.
     pub(crate) const fn passes(_: &ModuleName, _: Epoch, _: Option<&NodeId>, _: Option<&[u8]>) {}
 }

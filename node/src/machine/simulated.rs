@@ -1,8 +1,7 @@
-//! Replaces the network, the clocks and the disk of a node's machine in a simulation. For this project's own tests
-//! only: see `tests/simulation`.
+//! Simulated network, clocks and disk. For use by Outpost's own tests only; see `tests/simulation`.
 //!
-//! All nodes of a simulation run on one thread, in turns. [`take_turn`] names the [`Machine`] whose turn it is.
-//! Everything that a node does in its turn happens on that machine.
+//! All simulated nodes are interleaved on a single thread. [`take_turn`] selects the current [`Machine`], and all I/O
+//! is directed to that machine until the next call.
 
 use std::{
     any::Any,
@@ -26,157 +25,161 @@ use tokio::{
     time::Instant,
 };
 
-use super::probes::Leg;
-pub use super::probes::Rule;
+use super::probes::HopInfo;
+pub use super::probes::SafetyRule;
 
-/// A computer in the simulation.
+/// A simulated machine.
 pub trait Machine: Send + Sync {
-    /// Returns the time since 1970, by the machine's wall clock.
+    /// Returns the machine's wall-clock time as a duration since the Unix epoch.
     fn wall(&self) -> Duration;
 
-    /// Returns the time since some moment. This clock stands still while the machine is suspended.
+    /// Returns the monotonic time, which does not advance while the machine is suspended.
     fn monotonic(&self) -> Duration;
 
-    /// Returns the time since some moment. This clock continues while the machine is suspended.
+    /// Returns the boot time, which keeps advancing while the machine is suspended.
     fn boottime(&self) -> Duration;
 
-    /// Returns how long the next operation of the disk takes.
+    /// Returns the latency of the next disk operation.
     fn disk(&self) -> Duration;
 
-    /// Returns the runtime of the control threads, if the simulation runs it apart from the workers.
+    /// Returns the control runtime, if the simulation runs it separately from the workers.
     fn control(&self) -> Option<tokio::runtime::Handle>;
 
-    /// Listens for connections.
+    /// Creates a listener bound to `address`.
     ///
     /// # Errors
-    /// An address that is in use, or that is not the machine's.
+    /// Returns an error if the address is in use or does not belong to this machine.
     fn listen(&self, address: SocketAddr) -> io::Result<Box<dyn Listener>>;
 
-    /// Connects to an address.
+    /// Opens a connection to `address`.
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
-    /// Opens a socket for datagrams.
+    /// Creates a datagram socket bound to `address`.
     ///
     /// # Errors
-    /// An address that is in use, or that is not the machine's.
+    /// Returns an error if the address is in use or does not belong to this machine.
     fn datagrams(&self, address: SocketAddr) -> io::Result<Box<dyn Datagrams>>;
 
-    /// Returns the addresses of `HOST:PORT`.
+    /// Resolves a `HOST:PORT` string to socket addresses.
     ///
     /// # Errors
-    /// An unknown name.
+    /// Returns an error if the host is unknown.
     fn look_up(&self, name: &str) -> io::Result<Vec<SocketAddr>>;
 }
 
-/// An end of a connection.
+/// One end of a simulated TCP connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
-    /// The address of this end.
+    /// Returns the local address of the connection.
     fn local_address(&self) -> SocketAddr;
 
-    /// The address of the other end.
+    /// Returns the remote address of the connection.
     fn peer_address(&self) -> SocketAddr;
 }
 
-/// A socket that listens until it is dropped.
+/// A simulated TCP listener. Dropping it closes the socket.
 pub trait Listener: Send + Sync {
-    /// Returns the socket's address.
+    /// Returns the local address that the listener is bound to.
     fn address(&self) -> SocketAddr;
 
-    /// Accepts the next connection.
+    /// Polls to accept an incoming connection.
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<Box<dyn Stream>>>;
 }
 
-/// A socket for datagrams, open until it is dropped. It sends messages themselves, not bytes: other tests cover the
-/// encoding of gossip.
+/// A simulated UDP socket. Dropping it closes the socket.
+///
+/// Messages are passed without being serialized, since the gossip encoding is covered by other tests.
 pub trait Datagrams: Send + Sync {
-    /// Returns the socket's address.
+    /// Returns the local address that the socket is bound to.
     fn address(&self) -> SocketAddr;
 
-    /// Sends a message, which may be lost.
+    /// Sends a message to `to`. Delivery is not guaranteed.
     fn send(&self, to: SocketAddr, message: Box<dyn Any + Send>);
 
-    /// Receives the next message, with the address of its sender.
+    /// Polls to receive a message, returning it along with the sender's address.
     fn poll_receive(&self, context: &mut Context<'_>) -> Poll<(SocketAddr, Box<dyn Any + Send>)>;
 }
 
-/// A module's answer that leaves its host, or that a node takes from another one. It is reported once for the message
-/// and once for what follows the message, or once for both.
+/// A response, recorded when its host sends it or when a node accepts it from another node.
+///
+/// The message and the trailers may be reported separately or together.
 #[derive(Debug, Clone, Copy)]
 pub struct ObservedResponse<'a> {
-    /// The module that answers.
+    /// Name of the module that produced the response.
     pub module: &'a str,
-    /// The epoch of the gate by which the answer leaves, or the epoch that the other node reports.
+    /// The epoch at which the response was served, as reported by the local admission gate or by the remote node.
     pub epoch: u64,
-    /// The node that the answer comes from. `None` if the answer leaves its host.
+    /// The node that sent the response, or `None` if it is being sent by this node as the host.
     pub from: Option<&'a str>,
-    /// The encoded message, if there is one.
+    /// The encoded response message, if any.
     pub message: Option<&'a [u8]>,
 }
 
-/// A call that a node sends to another one.
+/// A call observed as it is sent from one node to another.
 #[derive(Debug, Clone, Copy)]
-pub struct Hop<'a> {
-    /// The called module.
+pub struct ObservedHop<'a> {
+    /// Name of the module being called.
     pub module: &'a str,
-    /// The node that receives the call.
+    /// Name of the destination node.
     pub to: &'a str,
-    /// The hops that the call had made when it came here, and the epoch of the last hop. Zeros if the call begins here.
-    pub came: (u8, u64),
-    /// The hops and the epoch that are sent to the next node.
-    pub goes: (u8, u64),
-    /// The call's metadata.
+    /// Hop count and epoch with which the call arrived. Both are zero if the call originated on this node.
+    pub incoming: (u8, u64),
+    /// Hop count and epoch sent to the next node.
+    pub outgoing: (u8, u64),
+    /// The request metadata.
     pub metadata: &'a HeaderMap,
 }
 
-/// The functions that observe calls and answers.
+/// Callbacks for observing calls and responses.
 #[derive(Debug, Clone, Copy)]
-pub struct Watch {
-    /// Observes each call that goes to another node, in the turn of its sender.
-    pub calls: fn(Hop<'_>),
-    /// Observes each answer, in the turn of the node that has it.
+pub struct ProbeHooks {
+    /// Called on the sending machine for every call that is sent to another node.
+    pub calls: fn(ObservedHop<'_>),
+    /// Called for every response, on the machine that is handling it.
     pub responses: fn(ObservedResponse<'_>),
 }
 
 thread_local! {
-    static WATCH: Cell<Option<Watch>> = const { Cell::new(None) };
+    static WATCH: Cell<Option<ProbeHooks>> = const { Cell::new(None) };
     static MACHINE: RefCell<Option<Arc<dyn Machine>>> = const { RefCell::new(None) };
-    static BROKEN: Cell<Option<Rule>> = const { Cell::new(None) };
-    /// The object store that all nodes of a simulation reach.
+    static BROKEN: Cell<Option<SafetyRule>> = const { Cell::new(None) };
+    /// The object store shared by all simulated nodes.
     static OBJECTS: Arc<InMemory> = Arc::default();
 }
 
-/// Makes this thread act as a machine from now on. `None` is for code that belongs to no node.
+/// Sets the current machine for this thread. Pass `None` to run code that does not belong to any node.
 pub fn take_turn(machine: Option<Arc<dyn Machine>>) {
     MACHINE.set(machine);
 }
 
-/// Returns the machine whose turn it is.
+/// Returns the current machine.
 ///
 /// # Panics
-/// If it is no machine's turn: a part of the node runs outside of the simulation.
+/// Panics if no machine is set, which means that node code is running outside of the simulation.
 pub(crate) fn machine() -> Arc<dyn Machine> {
-    MACHINE.with_borrow(|machine| machine.clone()).expect("a node with `--cfg outpost_simulation` runs in one")
+    MACHINE
+        .with_borrow(|machine| machine.clone())
+        .expect("a node built with `--cfg outpost_simulation` must run inside a simulation")
 }
 
-/// Breaks a rule on this thread. `None` keeps all rules.
-pub fn break_rule(rule: Option<Rule>) {
+/// Disables a safety rule on this thread. Pass `None` to enforce all rules.
+pub fn break_rule(rule: Option<SafetyRule>) {
     BROKEN.set(rule);
 }
 
-pub(crate) fn is_broken(rule: Rule) -> bool {
+pub(crate) fn is_broken(rule: SafetyRule) -> bool {
     BROKEN.get() == Some(rule)
 }
 
-/// Observes the calls and answers on this thread.
-pub fn watch(watch: Watch) {
+/// Installs callbacks that observe the calls and responses on this thread.
+pub fn watch(watch: ProbeHooks) {
     WATCH.set(Some(watch));
 }
 
-pub(crate) fn hops(module: &ModuleName, to: &NodeId, came: Leg, goes: Leg, metadata: &HeaderMap) {
+pub(crate) fn hops(module: &ModuleName, to: &NodeId, incoming: HopInfo, outgoing: HopInfo, metadata: &HeaderMap) {
     if let Some(watch) = WATCH.get() {
-        let came = (came.hops, came.epoch);
-        let goes = (goes.hops, goes.epoch);
-        (watch.calls)(Hop { module: module.as_str(), to: to.as_str(), came, goes, metadata });
+        let incoming = (incoming.hops, incoming.epoch);
+        let outgoing = (outgoing.hops, outgoing.epoch);
+        (watch.calls)(ObservedHop { module: module.as_str(), to: to.as_str(), incoming, outgoing, metadata });
     }
 }
 
@@ -191,18 +194,20 @@ pub(crate) fn passes(module: &ModuleName, epoch: Epoch, from: Option<&NodeId>, m
     }
 }
 
-/// The calls that wait for a module now: since when each waits, and whether it waits for a start on this node.
+/// The calls that are currently waiting for a module.
+///
+/// Each entry records when the wait started and whether the call is waiting for the module to start on this node.
 #[derive(Debug, Default)]
-pub(crate) struct Waits(Mutex<Slab<(Instant, bool)>>);
+pub(crate) struct WaitingCalls(Mutex<Slab<(Instant, bool)>>);
 
-impl Waits {
+impl WaitingCalls {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Slab<(Instant, bool)>> {
         self.0.lock()
     }
 
-    /// Adds a waiting call until the returned guard is dropped.
+    /// Registers a waiting call. The entry is removed when the returned guard is dropped.
     pub(crate) fn note(&self, since: Instant, starts: bool) -> impl Drop + Send + use<'_> {
-        struct WaitGuard<'a>(&'a Waits, usize);
+        struct WaitGuard<'a>(&'a WaitingCalls, usize);
         impl Drop for WaitGuard<'_> {
             fn drop(&mut self) {
                 self.0.lock().remove(self.1);
@@ -212,18 +217,18 @@ impl Waits {
     }
 }
 
-/// The URL of the object store that all nodes of a simulation share.
+/// URL of the object store shared by all simulated nodes.
 pub const CHECKPOINTS: &str = "memory:///";
 
 pub(crate) fn objects() -> Arc<InMemory> {
     OBJECTS.with(Arc::clone)
 }
 
-/// Returns the names and contents of all checkpoints, the oldest first.
+/// Returns the names and contents of all checkpoints, oldest first.
 #[must_use]
 pub fn checkpoints() -> Vec<(String, Bytes)> {
     let objects = objects();
-    // A store in memory is always ready at once.
+    // The in-memory store never returns `Pending`, so a single poll is enough.
     let read = async {
         let listed: Vec<_> = objects.list(None).try_collect().await.ok()?;
         let mut all = Vec::new();

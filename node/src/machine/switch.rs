@@ -1,4 +1,4 @@
-//! Lets the test kit stand between the nodes of a cluster.
+//! Hook that lets the test kit intercept traffic between nodes.
 
 use std::{fmt::Debug, io, net::SocketAddr, sync::Arc};
 
@@ -7,20 +7,20 @@ use chitchat::{
     transport::{RecvOutcome, SendOutcome, Socket, Transport},
 };
 
-/// The network of one node, as a test controls it.
-pub trait Switch: Debug + Send + Sync {
-    /// Returns the address at which the node opens a connection that is meant for `to`.
+/// Lets a test control a node's network connectivity, for example to simulate a partition.
+pub trait NetworkSwitch: Debug + Send + Sync {
+    /// Returns the address that the node should connect to in order to reach `to`.
     ///
     /// # Errors
-    /// The node can't reach `to`.
+    /// Returns an error if `to` is unreachable from this node.
     fn connect(&self, to: SocketAddr) -> io::Result<SocketAddr>;
 
-    /// Returns whether the node receives the gossip of `from`.
-    fn hears(&self, from: SocketAddr) -> bool;
+    /// Returns `true` if gossip from `from` should be delivered to this node.
+    fn accepts_gossip_from(&self, from: SocketAddr) -> bool;
 }
 
-/// A transport of gossip, or one of its sockets, behind a switch.
-pub(crate) struct SwitchedTransport<T>(pub(crate) T, pub(crate) Arc<dyn Switch>);
+/// A gossip transport or socket whose incoming messages are filtered by a [`NetworkSwitch`].
+pub(crate) struct SwitchedTransport<T>(pub(crate) T, pub(crate) Arc<dyn NetworkSwitch>);
 
 #[async_trait::async_trait]
 impl Transport for SwitchedTransport<Box<dyn Transport>> {
@@ -42,7 +42,7 @@ impl Socket for SwitchedTransport<Box<dyn Socket>> {
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
         loop {
             let received = self.0.recv().await?;
-            if self.1.hears(received.from_addr) {
+            if self.1.accepts_gossip_from(received.from_addr) {
                 return Ok(received);
             }
         }

@@ -1,4 +1,4 @@
-//! Provides threads beside the shared workers: for the node's control plane, and for modules that compute.
+//! Dedicated runtimes for the control plane and for CPU-bound modules.
 
 use std::{future::poll_fn, io, pin::pin, time::Duration};
 
@@ -6,18 +6,20 @@ use tokio::runtime::{Handle, Runtime};
 
 use crate::util::Opaque;
 
-/// The number of control threads. A long answer to an operator takes one of them, and leaves the other to the lease.
+/// Number of control threads. Two are used so that a slow admin request cannot delay lease renewal.
 const CONTROL_THREADS: usize = 2;
 
-/// The two runtimes of a node.
+/// A node's control and worker runtimes.
 #[derive(Debug, Clone)]
 pub(crate) struct Runtimes {
     pub(crate) control: Threads,
-    /// The threads that modules share.
+    /// The runtime shared by all modules that do not have dedicated threads.
     pub(crate) workers: Threads,
 }
 
-/// A tokio runtime. The runtime ends with its last clone, and does not wait for tasks that block. Cheap to clone.
+/// A cheaply cloneable reference to a tokio runtime.
+///
+/// An owned runtime is shut down when the last clone is dropped, without waiting for blocking tasks.
 #[derive(Debug, Clone)]
 pub(crate) struct Threads(Opaque<Inner>);
 
@@ -36,7 +38,7 @@ impl Drop for Inner {
 }
 
 impl Threads {
-    /// Returns the runtime of the calling task, which somebody else owns.
+    /// Returns a non-owning reference to the current runtime.
     pub(crate) fn current() -> Self {
         Self::borrowed(Handle::current())
     }
@@ -45,10 +47,10 @@ impl Threads {
         Self(Opaque::new(Inner { handle, owned: None }))
     }
 
-    /// Starts the threads for consensus, leases, gossip, probes and operators. No code of a module runs on them.
+    /// Starts the runtime for consensus, leases, gossip, health probes and the admin API. Module code never runs on it.
     ///
     /// # Errors
-    /// The system can't start the runtime.
+    /// Returns an error if the runtime cannot be created.
     pub(crate) fn for_control() -> io::Result<Self> {
         #[cfg(outpost_simulation)]
         if let Some(handle) = super::simulated::machine().control() {
@@ -57,25 +59,25 @@ impl Threads {
         Self::start("outpost-control", CONTROL_THREADS, || {})
     }
 
-    /// Starts the threads of a module. On Linux, the system prefers all other threads of the node to them.
+    /// Starts a dedicated runtime for a module. On Linux, its threads have a lower priority than the rest of the node.
     ///
     /// # Errors
-    /// The system can't start the runtime.
+    /// Returns an error if the runtime cannot be created.
     pub(crate) fn for_module(name: &str, count: usize) -> io::Result<Self> {
         Self::start(name, count, lower_priority)
     }
 
     fn start(name: &str, count: usize, prepare: fn()) -> io::Result<Self> {
-        // A simulation has one thread.
+        // Simulations are single-threaded.
         if cfg!(outpost_simulation) {
             return Ok(Self::current());
         }
-        // tokio panics if the system refuses a thread.
+        // tokio panics if the OS fails to spawn a thread, so convert the panic into an error.
         let built = std::panic::catch_unwind(|| {
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             builder.thread_name(name).worker_threads(count).on_thread_start(prepare).enable_all().build()
         });
-        let runtime = built.map_err(|_| io::Error::other("the system has no more threads"))??;
+        let runtime = built.map_err(|_| io::Error::other("failed to spawn a worker thread"))??;
         Ok(Self(Opaque::new(Inner { handle: runtime.handle().clone(), owned: Some(runtime) })))
     }
 
@@ -83,37 +85,40 @@ impl Threads {
         &self.0.handle
     }
 
-    /// Returns the time that each worker has worked; `None` for one that sleeps. The time stands still during a poll.
-    pub(crate) fn worked(&self) -> Vec<Option<Duration>> {
+    /// Returns the total busy time of each worker, or `None` for workers that are parked.
+    ///
+    /// The busy time does not advance while a poll is in progress.
+    pub(crate) fn busy_times(&self) -> Vec<Option<Duration>> {
         let metrics = self.0.handle.metrics();
-        let mut worked = Vec::with_capacity(metrics.num_workers());
+        let mut busy_times = Vec::with_capacity(metrics.num_workers());
         for worker in 0..metrics.num_workers() {
+            // The count is incremented on both park and unpark, so it is even while the worker is active.
             let is_awake = metrics.worker_park_unpark_count(worker).is_multiple_of(2);
-            worked.push(is_awake.then(|| metrics.worker_total_busy_duration(worker)));
+            busy_times.push(is_awake.then(|| metrics.worker_total_busy_duration(worker)));
         }
-        worked
+        busy_times
     }
 
-    /// Runs `body` on the calling thread. The tasks, timers and sockets that `body` creates belong to these threads.
+    /// Runs `body` on the calling thread. Any tasks, timers and sockets that it creates are bound to this runtime.
     pub(crate) fn enter<T>(&self, body: impl FnOnce() -> T) -> T {
         let _entered = self.0.handle.enter();
         body()
     }
 
-    /// Runs a future in the calling task. The tasks, timers and sockets that the future creates belong to these threads.
+    /// Polls `future` on the calling task. Any tasks, timers and sockets that it creates are bound to this runtime.
     pub(crate) async fn around<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await
     }
 }
 
-/// Lowers the priority of the calling thread. Only Linux has a nice value for each thread.
+/// Lowers the priority of the calling thread. This is a no-op except on Linux, where nice values are per thread.
 fn lower_priority() {
-    /// A thread with this value gets a tenth of a core that a normal thread wants too.
+    /// Under contention, a thread with this nice value receives about a tenth of the CPU time of a normal thread.
     const NICE: i32 = 10;
     if cfg!(target_os = "linux")
         && let Err(error) = rustix::process::nice(NICE)
     {
-        tracing::debug!(%error, "can't lower the priority of a module's thread");
+        tracing::debug!(%error, "failed to lower module thread priority");
     }
 }

@@ -1,17 +1,24 @@
-//! Finds the addresses of other nodes, from a list and a file of seeds. Names of hosts are looked up for as long as the
-//! node runs. With the feature `kubernetes`, a seed may also be a Service of Kubernetes, which is watched.
+//! Seed discovery from a static list, a seeds file, DNS, or Kubernetes.
 //!
-//! chitchat is started without seeds. It looks names up once at the start and then each minute, so a name that appears late
-//! would cost a minute. It also reads no files. But it can greet one address at once. So this file finds the seeds, and
-//! `gossip` greets them: several at once while the node is alone, and later now and then one that is no live member. So two
-//! halves of a cluster find each other again.
+//! Hostnames are re-resolved periodically for as long as the node runs. With the `kubernetes` feature, a seed can also
+//! be a Kubernetes Service, whose endpoints are watched.
+//!
+//! chitchat's built-in seed support is not used, because it cannot read files and only resolves names once a minute,
+//! which would delay joining when a DNS record appears late. Instead, this module resolves the seeds and the `gossip`
+//! module contacts them directly. While the node has no peers, it contacts several seeds at a time. After that, it
+//! occasionally contacts a seed that is not a live member, which allows a partitioned cluster to heal.
 
 #[cfg(feature = "kubernetes-client")]
 pub(super) mod kubernetes;
-/// A stand-in where the client of Kubernetes is left out. No seed is a Service then.
+/// Stub used in builds without the Kubernetes client. These builds do not support Kubernetes Services as seeds.
 #[cfg(not(feature = "kubernetes-client"))]
 mod kubernetes {
-    pub(crate) async fn watch(_: super::Service, _: &[std::net::SocketAddr], _: impl Fn(super::Findings)) {}
+    pub(crate) async fn watch(
+        _: super::KubernetesService,
+        _: &[std::net::SocketAddr],
+        _: impl Fn(super::ResolvedSeeds),
+    ) {
+    }
 }
 
 use std::{
@@ -29,104 +36,109 @@ use tokio::{
     task::{JoinError, JoinSet},
     time::{Instant, timeout},
 };
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use crate::{
-    config::{Seed, Service},
+    config::{KubernetesService, Seed},
     machine::{disk, net::lookup_host},
 };
 
-/// The time between two looks at the file, and between two lookups while nothing is found.
+/// Interval for polling the seeds file, and for repeating DNS lookups while no address has been found.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two lookups once something was found.
+/// Interval between DNS lookups once at least one address has been found.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// The time that a resolver has to answer. A silent resolver must not hold up the other names.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(5);
-/// The most bytes of a file of seeds: far more than a cluster needs.
+/// Timeout for a DNS lookup, so that one unresponsive lookup does not hold up the other seeds.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of the seeds file, in bytes.
 const FILE_MAX: u64 = 1 << 20;
 
-/// The places where other nodes may be. Cheap to clone.
+/// The configured sources of seed addresses.
+///
+/// This type is cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Seeds {
     list: Arc<[String]>,
     file: Option<Arc<Path>>,
-    /// This node's own addresses. They are no seeds.
+    /// The local node's addresses, which are excluded from the results.
     own: Arc<[SocketAddr]>,
 }
 
-/// The addresses that were found, and the problems with the other seeds.
+/// The result of resolving seeds: the addresses found, and an error message for each seed that failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Findings {
+struct ResolvedSeeds {
     addresses: BTreeSet<SocketAddr>,
     problems: BTreeSet<String>,
 }
 
 impl Seeds {
-    /// Creates seeds. Each is written `HOST:PORT`, or `kubernetes://SERVICE.NAMESPACE:PORT`. `file` has one a line, and `#`
-    /// begins a comment.
+    /// Creates a seed source from a static list and an optional file.
+    ///
+    /// Each seed has the form `HOST:PORT` or `kubernetes://SERVICE.NAMESPACE:PORT`. The file contains one seed per
+    /// line, and `#` starts a comment.
     pub(crate) fn new(list: Vec<String>, file: Option<PathBuf>, own: Vec<SocketAddr>) -> Self {
         Self { list: list.into(), file: file.map(Into::into), own: own.into() }
     }
 
-    /// Returns whether there is neither a list nor a file.
+    /// Returns `true` if neither a seed list nor a seeds file is configured.
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty() && self.file.is_none()
     }
 
-    /// Reads the file and looks all names up, once. Leaves out this node's own addresses.
+    /// Resolves all seeds once, excluding the local node's addresses.
     #[cfg(test)]
     pub(crate) async fn resolve(&self) -> Vec<SocketAddr> {
         self.find().await.addresses.into_iter().collect()
     }
 
     #[cfg(test)]
-    async fn find(&self) -> Findings {
+    async fn find(&self) -> ResolvedSeeds {
         let (names, problems) = self.names().await;
         self.look_up(&names, problems).await
     }
 
-    /// Keeps `found` current until all its receivers are gone.
+    /// Publishes the current seed addresses to `found` until all receivers have been dropped.
     pub(crate) async fn watch(self, found: watch::Sender<Vec<SocketAddr>>) {
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         let mut names = BTreeSet::new();
-        let mut services = Services::default();
+        let mut services = ServiceWatches::default();
         let mut due = Instant::now();
         while !found.is_closed() {
-            let (now_named, problems) = self.names().await;
-            let news = services.news.has_changed().unwrap_or(false);
-            if now_named != names || news || Instant::now() >= due {
-                names = now_named;
+            let (current_names, problems) = self.names().await;
+            let updates = services.updates.has_changed().unwrap_or(false);
+            if current_names != names || updates || Instant::now() >= due {
+                names = current_names;
                 services.follow(&names, &self.own);
                 let mut all = self.look_up(&names, problems).await;
-                for Findings { addresses, problems } in services.news.borrow_and_update().values() {
+                for ResolvedSeeds { addresses, problems } in services.updates.borrow_and_update().values() {
                     all.addresses.extend(addresses);
                     all.problems.extend(problems.iter().cloned());
                 }
-                let Findings { addresses, problems } = all;
+                let ResolvedSeeds { addresses, problems } = all;
                 due = Instant::now() + if addresses.is_empty() { RETRY_INTERVAL } else { REFRESH_INTERVAL };
-                for problem in problems.difference(&told) {
+                // Only log new problems, since a persistent one would otherwise be repeated on every retry.
+                for problem in problems.difference(&reported) {
                     warn!("{problem}");
                 }
-                told = problems;
+                reported = problems;
                 let addresses: Vec<_> = addresses.into_iter().collect();
                 if *found.borrow() != addresses {
-                    info!(seeds = ?addresses, "seeds resolved");
+                    debug!(seeds = ?addresses, "resolved seeds");
                     found.send_replace(addresses);
                 }
             }
-            // `changed` never fails, since `services` also has the sender.
-            let _ = timeout(RETRY_INTERVAL, services.news.changed()).await;
+            // `changed` cannot fail, because `services` also holds the sender.
+            let _ = timeout(RETRY_INTERVAL, services.updates.changed()).await;
         }
     }
 
-    /// Returns the seeds in the list and in the file as it is now, with the problems of the others.
+    /// Parses the seed list and the current contents of the seeds file, returning the valid seeds and any errors.
     async fn names(&self) -> (BTreeSet<Seed>, BTreeSet<String>) {
         let mut names = BTreeSet::new();
         let mut problems = BTreeSet::new();
         for seed in self.list.iter() {
             match Seed::parse(seed) {
                 Ok(seed) => drop(names.insert(seed)),
-                Err(error) => drop(problems.insert(format!("seed `{seed}` is passed over: {error}"))),
+                Err(error) => drop(problems.insert(format!("ignoring invalid seed `{seed}`: {error}"))),
             }
         }
         let Some(file) = self.file.clone() else { return (names, problems) };
@@ -141,72 +153,74 @@ impl Seeds {
                     match Seed::parse(seed) {
                         Ok(seed) => drop(names.insert(seed)),
                         Err(error) => {
-                            let line = format!("{}:{number}: seed `{seed}` is passed over: {error}", file.display());
+                            let line = format!("{}:{number}: ignoring invalid seed `{seed}`: {error}", file.display());
                             problems.insert(line);
                         }
                     }
                 }
             }
             Err(error) => {
-                problems.insert(format!("can't read the seeds file {}: {error}; it is tried again", file.display()));
+                problems.insert(format!("failed to read seeds file `{}`: {error}; retrying", file.display()));
             }
         }
         (names, problems)
     }
 
-    async fn look_up(&self, names: &BTreeSet<Seed>, mut problems: BTreeSet<String>) -> Findings {
+    async fn look_up(&self, names: &BTreeSet<Seed>, mut problems: BTreeSet<String>) -> ResolvedSeeds {
         let hosts = names.iter().filter_map(|seed| if let Seed::Host(host) = seed { Some(host) } else { None });
         let lookups = hosts.map(|name| async move { (name, resolve(name).await) });
         let mut addresses = BTreeSet::new();
         for (name, response) in join_all(lookups).await {
             match response {
                 Ok(response) => addresses.extend(response.into_iter().filter(|address| !self.own.contains(address))),
-                Err(error) => drop(problems.insert(format!("can't look up seed `{name}`: {error}; it is tried again"))),
+                Err(error) => drop(problems.insert(format!("failed to resolve seed `{name}`: {error}; retrying"))),
             }
         }
-        Findings { addresses, problems }
+        ResolvedSeeds { addresses, problems }
     }
 }
 
-/// Returns the addresses of a seed that is written `HOST:PORT`.
+/// Resolves a `HOST:PORT` seed to its socket addresses.
 async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
-    // An address needs no resolver, not even a broken one.
+    // Bypass the resolver for IP addresses, so that they work even when DNS is broken.
     if let Ok(address) = name.parse() {
         return Ok(vec![address]);
     }
-    match timeout(LOOKUP_LIMIT, lookup_host(name)).await {
+    match timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
         Ok(addresses) => Ok(addresses?.collect()),
-        Err(_) => {
-            Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {} s", LOOKUP_LIMIT.as_secs())))
-        }
+        Err(_) => Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("DNS lookup timed out after {}s", LOOKUP_TIMEOUT.as_secs()),
+        )),
     }
 }
 
-/// The Services that are watched, each by a task.
+/// A set of Kubernetes Service watches, each running in its own task.
 #[derive(Debug)]
-struct Services {
-    tasks: BTreeMap<Service, JoinSet<()>>,
-    tell: watch::Sender<BTreeMap<Service, Findings>>,
-    news: watch::Receiver<BTreeMap<Service, Findings>>,
+struct ServiceWatches {
+    tasks: BTreeMap<KubernetesService, JoinSet<()>>,
+    publish: watch::Sender<BTreeMap<KubernetesService, ResolvedSeeds>>,
+    updates: watch::Receiver<BTreeMap<KubernetesService, ResolvedSeeds>>,
 }
 
-impl Default for Services {
+impl Default for ServiceWatches {
     fn default() -> Self {
-        let (tell, news) = watch::channel(BTreeMap::new());
-        Self { tasks: BTreeMap::new(), tell, news }
+        let (publish, updates) = watch::channel(BTreeMap::new());
+        Self { tasks: BTreeMap::new(), publish, updates }
     }
 }
 
-impl Services {
-    /// Watches the Services among the seeds, and no others.
+impl ServiceWatches {
+    /// Starts a watch for each Service in `seeds`, and stops the watches that are no longer needed.
     fn follow(&mut self, seeds: &BTreeSet<Seed>, own: &Arc<[SocketAddr]>) {
-        let named: BTreeSet<&Service> = seeds
+        let named: BTreeSet<&KubernetesService> = seeds
             .iter()
-            .filter_map(|seed| if let Seed::Service(service) = seed { Some(service) } else { None })
+            .filter_map(|seed| if let Seed::KubernetesService(service) = seed { Some(service) } else { None })
             .collect();
-        // A task that has ended has panicked, and is started again.
+        // A watch task only exits if it panics. Removing it here causes it to be respawned below.
         self.tasks.retain(|service, task| named.contains(service) && task.try_join_next().is_none());
-        self.tell.send_if_modified(|found| {
+        // There is no need to notify, because the caller reads the map right after this call.
+        self.publish.send_if_modified(|found| {
             found.retain(|service, _| named.contains(service));
             false
         });
@@ -214,12 +228,12 @@ impl Services {
             self.tasks.entry(service.clone()).or_insert_with(|| {
                 let service = service.clone();
                 let own = Arc::clone(own);
-                let tell = self.tell.clone();
+                let publish = self.publish.clone();
                 let mut task = JoinSet::new();
                 task.spawn(async move {
                     let key = service.clone();
-                    kubernetes::watch(service, &own, |new: Findings| {
-                        tell.send_if_modified(|found| found.insert(key.clone(), new.clone()).as_ref() != Some(&new));
+                    kubernetes::watch(service, &own, |new: ResolvedSeeds| {
+                        publish.send_if_modified(|found| found.insert(key.clone(), new.clone()).as_ref() != Some(&new));
                     })
                     .await;
                 });
@@ -229,10 +243,10 @@ impl Services {
     }
 }
 
-/// The reasons why the file of seeds can't be read.
+/// Error returned when the seeds file cannot be read.
 #[derive(Debug, thiserror::Error)]
-enum ReadError {
-    #[error("it has {0} bytes, and {FILE_MAX} are the most")]
+enum SeedsFileError {
+    #[error("file is {0} bytes, which exceeds the limit of {FILE_MAX}")]
     TooLarge(u64),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -240,12 +254,13 @@ enum ReadError {
     Task(#[from] JoinError),
 }
 
-fn read(path: &Path) -> Result<String, ReadError> {
+fn read(path: &Path) -> Result<String, SeedsFileError> {
     let size = std::fs::metadata(path)?.len();
     if size > FILE_MAX {
-        return Err(ReadError::TooLarge(size));
+        return Err(SeedsFileError::TooLarge(size));
     }
     let text = std::fs::read_to_string(path)?;
+    // Some editors prepend a byte order mark, which would make the first seed invalid.
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
@@ -264,29 +279,29 @@ mod tests {
 
     #[cfg(feature = "kubernetes-client")]
     #[tokio::test]
-    async fn ended_service_watch_is_restarted() {
-        let service = Service::parse("nodes.shop:cluster").unwrap();
+    async fn exited_service_watch_is_restarted() {
+        let service = KubernetesService::parse("nodes.shop:cluster").unwrap();
         let mut ended = JoinSet::new();
         let task = ended.spawn(async {});
         while !task.is_finished() {
             tokio::task::yield_now().await;
         }
-        let mut services = Services::default();
+        let mut services = ServiceWatches::default();
         services.tasks.insert(service.clone(), ended);
-        services.follow(&BTreeSet::from([Seed::Service(service.clone())]), &Arc::from([]));
+        services.follow(&BTreeSet::from([Seed::KubernetesService(service.clone())]), &Arc::from([]));
         let watches = services.tasks.get_mut(&service).unwrap();
         assert!(watches.len() == 1 && watches.try_join_next().is_none(), "{watches:?}");
     }
 
     proptest! {
         #[test]
-        fn any_text_is_a_seed_or_refused(text in any::<String>()) {
+        fn parsing_a_seed_never_panics(text in any::<String>()) {
             let _ = Seed::parse(&text);
         }
     }
 
     #[tokio::test]
-    async fn seeds_of_list_and_file_resolve_without_own_address() {
+    async fn list_and_file_seeds_resolve_without_own_address() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), "# nodes\n\n 127.0.0.2:7002 # two\n127.0.0.9:7002\nnonsense\n127.0.0.2:7002\r\n")
             .unwrap();
@@ -296,9 +311,12 @@ mod tests {
         for expected in ["127.0.0.1:7002", "127.0.0.2:7002", "127.0.0.1:7009"] {
             assert!(resolved.contains(&address(expected)), "{expected} in {resolved:?}");
         }
-        assert!(!resolved.contains(&address("127.0.0.9:7002")), "not itself: {resolved:?}");
+        assert!(!resolved.contains(&address("127.0.0.9:7002")), "own address should be excluded: {resolved:?}");
         let problems = seeds.find().await.problems;
-        assert!(problems.iter().any(|problem| problem.contains(":5: seed `nonsense`")), "{problems:?}");
+        assert!(
+            problems.iter().any(|problem| problem.contains(":5: ignoring invalid seed `nonsense`")),
+            "{problems:?}"
+        );
         assert!(problems.iter().any(|problem| problem.contains("seed `no port`")), "{problems:?}");
     }
 
@@ -336,7 +354,7 @@ mod tests {
             fs::write(file.path(), text).unwrap();
             let expected: Vec<SocketAddr> = text.lines().map(address).collect();
             let seen = timeout(Duration::from_secs(5), known.wait_for(|known| *known == expected)).await;
-            assert!(seen.is_ok(), "{text:?} was not seen");
+            assert!(seen.is_ok(), "seeds {text:?} were not picked up");
         }
     }
 }

@@ -1,18 +1,19 @@
-//! Runs chitchat, the gossip library, and turns what it knows into members.
+//! Runs the chitchat gossip protocol and derives the member list from its state.
 //!
 //! ```text
-//! setters ─▶ own: this node's values ─┬─▶ chitchat ─▶ Run ─┬─▶ members
-//! seeds ───▶ introduce: greets seeds ─┘     │              ├─▶ superseded
-//!                                           │              └─▶ copied
-//!                                           └─▶ other nodes, by UDP
+//! setters ─▶ local Member ──────┬─▶ chitchat ─▶ SyncTask ─┬─▶ members
+//! seeds ───▶ contact_seeds ─────┘     │                   ├─▶ superseded
+//!                                     │                   └─▶ copied
+//!                                     └─▶ other nodes, over UDP
 //! ```
 //!
-//! Values of other nodes are seen when they arrive, deaths once a gossip round, and load once in four rounds. chitchat
-//! sends a change to three nodes a round. A change of the lifecycle is pushed to up to 64 nodes at once.
+//! Updates from other nodes are applied as they arrive. Liveness is refreshed every gossip round, and load is refreshed
+//! every four rounds. chitchat normally gossips with three nodes per round. Lifecycle changes are more urgent, so they
+//! are pushed to up to 64 nodes immediately.
 //!
-//! **Invariant:** there is one member for each name. chitchat takes each process of a name for a node of its own, and calls
-//! a dead process alive until its silence is long enough. Here the newest generation hides the others as soon as it is
-//! known.
+//! **Invariant:** there is exactly one member per node name. chitchat treats every process as a separate node and
+//! considers a dead process alive until its failure detector fires, so this module hides older processes as soon as a
+//! newer generation is seen.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,99 +38,103 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{debug, error, info, warn};
+use tracing::{debug, error, warn};
 
 use super::{
-    InstanceReport, Lifecycle, Load, Member, Members,
+    InstanceReport, Lifecycle, Member, Members, NodeLoad,
     core::{self, MalformedValue, SizeError},
     discovery::Seeds,
-    rival::Rival,
+    duplicate_process::DuplicateProcess,
 };
 use crate::{
-    machine::{Switch, SwitchedTransport, UdpTransport},
+    machine::{NetworkSwitch, SwitchedTransport, UdpTransport},
     security::GossipKeys,
     util::first_value,
 };
 
-/// The time for which a dead node is remembered. If it were longer, dead nodes would fill the datagrams of large clusters.
-const GRACE: Duration = Duration::from_secs(15 * 60);
-/// The gossip rounds for which a process counts as new.
+/// How long a dead node is remembered. This is limited so that dead nodes do not fill up the datagrams in a large
+/// cluster.
+const DEAD_NODE_GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
+/// Number of gossip rounds for which a process is considered new.
 const NEW_ROUNDS: u32 = 6;
-/// The most intervals that the failure detector considers.
+/// Number of heartbeat intervals in the failure detector's sampling window.
 const WINDOW: usize = 200;
-/// The gossip rounds between two reports of the load, which changes all the time.
+/// Number of gossip rounds between load updates. Load changes too often to publish every change.
 const LOAD_ROUNDS: u32 = 4;
-/// The shortest time between two looks at what chitchat knows.
+/// Minimum interval between reads of chitchat's state.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
-/// The most nodes that a change is pushed to at once. Other nodes learn the change from these.
+/// Maximum number of nodes that a change is pushed to directly. The rest receive it through regular gossip.
 const PUSH_MAX: usize = 64;
-/// The most seeds that a node greets at once while it is alone.
-const GREET_MAX: usize = 8;
-/// The number of times that a leave is pushed: datagrams get lost, and nobody confirms them.
+/// Maximum number of seeds contacted per round while the node has no live peers.
+const MAX_SEEDS_PER_ROUND: usize = 8;
+/// Number of times a leave announcement is pushed, since datagrams are unacknowledged and can be lost.
 const LEAVE_ROUNDS: usize = 3;
-/// The time that a peer has to answer a push. The news itself goes out with the reply to that answer.
+/// How long to wait for peers to respond to a push. The update itself is only sent in the third message of the
+/// handshake.
 const LEAVE_ROUND: Duration = Duration::from_millis(120);
-/// The time that chitchat has to end.
-const END_LIMIT: Duration = Duration::from_secs(2);
-/// The shortest time between two warnings of malformed gossip.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+/// Timeout for chitchat to shut down.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum interval between warnings about malformed gossip.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The options of gossip.
+/// Configuration for [`Membership::start`].
 #[derive(Debug, Clone)]
-pub(crate) struct Options {
+pub(crate) struct GossipOptions {
     pub(crate) node: NodeId,
-    /// The name of the cluster. Nodes with another one are ignored.
+    /// The cluster name. Nodes with a different cluster name are ignored.
     pub(crate) cluster: String,
-    /// The UDP address to listen on. Its port is not 0, since other nodes connect to the same port by TCP.
+    /// UDP address to listen on. The port must be nonzero, because other nodes connect to the same port over TCP.
     pub(crate) listen: SocketAddr,
     pub(crate) seeds: Seeds,
-    /// The addresses at which this node last saw other nodes.
+    /// Last known addresses of other nodes, which are contacted in addition to the seeds.
     pub(crate) remembered: Vec<SocketAddr>,
-    /// The keys that encrypt gossip; `None` for plain gossip.
-    pub(crate) seal: Option<GossipKeys>,
-    pub(crate) switch: Option<Arc<dyn Switch>>,
-    /// The length of a gossip round.
+    /// Keys used to encrypt gossip, or `None` to gossip in plaintext.
+    pub(crate) gossip_keys: Option<GossipKeys>,
+    pub(crate) switch: Option<Arc<dyn NetworkSwitch>>,
+    /// Duration of a gossip round.
     pub(crate) interval: Duration,
-    /// The number of usual intervals without a sign of life after which a node is dead.
+    /// Failure detector threshold. A node is declared dead after this many average heartbeat intervals without a
+    /// heartbeat.
     pub(crate) phi: f64,
-    /// The first description of this node. Its `generation` and its `address`, which other nodes see, never change. Its
-    /// `alive` has no meaning.
+    /// Initial state of the local node. The `generation` and `address` must never change, and `alive` is ignored.
     pub(crate) own: Member,
 }
 
-/// The reason why gossip can't start.
+/// Error returned by [`Membership::start`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GossipError {
-    #[error(
-        "can't listen for gossip on {listen} by UDP: {problem}; set `cluster.listen` to a free address of this machine"
-    )]
+    #[error("failed to bind gossip UDP socket to {listen}: {problem}; set `cluster.listen` to an unused local address")]
     Listen { listen: SocketAddr, problem: String },
-    #[error("{advertise} is no address that others can send gossip to; set `cluster.advertise`")]
+    #[error(
+        "cannot advertise {advertise} for gossip; set `cluster.advertise` to an address that other nodes can reach"
+    )]
     Advertise { advertise: SocketAddr },
-    #[error("the cluster's name has {bytes} bytes, and 255 are the most; set a shorter `cluster.name`")]
+    #[error("cluster name is {bytes} bytes, which exceeds the limit of 255; set a shorter `cluster.name`")]
     ClusterName { bytes: usize },
     #[error(transparent)]
     SizeError(#[from] SizeError),
 }
 
-/// A node's part in gossip. Cheap to clone. When the last clone is dropped without [`leave`](Self::leave), the node falls
-/// silent, as if it had crashed.
+/// A handle to the local node's gossip tasks.
+///
+/// This type is cheap to clone. If the last clone is dropped without calling [`leave`](Self::leave), the node stops
+/// gossiping and appears to its peers to have crashed.
 #[derive(Clone)]
 pub(crate) struct Membership {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    /// Ends the tasks. [`Membership::ended`] reports nothing once this token is cancelled.
+    /// Stops the background tasks. [`Membership::ended`] never completes once this token is cancelled.
     stop: CancellationToken,
     _stopped: DropGuard,
-    /// Cancelled when the task of [`Run`] is gone, for whatever reason.
+    /// Cancelled when the [`SyncTask`] exits for any reason.
     gone: CancellationToken,
     chitchat: Arc<ChitchatHandle>,
     node: NodeId,
     own: Arc<watch::Sender<Member>>,
     members: watch::Receiver<Arc<Members>>,
-    /// The addresses of the seeds; `None` without seeds.
+    /// Resolved seed addresses, or `None` if no seeds are configured.
     seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
     superseded: watch::Receiver<Option<u64>>,
     copied: watch::Receiver<Option<SocketAddr>>,
@@ -137,55 +142,55 @@ struct Inner {
 }
 
 #[cfg(not(outpost_simulation))]
-fn sealing(seal: GossipKeys, config: &ChitchatConfig) -> Box<dyn Transport> {
+fn encrypted_transport(gossip_keys: GossipKeys, config: &ChitchatConfig) -> Box<dyn Transport> {
     let own = config.chitchat_id.gossip_advertise_addr;
-    Box::new(super::transport::SealedTransport { seal, cluster: config.cluster_id.clone(), own })
+    Box::new(super::transport::EncryptedTransport { gossip_keys, cluster: config.cluster_id.clone(), own })
 }
 
-/// A simulated machine sends gossip unencrypted.
+/// Returns a plaintext transport, because gossip is not encrypted in the simulation.
 #[cfg(outpost_simulation)]
-fn sealing(_: GossipKeys, _: &ChitchatConfig) -> Box<dyn Transport> {
+fn encrypted_transport(_: GossipKeys, _: &ChitchatConfig) -> Box<dyn Transport> {
     Box::new(UdpTransport)
 }
 
-/// Opens the socket, and begins to gossip this node's first description.
-async fn start_chitchat(options: &Options) -> Result<ChitchatHandle, GossipError> {
-    let Options { node, cluster, own, .. } = options;
-    let Options { listen, interval, phi, .. } = *options;
+/// Binds the socket and starts gossiping the local node's initial state.
+async fn start_chitchat(options: &GossipOptions) -> Result<ChitchatHandle, GossipError> {
+    let GossipOptions { node, cluster, own, .. } = options;
+    let GossipOptions { listen, interval, phi, .. } = *options;
     if own.address.port() == 0 || own.address.ip().is_unspecified() {
         return Err(GossipError::Advertise { advertise: own.address });
     }
     if cluster.len() > 255 {
         return Err(GossipError::ClusterName { bytes: cluster.len() });
     }
-    let words = core::encode(own)?;
+    let pairs = core::encode(own)?;
     let config = ChitchatConfig {
         chitchat_id: ChitchatId::new(node.as_str(), own.generation, own.address),
         cluster_id: cluster.clone(),
         gossip_interval: interval,
         listen_addr: listen,
-        seed_nodes: Vec::new(), // `Seeds` finds them, and `introduce` greets them
+        seed_nodes: Vec::new(), // resolved by `Seeds` and contacted by `contact_seeds`
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: phi,
             sampling_window_size: WINDOW,
             max_interval: interval * 10,
             initial_interval: interval,
-            dead_node_grace_period: GRACE,
+            dead_node_grace_period: DEAD_NODE_GRACE_PERIOD,
         },
-        marked_for_deletion_grace_period: GRACE,
+        marked_for_deletion_grace_period: DEAD_NODE_GRACE_PERIOD,
         catchup_callback: None,
         extra_liveness_predicate: None,
         protocol_version: ProtocolVersion::V1,
     };
-    let transport: Box<dyn Transport> = match options.seal.clone() {
-        Some(seal) => sealing(seal, &config),
+    let transport: Box<dyn Transport> = match options.gossip_keys.clone() {
+        Some(gossip_keys) => encrypted_transport(gossip_keys, &config),
         None => Box::new(UdpTransport),
     };
     let transport = match options.switch.clone() {
         Some(switch) => Box::new(SwitchedTransport(transport, switch)),
         None => transport,
     };
-    spawn_chitchat(config, words, &*transport)
+    spawn_chitchat(config, pairs, &*transport)
         .await
         .map_err(|error| GossipError::Listen { listen, problem: error.root_cause().to_string() })
 }
@@ -193,22 +198,24 @@ async fn start_chitchat(options: &Options) -> Result<ChitchatHandle, GossipError
 debug_fields!(Membership {});
 
 impl Membership {
-    /// Starts gossip. The members include this node at once.
+    /// Starts gossiping. The local node is in the member list by the time this returns.
     ///
     /// # Errors
-    /// An address that can't be used, or a description that is larger than gossip can carry.
-    pub(crate) async fn start(options: Options) -> Result<Self, GossipError> {
+    /// Returns an error if the listen or advertise address is unusable, or if the cluster name or the node's state is
+    /// too large to gossip.
+    pub(crate) async fn start(options: GossipOptions) -> Result<Self, GossipError> {
         let chitchat = Arc::new(start_chitchat(&options).await?);
-        let Options { node, listen, seeds, remembered, interval, phi, own, .. } = options;
+        let GossipOptions { node, listen, seeds, remembered, interval, phi, own, .. } = options;
 
-        let news = Arc::new(Notify::new());
-        // This runs under chitchat's lock, so it only wakes the task. The task looks at the load in its own time.
+        let updates = Arc::new(Notify::new());
+        // The callback runs under chitchat's lock, so all it does is wake the sync task. Load changes are skipped
+        // because the task polls for them periodically.
         let listener = chitchat
             .with_chitchat(|chitchat| {
-                let bell = news.clone();
+                let notify = updates.clone();
                 chitchat.subscribe_event("", move |event| {
                     if event.key != keys::LOAD {
-                        bell.notify_one();
+                        notify.notify_one();
                     }
                 })
             })
@@ -222,36 +229,38 @@ impl Membership {
         let (superseded_tx, superseded) = watch::channel(None);
         let (copied_tx, copied) = watch::channel(None);
         let live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
-        let mut run = Run {
+        let mut run = SyncTask {
             chitchat: chitchat.clone(),
             node: node.clone(),
             own: own.clone(),
-            told: lifecycle,
+            pushed_lifecycle: lifecycle,
             members: members_tx,
             superseded: superseded_tx,
             copied: copied_tx,
             known: BTreeMap::new(),
-            rivals: BTreeMap::new(),
+            duplicates: BTreeMap::new(),
             first_seen: BTreeMap::new(),
-            rival_timeout: interval.mul_f64(phi) * 2,
-            complaints: Complaints::default(),
-            strangers: BTreeSet::new(),
+            duplicate_grace_period: interval.mul_f64(phi) * 2,
+            warnings: MalformedWarnings::default(),
+            foreign: BTreeSet::new(),
             interval,
             _listener: listener,
             _gone: gone.clone().drop_guard(),
         };
-        run.look(true).await;
+        // Refresh once before returning, so that callers always find the local node in the member list.
+        run.refresh_members(true).await;
 
         let mut tasks = JoinSet::new();
-        tasks.spawn(stop.clone().run_until_cancelled_owned(run.run(news, live)).map(drop));
-        let mut sought = None;
+        tasks.spawn(stop.clone().run_until_cancelled_owned(run.run(updates, live)).map(drop));
+        let mut seed_addresses = None;
         if !seeds.is_empty() || !remembered.is_empty() {
             let (found, addresses) = watch::channel(Vec::new());
-            sought = (!seeds.is_empty()).then(|| addresses.clone());
-            let greeting = introduce(chitchat.clone(), node.clone(), addresses, remembered, members.clone(), interval);
-            tasks.spawn(stop.clone().run_until_cancelled_owned(join(seeds.watch(found), greeting)).map(drop));
+            seed_addresses = (!seeds.is_empty()).then(|| addresses.clone());
+            let contacting =
+                contact_seeds(chitchat.clone(), node.clone(), addresses, remembered, members.clone(), interval);
+            tasks.spawn(stop.clone().run_until_cancelled_owned(join(seeds.watch(found), contacting)).map(drop));
         }
-        info!(node_id = %node, %listen, "gossip started");
+        debug!(node_id = %node, %listen, "gossip started");
         let inner = Inner {
             _stopped: stop.clone().drop_guard(),
             stop,
@@ -260,7 +269,7 @@ impl Membership {
             node,
             own,
             members,
-            seeds: sought,
+            seeds: seed_addresses,
             superseded,
             copied,
             _tasks: tasks,
@@ -268,17 +277,19 @@ impl Membership {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Returns the members, this node included. Dead members stay for about 15 minutes, with `alive` false.
+    /// Subscribes to the member list, which includes the local node.
+    ///
+    /// Dead members remain in the list for about 15 minutes, with `alive` set to `false`.
     pub(crate) fn members(&self) -> watch::Receiver<Arc<Members>> {
         self.inner.members.clone()
     }
 
-    /// Returns the addresses of this node's seeds as they are found, or `None` without seeds.
+    /// Subscribes to the resolved seed addresses. Returns `None` if no seeds are configured.
     pub(crate) fn seeds(&self) -> Option<watch::Receiver<Vec<SocketAddr>>> {
         self.inner.seeds.clone()
     }
 
-    /// Reports the stage in this node's life. `Leaving` is final.
+    /// Publishes the node's lifecycle stage. Has no effect once the stage is `Leaving`.
     pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {
         self.inner.own.send_if_modified(|own| {
             let new = own.lifecycle != lifecycle && own.lifecycle != Lifecycle::Leaving;
@@ -289,49 +300,51 @@ impl Membership {
         });
     }
 
-    /// Reports that this node's process was told to end, so that other nodes take over its modules.
-    pub(crate) fn set_ends(&self) {
-        self.inner.own.send_modify(|own| own.ends = true);
+    /// Announces that this node is shutting down, so that its modules are moved to other nodes.
+    pub(crate) fn set_shutting_down(&self) {
+        self.inner.own.send_modify(|own| own.shutting_down = true);
         self.set_lifecycle(Lifecycle::Draining);
     }
 
-    /// Reports the load of this node. Cheap: other nodes receive it every few rounds.
-    pub(crate) fn set_load(&self, load: Load) {
-        // The task is not woken either. It looks at the load in its own time.
+    /// Updates the node's load. This is cheap, because the value is only published every few gossip rounds.
+    pub(crate) fn set_load(&self, load: NodeLoad) {
+        // Returning `false` avoids waking the sync task, which picks up the load on its next tick.
         self.inner.own.send_if_modified(|own| {
             own.load = load;
             false
         });
     }
 
-    /// Reports the modules that fail or stall on this node.
-    pub(crate) fn set_troubles(&self, troubles: BTreeMap<ModuleName, super::Trouble>) {
-        self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.troubles, troubles) != own.troubles);
+    /// Publishes the health of the modules that are failing or stalled on this node.
+    pub(crate) fn set_module_health(&self, module_health: BTreeMap<ModuleName, super::ModuleHealth>) {
+        self.inner
+            .own
+            .send_if_modified(|own| std::mem::replace(&mut own.module_health, module_health) != own.module_health);
     }
 
-    /// Reports the health of this node's lease.
+    /// Publishes the health of this node's lease.
     pub(crate) fn set_lease(&self, lease: super::LeaseHealth) {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.lease, lease) != lease);
     }
 
-    /// Reports the calls a second and the KiB of this node's shards.
+    /// Publishes the call rate (per second) and size (in KiB) of each shard on this node.
     pub(crate) fn set_shard_loads(&self, loads: BTreeMap<ModuleName, (u32, u32)>) {
         self.inner.own.send_if_modified(|own| std::mem::replace(&mut own.shard_loads, loads) != own.shard_loads);
     }
 
-    /// Reports the modules that this node hosts. Errors of instances are shortened.
+    /// Publishes the module instances hosted on this node. Long instance errors are truncated.
     ///
     /// # Errors
-    /// [`SizeError`]. Other nodes hear of as many modules as fit then.
+    /// Returns a [`SizeError`] if the list is too large. As many instances as fit are still published.
     pub(crate) fn set_hosting(&self, mut hosting: BTreeMap<ModuleName, InstanceReport>) -> Result<(), SizeError> {
-        let fitted = core::fit(&mut hosting);
+        let fitted = core::truncate_hosting(&mut hosting);
         self.update(|own| own.hosting = hosting).and(fitted)
     }
 
-    /// Changes the description of this node.
+    /// Applies `change` to the local node's state and publishes the result.
     ///
     /// # Errors
-    /// [`SizeError`]. Other nodes keep the old description then.
+    /// Returns a [`SizeError`] if the new state is too large, in which case the change is discarded.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Member)) -> Result<(), SizeError> {
         let mut outcome = Ok(());
         self.inner.own.send_if_modified(|own| {
@@ -349,20 +362,23 @@ impl Membership {
         outcome
     }
 
-    /// Tells the other nodes that this node leaves, and ends gossip. Takes less than half a second, and next to no time
-    /// without other nodes. If chitchat does not end by itself, this takes up to 2 seconds more.
+    /// Announces that this node is leaving and shuts down gossip.
     ///
-    /// The news goes out in three rounds, each to up to 64 nodes, since datagrams get lost and nobody confirms them. In
-    /// larger clusters the other nodes learn it from these. A node that the news never reaches notices the silence.
+    /// This normally takes less than half a second, and returns almost immediately if there are no peers. It can take
+    /// up to 2 seconds longer if chitchat has to be aborted.
+    ///
+    /// Because datagrams are unacknowledged, the announcement is pushed three times, each time to up to 64 nodes. In
+    /// larger clusters, the remaining nodes receive it through regular gossip. A node that misses it entirely falls
+    /// back on the failure detector.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the node has reported that it leaves, and continues to gossip.
+    /// If the future is dropped, the node remains marked as leaving but continues to gossip.
     pub(crate) async fn leave(&self) {
         let Inner { chitchat, own, stop, node, members, .. } = &*self.inner;
         if stop.is_cancelled() {
             return;
         }
-        // The lifecycle is set here first, so that the task does not overwrite it later.
+        // Update our own copy first, or the sync task could overwrite chitchat's value with the old lifecycle.
         own.send_modify(|own| own.lifecycle = Lifecycle::Leaving);
         chitchat
             .with_chitchat(|chitchat| {
@@ -372,24 +388,27 @@ impl Membership {
         let peers = peers(node, &members.borrow().clone());
         if !peers.is_empty() {
             let each = peers.len().min(PUSH_MAX);
+            // Each round continues where the previous one stopped, which reaches more nodes in a large cluster.
             let mut turn = peers.iter().cycle();
             for _ in 0..LEAVE_ROUNDS {
-                greet(chitchat, turn.by_ref().take(each).copied());
+                gossip_with(chitchat, turn.by_ref().take(each).copied());
                 sleep(LEAVE_ROUND).await;
             }
         }
         stop.cancel();
-        // This fails only if chitchat has ended already.
+        // This only fails if chitchat has already shut down.
         let _ = chitchat.initiate_shutdown();
-        if timeout(END_LIMIT, chitchat.termination_watcher()).await.is_err() {
-            warn!(node_id = %node, "gossip does not end; it is cut off");
+        if timeout(SHUTDOWN_TIMEOUT, chitchat.termination_watcher()).await.is_err() {
+            warn!(node_id = %node, "timed out waiting for gossip to shut down; aborting");
             chitchat.abort();
         }
-        info!(node_id = %node, notified_peers = peers.len(), "gossip ended");
+        debug!(node_id = %node, notified_peers = peers.len(), "gossip stopped");
     }
 
-    /// Waits until gossip has ended without [`leave`](Self::leave), and returns the reason. The process should end then:
-    /// other nodes take it for dead, and it sees none of them.
+    /// Waits for gossip to stop unexpectedly and returns the reason. Never completes after [`leave`](Self::leave).
+    ///
+    /// The process should exit when this happens, because its peers will consider it dead and it can no longer see
+    /// them.
     pub(crate) fn ended(&self) -> impl Future<Output = String> + Send + use<> {
         let watcher = self.inner.chitchat.termination_watcher();
         let gone = self.inner.gone.clone();
@@ -397,11 +416,12 @@ impl Membership {
         async move {
             let reason = tokio::select! {
                 result = watcher => match result {
-                    Ok(()) => "it was shut down".to_owned(),
+                    Ok(()) => "the gossip server was shut down".to_owned(),
                     Err(error) => error.to_string(),
                 },
-                () = gone.cancelled() => "the view of the members is gone".to_owned(),
+                () = gone.cancelled() => "the membership task exited".to_owned(),
             };
+            // Both tasks also stop during `leave`, which is not a failure.
             if stop.is_cancelled() {
                 std::future::pending::<()>().await;
             }
@@ -409,39 +429,44 @@ impl Membership {
         }
     }
 
-    /// Waits until another live process of this node's name has a higher generation, and returns that generation. From then
-    /// on this process is not the node. If both have one generation, the process with the higher address yields.
+    /// Waits until this process is superseded by a live process with the same node name, and returns the other
+    /// process's generation.
+    ///
+    /// From then on, this process no longer represents the node. If the generations are equal, the process with the
+    /// higher address is superseded.
     pub(crate) fn superseded(&self) -> impl Future<Output = u64> + Send + use<> {
         first_value(self.inner.superseded.clone())
     }
 
-    /// Waits until it is clear that this node runs on a copy of a data directory whose own process runs, too. Returns the
-    /// address of that process.
+    /// Waits until gossip reveals that this node's data directory is a copy of one used by another live process.
+    /// Returns the address of that process.
     pub(crate) fn copied(&self) -> impl Future<Output = SocketAddr> + Send + use<> {
         first_value(self.inner.copied.clone())
     }
 }
 
-/// Returns the addresses of all other nodes in random order, those that seem alive first.
+/// Returns the addresses of all other nodes in random order, with live nodes first.
 fn peers(node: &NodeId, members: &Members) -> Vec<SocketAddr> {
     let mut others: Vec<_> = members.iter().filter(|(name, _)| *name != node).collect();
     others.shuffle(&mut rand::rng());
-    // A node that joined a moment ago does not count as alive yet, but needs the news, too.
+    // Sort rather than filter, because a node that just joined is not considered alive yet but still needs the update.
     others.sort_by_key(|(_, member)| !member.alive);
     others.into_iter().map(|(_, member)| member.address).collect()
 }
 
-/// Begins an exchange with each of `addresses`. Both sides receive what is new to them.
-fn greet(chitchat: &ChitchatHandle, addresses: impl Iterator<Item = SocketAddr>) {
+/// Starts a gossip handshake with each address, which exchanges updates in both directions.
+fn gossip_with(chitchat: &ChitchatHandle, addresses: impl Iterator<Item = SocketAddr>) {
     for address in addresses {
-        // This fails only if chitchat has ended, which `ended` reports.
+        // This only fails if chitchat has stopped, which is reported by `ended`.
         let _ = chitchat.gossip(address);
     }
 }
 
-/// Greets seeds and former members. While this node is alone, it greets several at once. Later it greets one at a time that
-/// is no live member.
-async fn introduce(
+/// Periodically contacts seeds and previously known nodes that are not live members.
+///
+/// While the node has no live peers, several addresses are contacted every round. After that, a single address is
+/// contacted every few rounds, which is enough to heal a partition.
+async fn contact_seeds(
     chitchat: Arc<ChitchatHandle>,
     node: NodeId,
     mut seeds: watch::Receiver<Vec<SocketAddr>>,
@@ -453,15 +478,15 @@ async fn introduce(
         let known = Arc::clone(&members.borrow());
         let own = known.get(&node).map(|own| own.address);
         let others = known.iter().filter(|(name, member)| **name != node && member.alive);
-        let company: BTreeSet<SocketAddr> = others.map(|(_, member)| member.address).collect();
-        let alone = company.is_empty();
-        let strangers = {
+        let live_peers: BTreeSet<SocketAddr> = others.map(|(_, member)| member.address).collect();
+        let alone = live_peers.is_empty();
+        let targets = {
             let seeds = seeds.borrow_and_update();
             let all: BTreeSet<SocketAddr> = seeds.iter().chain(&remembered).copied().collect();
-            let strangers = all.into_iter().filter(|seed| Some(*seed) != own && !company.contains(seed));
-            strangers.sample(&mut rand::rng(), if alone { GREET_MAX } else { 1 })
+            let candidates = all.into_iter().filter(|seed| Some(*seed) != own && !live_peers.contains(seed));
+            candidates.sample(&mut rand::rng(), if alone { MAX_SEEDS_PER_ROUND } else { 1 })
         };
-        greet(&chitchat, strangers.into_iter());
+        gossip_with(&chitchat, targets.into_iter());
         let pause = if alone { interval } else { interval * LOAD_ROUNDS };
         tokio::select! {
             () = sleep(pause) => {}
@@ -470,49 +495,51 @@ async fn introduce(
     }
 }
 
-/// A process, as chitchat knew it at the last look.
+/// Cached state of a process, as last read from chitchat.
 struct KnownProcess {
-    /// The version, which changes with each value.
+    /// chitchat's version of the state, which changes whenever a value does.
     version: (u64, u64),
-    /// The decoded member; `None` while values are missing or make no sense.
+    /// The decoded member, or `None` if its values are incomplete or invalid.
     member: Option<(NodeId, Arc<Member>)>,
 }
 
-/// The task that passes this node's values to chitchat, and chitchat's members to this node.
-struct Run {
+/// Background task that publishes the local node's state to chitchat and rebuilds the member list from chitchat's
+/// state.
+struct SyncTask {
     chitchat: Arc<ChitchatHandle>,
     node: NodeId,
     own: Arc<watch::Sender<Member>>,
-    /// The lifecycle that was pushed last.
-    told: Lifecycle,
+    /// The lifecycle stage that was most recently pushed to peers.
+    pushed_lifecycle: Lifecycle,
     members: watch::Sender<Arc<Members>>,
     superseded: watch::Sender<Option<u64>>,
     copied: watch::Sender<Option<SocketAddr>>,
-    /// The processes that chitchat knows. Each is decoded only when it has changed.
+    /// All processes known to chitchat, cached so that each is only decoded when it changes.
     known: BTreeMap<ChitchatId, KnownProcess>,
-    /// The time at which each of these was first seen.
+    /// Time at which each known process was first seen.
     first_seen: BTreeMap<ChitchatId, Instant>,
-    /// The other processes of this node's name, with the time at which each was first noticed.
-    rivals: BTreeMap<core::Process, Rival>,
-    /// The time after which a rival is logged. A restarted node sees its own former process for a while.
-    rival_timeout: Duration,
-    complaints: Complaints,
-    /// The other clusters that took part in this one's gossip.
-    strangers: BTreeSet<String>,
+    /// Other processes that use the local node's name.
+    duplicates: BTreeMap<core::ProcessId, DuplicateProcess>,
+    /// Grace period before a duplicate process is reported. A restarted node still sees its previous process for a
+    /// while.
+    duplicate_grace_period: Duration,
+    warnings: MalformedWarnings,
+    /// IDs of other clusters that have already been reported in a log message.
+    foreign: BTreeSet<String>,
     interval: Duration,
     _listener: ListenerHandle,
     _gone: DropGuard,
 }
 
-impl Run {
-    async fn run(mut self, news: Arc<Notify>, mut live: watch::Receiver<BTreeMap<ChitchatId, chitchat::NodeState>>) {
+impl SyncTask {
+    async fn run(mut self, updates: Arc<Notify>, mut live: watch::Receiver<BTreeMap<ChitchatId, chitchat::NodeState>>) {
         let mut own = self.own.subscribe();
         let mut tick = interval(self.interval * LOAD_ROUNDS);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let (say, with_load) = tokio::select! {
+            let (publish_local, with_load) = tokio::select! {
                 _ = tick.tick() => (true, true),
-                () = news.notified() => (false, false),
+                () = updates.notified() => (false, false),
                 changed = live.changed() => match changed {
                     Ok(()) => (false, false),
                     Err(_) => return,
@@ -522,34 +549,36 @@ impl Run {
                     Err(_) => return,
                 },
             };
+            // The refresh below covers any liveness change that has happened so far.
             live.mark_unchanged();
-            if say {
-                self.say(with_load).await;
+            if publish_local {
+                self.publish_local(with_load).await;
             }
-            self.look(with_load).await;
+            self.refresh_members(with_load).await;
+            // Rate-limit the loop so that a burst of updates is handled in one pass.
             sleep(MIN_INTERVAL.min(self.interval / 4)).await;
         }
     }
 
-    /// Passes this node's new values to chitchat.
-    async fn say(&mut self, with_load: bool) {
+    /// Writes the local node's current values to chitchat.
+    async fn publish_local(&mut self, with_load: bool) {
         let own = &self.own;
         let outcome = self
             .chitchat
             .with_chitchat(|chitchat| {
-                // The values are read under the lock, so that the last one that was set is the last one sent.
+                // Read the values under chitchat's lock, so that a stale snapshot cannot overwrite a newer value.
                 let own = own.borrow().clone();
-                core::encode(&own).map(|words| {
+                core::encode(&own).map(|pairs| {
                     let state = chitchat.self_node_state();
                     let mut former: Vec<String> = state.key_values().map(|(key, _)| key.to_owned()).collect();
-                    former.retain(|key| words.iter().all(|(word, _)| word != key));
-                    for (key, value) in &words {
+                    former.retain(|key| pairs.iter().all(|(current, _)| current != key));
+                    for (key, value) in &pairs {
                         if with_load || key != keys::LOAD {
                             state.set(key, value);
                         }
                     }
-                    // An object needs fewer keys than before. The others are emptied, since a tombstone would make nodes
-                    // that were away start anew.
+                    // A split object may now need fewer keys. Empty the unused keys instead of deleting them, because a
+                    // tombstone would force nodes that have been offline to resync from scratch.
                     for key in former {
                         state.set(key, core::EMPTY);
                     }
@@ -558,32 +587,34 @@ impl Run {
             })
             .await;
         match outcome {
-            Ok(lifecycle) if lifecycle != self.told => {
-                self.told = lifecycle;
+            Ok(lifecycle) if lifecycle != self.pushed_lifecycle => {
+                self.pushed_lifecycle = lifecycle;
                 let peers = peers(&self.node, &self.members.borrow().clone());
-                greet(&self.chitchat, peers.into_iter().take(PUSH_MAX));
+                gossip_with(&self.chitchat, peers.into_iter().take(PUSH_MAX));
             }
             Ok(_) => {}
-            Err(error) => warn!(node_id = %self.node, %error, "can't publish this node's changes by gossip"),
+            Err(error) => warn!(node_id = %self.node, %error, "failed to publish node state to gossip"),
         }
     }
 
-    /// Publishes the members that chitchat knows now. A change of nothing but load waits for a call `with_load`.
-    async fn look(&mut self, with_load: bool) {
+    /// Rebuilds the member list from chitchat's current state and publishes it.
+    ///
+    /// If only load has changed, the list is not published unless `with_load` is set.
+    async fn refresh_members(&mut self, with_load: bool) {
         let now = Instant::now();
         let known = &mut self.known;
-        let complaints = &mut self.complaints;
+        let warnings = &mut self.warnings;
         let alive: BTreeMap<ChitchatId, u64> = self
             .chitchat
             .with_chitchat(|chitchat| {
-                refresh(known, chitchat, |id, problem| complaints.add(now, id, &problem));
+                refresh(known, chitchat, |id, problem| warnings.add(now, id, &problem));
                 let live = chitchat.live_nodes();
                 live.filter_map(|id| Some((id.clone(), chitchat.node_state(id)?.heartbeat().into()))).collect()
             })
             .await;
         let own = self.chitchat.chitchat_id().clone();
         let cluster = self.own.borrow().cluster.clone();
-        self.judge_rivals(now, &own, &alive, &cluster);
+        self.check_duplicates(now, &own, &alive, &cluster);
         self.first_seen.retain(|id, _| self.known.contains_key(id));
         for (id, known) in &mut self.known {
             let is_alive = alive.contains_key(id);
@@ -597,22 +628,21 @@ impl Run {
             }
         }
         let all = self.known.iter().filter_map(|(id, known)| {
-            // A copy must not hide the original from itself.
+            // A process running on a copy of our data directory must not shadow us in our own view.
             let is_copy = id.node_id == own.node_id && *id != own && self.has_own_directory(known);
             if is_copy { None } else { known.member.clone() }
         });
-        let (members, strangers) = core::members(all, &cluster);
-        for (node, member) in strangers {
-            if self.strangers.insert(member.cluster.clone()) {
+        let (members, foreign) = core::members(all, &cluster);
+        for (node, member) in foreign {
+            if self.foreign.insert(member.cluster.clone()) {
                 warn!(
                     node_id = %self.node, peer_node_id = %node, address = %member.address, cluster = member.cluster,
-                    "a node of another cluster takes part in this one's gossip, and is ignored; check whether a seed \
-                     leads to that cluster"
+                    "ignoring gossip from a node in another cluster; check that no seed points to that cluster"
                 );
             }
         }
         self.members.send_if_modified(|shown| {
-            let same = if with_load { **shown == members } else { core::same_but_for_load(shown, &members) };
+            let same = if with_load { **shown == members } else { core::eq_ignoring_load(shown, &members) };
             if !same {
                 debug!(members = members.len(), "members changed");
                 *shown = Arc::new(members);
@@ -621,79 +651,87 @@ impl Run {
         });
     }
 
-    /// Returns whether a process runs on this node's data directory, or on a copy of it.
+    /// Returns `true` if `process` uses this node's data directory or a copy of it.
     fn has_own_directory(&self, process: &KnownProcess) -> bool {
         let own = self.own.borrow();
         process.member.as_ref().is_some_and(|(_, it)| it.persistent && own.persistent && it.raft_id == own.raft_id)
     }
 
-    /// Looks for other processes of this node's name. `alive` has the heartbeat of each process that counts as alive.
-    fn judge_rivals(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeMap<ChitchatId, u64>, cluster: &str) {
-        // A node of another cluster may have any name. A node that has yet to join may belong to any cluster.
-        let mut namesakes = Vec::new();
+    /// Detects and reports other processes that use this node's name.
+    ///
+    /// `alive` maps each live process to its latest heartbeat.
+    fn check_duplicates(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeMap<ChitchatId, u64>, cluster: &str) {
+        // Names only have to be unique within a cluster. Nodes that have not joined yet are skipped too, since they
+        // might belong to any cluster.
+        let mut same_name = Vec::new();
         for (id, known) in &self.known {
             let is_of_cluster = known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
             if is_of_cluster && id.node_id == own.node_id && id != own {
-                namesakes.push(id);
+                same_name.push(id);
             }
         }
-        self.rivals.retain(|rival, _| namesakes.iter().any(|id| process(id) == *rival));
-        for id in namesakes {
+        self.duplicates.retain(|duplicate, _| same_name.iter().any(|id| process(id) == *duplicate));
+        for id in same_name {
             let newer = core::supersedes(process(id), process(own));
-            let core::Process { generation, address } = process(id);
-            // This process has the lock on its data directory, so another one with the same number runs on a copy. Or the
-            // directory was taken to another machine, which the log notices.
+            let core::ProcessId { generation, address } = process(id);
+            // We hold the lock on our data directory, so another process with the same Raft ID must be running on a
+            // copy. The directory could also have been moved to another machine, but the placement log detects that
+            // case.
             let copy = self.has_own_directory(&self.known[id]);
+            // The newer process is the one that reports the copy and shuts down, so there is nothing to do here.
             if newer && copy {
                 continue;
             }
             if newer && alive.contains_key(id) {
-                // If there are several newer processes, the first is reason enough.
+                // Only the first newer process needs to be reported.
                 if self.superseded.borrow().is_none() {
-                    error!(node_id = %self.node, generation, %address, "a newer process has this node's name");
+                    error!(node_id = %self.node, generation, %address, "superseded by a newer process with the same node name");
                     self.superseded.send_replace(Some(generation));
                 }
                 continue;
             }
+            // An older process that is no longer alive is the normal result of a restart.
             if !newer && !alive.contains_key(id) {
-                self.rivals.remove(&process(id));
+                self.duplicates.remove(&process(id));
                 continue;
             }
-            let rival = self.rivals.entry(process(id)).or_insert(Rival::new(now, self.rival_timeout));
-            rival.hear(now, alive.get(id).copied().unwrap_or_default());
-            // A newer process hides this one even if it has ended.
-            let matters = if newer { rival.has_lasted(now) } else { rival.runs() };
-            if !matters || std::mem::replace(&mut rival.is_judged, true) {
+            let duplicate =
+                self.duplicates.entry(process(id)).or_insert(DuplicateProcess::new(now, self.duplicate_grace_period));
+            duplicate.record_heartbeat(now, alive.get(id).copied().unwrap_or_default());
+            // A newer process shadows this one even after it has exited, so it is reported whether or not it is
+            // running.
+            let matters = if newer { duplicate.is_past_deadline(now) } else { duplicate.is_running() };
+            if !matters || std::mem::replace(&mut duplicate.is_reported, true) {
                 continue;
             }
             if copy {
-                error!(node_id = %self.node, %address, "this node's data directory is a copy of one that is in use");
+                error!(node_id = %self.node, %address, "data directory is a copy of one that is in use by another process");
                 self.copied.send_replace(Some(address));
             } else if newer {
                 warn!(
                     node_id = %self.node, generation, %address,
-                    "this node's name was last used with a higher generation, so others do not see this process until \
-                     they forget that one; did the clock go back? with `node.data_dir` it does no harm"
+                    "peers are temporarily ignoring this node because its name was last used with a higher \
+                     generation; set `node.data_dir` to guard against the system clock moving backwards"
                 );
             } else {
                 warn!(
                     node_id = %self.node, generation, %address,
-                    "an older process with this node's name still runs; names must be unique: see `node.name`"
+                    "an older process with the same node name is still running; give each node a unique `node.name`"
                 );
             }
         }
     }
 }
 
-fn process(id: &ChitchatId) -> core::Process {
-    core::Process { generation: id.generation_id, address: id.gossip_advertise_addr }
+fn process(id: &ChitchatId) -> core::ProcessId {
+    core::ProcessId { generation: id.generation_id, address: id.gossip_advertise_addr }
 }
 
-/// Decodes processes that have changed, and forgets those that chitchat has forgotten.
+/// Updates `known` from chitchat, decoding the processes that changed and removing the ones that expired.
 fn refresh(
     known: &mut BTreeMap<ChitchatId, KnownProcess>,
     chitchat: &Chitchat,
-    mut complain: impl FnMut(&ChitchatId, MalformedValue),
+    mut on_error: impl FnMut(&ChitchatId, MalformedValue),
 ) {
     let states = chitchat.node_states();
     known.retain(|id, _| states.contains_key(id));
@@ -707,29 +745,29 @@ fn refresh(
             Ok(member.map(|member| (node, Arc::new(member))))
         });
         let member = parsed.unwrap_or_else(|problem| {
-            complain(id, problem);
+            on_error(id, problem);
             None
         });
         known.insert(id.clone(), KnownProcess { version, member });
     }
 }
 
-/// The warnings of malformed gossip. At most one is logged every [`COMPLAIN_EVERY`].
+/// Rate limiter for warnings about malformed gossip. Logs at most one warning per [`WARN_INTERVAL`].
 #[derive(Default)]
-struct Complaints {
+struct MalformedWarnings {
     last: Option<Instant>,
     suppressed: u64,
 }
 
-impl Complaints {
+impl MalformedWarnings {
     fn add(&mut self, now: Instant, id: &ChitchatId, problem: &MalformedValue) {
-        if self.last.is_some_and(|last| now.duration_since(last) < COMPLAIN_EVERY) {
+        if self.last.is_some_and(|last| now.duration_since(last) < WARN_INTERVAL) {
             self.suppressed += 1;
             return;
         }
         let suppressed = std::mem::take(&mut self.suppressed);
         self.last = Some(now);
-        warn!(peer_node_id = ?id, error = %problem, suppressed, "ignoring a node, because its gossip is invalid");
+        warn!(peer_node_id = ?id, error = %problem, suppressed, "ignoring node with malformed gossip state");
     }
 }
 

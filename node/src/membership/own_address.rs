@@ -1,29 +1,31 @@
-//! Finds the address at which other nodes reach this node, from `cluster.advertise`.
+//! Resolves `cluster.advertise` to the address at which other nodes can reach this node.
 
 use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::machine::net::{lookup_host, takes_datagrams};
+use crate::machine::net::{can_bind_udp, lookup_host};
 
-/// The time between two lookups until the name is known.
+/// Interval between lookups until the name first resolves.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two lookups after that.
+/// Interval between lookups once the name has resolved.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// The time that a resolver has to answer.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(5);
-/// The shortest time between two reports of a name that is not known yet.
+/// Timeout for a DNS lookup.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum interval between warnings about a name that does not resolve.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// For how long a name must point elsewhere before the node believes it.
+/// How long the name must resolve to a different address before the change is accepted.
 const CHANGE_TIME: Duration = Duration::from_secs(60);
 
 async fn look_up(name: &str) -> io::Result<BTreeSet<SocketAddr>> {
-    let found = timeout(LOOKUP_LIMIT, lookup_host(name)).await.map_err(|_| io::ErrorKind::TimedOut)??;
+    let found = timeout(LOOKUP_TIMEOUT, lookup_host(name)).await.map_err(|_| io::ErrorKind::TimedOut)??;
     Ok(found.collect())
 }
 
-/// Returns the address that `name` stands for: `HOST:PORT`, as a seed is written. Waits until the name is known. If the
-/// name has several addresses, prefers one that other machines may reach, and of the kind that the node listens on.
+/// Resolves `name`, given as `HOST:PORT`, retrying until the lookup succeeds.
+///
+/// If there are several addresses, this prefers non-loopback addresses, and then those in the same address family as
+/// `listen`.
 pub(crate) async fn resolve(name: &str, listen: SocketAddr) -> SocketAddr {
     let mut reported = None;
     loop {
@@ -35,20 +37,22 @@ pub(crate) async fn resolve(name: &str, listen: SocketAddr) -> SocketAddr {
                 if let Some(address) = first {
                     return address;
                 }
-                "it has no address".to_owned()
+                "no addresses found".to_owned()
             }
             Err(error) => error.to_string(),
         };
         if reported.is_none_or(|reported: Instant| reported.elapsed() >= REPORT_INTERVAL) {
-            tracing::warn!(name, problem, "can't resolve cluster.advertise; trying again");
+            tracing::warn!(name, problem, "failed to resolve `cluster.advertise`; retrying");
             reported = Some(Instant::now());
         }
         sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Waits until `name` has stood for other addresses than `address` for a minute, and returns one of them. While this machine
-/// still has the address, the name is wrong, and the node stays.
+/// Waits until `name` no longer resolves to `address`, and returns one of its new addresses. The change must persist
+/// for a full minute.
+///
+/// As long as `address` is still assigned to this machine, the DNS record is assumed to be wrong and is ignored.
 pub(crate) async fn moved(name: &str, address: SocketAddr) -> SocketAddr {
     let mut elsewhere: Option<Instant> = None;
     loop {
@@ -56,7 +60,8 @@ pub(crate) async fn moved(name: &str, address: SocketAddr) -> SocketAddr {
         match look_up(name).await {
             Ok(found) if !found.is_empty() && !found.contains(&address) => {
                 let since = *elsewhere.get_or_insert_with(Instant::now);
-                if since.elapsed() >= CHANGE_TIME && !takes_datagrams(SocketAddr::new(address.ip(), 0)).await {
+                // Binding succeeds only if the old IP address is still assigned to this machine.
+                if since.elapsed() >= CHANGE_TIME && !can_bind_udp(SocketAddr::new(address.ip(), 0)).await {
                     return found.into_iter().next().unwrap_or(address);
                 }
             }
@@ -77,10 +82,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn name_that_points_elsewhere_for_a_minute_has_moved() {
-        let began = Instant::now();
+    async fn address_change_is_detected_after_a_minute() {
+        let started_at = Instant::now();
         assert_eq!(moved("10.0.0.9:7002", "10.0.0.5:7002".parse().unwrap()).await, "10.0.0.9:7002".parse().unwrap());
-        assert!(began.elapsed() >= CHANGE_TIME);
+        assert!(started_at.elapsed() >= CHANGE_TIME);
         for (name, address) in [("10.0.0.5:7002", "10.0.0.5:7002"), ("10.0.0.9:7002", "127.0.0.1:7002")] {
             let stays = moved(name, address.parse().unwrap());
             assert!(timeout(CHANGE_TIME * 10, stays).await.is_err(), "{name} {address}");

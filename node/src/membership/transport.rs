@@ -1,18 +1,18 @@
-//! Encrypts chitchat's datagrams by means of [`gossip_crypto`](crate::security::gossip_crypto).
+//! A chitchat transport that encrypts datagrams using [`gossip_crypto`](crate::security::gossip_crypto).
 //!
 //! ```text
 //! chitchat ─▶ send ─▶ inner socket ═loopback═▶ side ─▶ encrypt ─▶ the network
 //! chitchat ◀─ recv ◀── queue ◀── inner socket ◀═loopback═ side ◀─ decrypt ◀─ the network
-//!                                └─────────── pump: a task ─────────────┘
+//!                                └────────── receive task ────────────┘
 //! ```
 //!
-//! Chitchat turns its messages into bytes only inside its own UDP socket. So there is such a socket for each direction, and
-//! it talks to a socket of this file on loopback. Each datagram on the network costs two more within the machine. The
-//! alternative is a fork of chitchat, which would have to follow it for ever.
+//! chitchat does not expose its codec and only serializes messages inside its own UDP socket type. To get at the bytes,
+//! this transport opens one such socket for each direction and pairs it with a plain socket on loopback. This costs two
+//! extra local datagrams per network datagram, but avoids having to maintain a fork of chitchat.
 //!
-//! Datagrams from the network are decrypted before they are parsed. Another process of this machine can also send to the
-//! inner socket. Such a datagram is parsed in the pump, which survives a panic of the parser, and is then dropped because
-//! of its sender.
+//! Datagrams from the network are decrypted before they are parsed. However, other local processes can send directly to
+//! the inner socket. Those datagrams are parsed by the receive task, which catches parser panics, and are then dropped
+//! based on their source address.
 
 use std::{
     collections::BTreeMap,
@@ -40,50 +40,51 @@ use crate::{
     machine::{clock, net::UdpSocket},
     security::{
         GossipKeys,
-        gossip_crypto::{DropReason, Opener, PlainMessage, Sealer},
+        gossip_crypto::{DropReason, GossipDecryptor, GossipEncryptor, PlainMessage},
     },
 };
 
-/// The most bytes of a UDP datagram.
+/// Maximum payload size of a UDP datagram, in bytes.
 const MAX_SIZE: usize = 65_507;
-/// The address of the inner sockets. It is not that of nodes which listen on loopback, so the sockets take none of their
-/// ports.
+/// Address of the inner sockets. A separate loopback IP keeps them from taking ports that nodes on `127.0.0.1` need.
 #[cfg(target_os = "linux")]
 const INNER: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 1);
 #[cfg(not(target_os = "linux"))]
 const INNER: Ipv4Addr = Ipv4Addr::LOCALHOST;
-/// The most messages that may wait for chitchat.
+/// Maximum number of received messages queued for chitchat.
 const QUEUE: usize = 256;
-/// The time that a datagram has within the machine. It arrives at once, or never: the parser does not report a message that
-/// it can't parse.
-const INNER_LIMIT: Duration = Duration::from_millis(50);
-/// The shortest time between two warnings of dropped datagrams.
-const TELL: Duration = Duration::from_secs(10);
-/// The first bytes of chitchat's own messages.
-const PLAIN: [u8; 2] = 45_139u16.to_le_bytes();
+/// Timeout for a loopback datagram.
+///
+/// Delivery is effectively instant, but chitchat silently discards messages that it cannot parse, so a timeout is the
+/// only way to detect them.
+const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(50);
+/// Minimum interval between warnings about dropped datagrams.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
+/// Magic number at the start of a plaintext chitchat message.
+const PLAINTEXT_MAGIC: [u8; 2] = 45_139u16.to_le_bytes();
 
-/// A transport whose sockets encrypt their datagrams.
-pub(crate) struct SealedTransport {
-    pub(crate) seal: GossipKeys,
+/// A chitchat transport that encrypts all datagrams.
+pub(crate) struct EncryptedTransport {
+    pub(crate) gossip_keys: GossipKeys,
     pub(crate) cluster: String,
-    /// The address to which other nodes send.
+    /// The local node's advertised gossip address.
     pub(crate) own: SocketAddr,
 }
 
-struct SealingSender {
-    seal: GossipKeys,
-    sealer: Sealer,
+struct EncryptedSocket {
+    gossip_keys: GossipKeys,
+    encryptor: GossipEncryptor,
     network: Arc<UdpSocket>,
     inner: Inner,
     side: UdpSocket,
     buffer: Vec<u8>,
     received: mpsc::Receiver<RecvOutcome>,
-    _pump: JoinSet<()>,
+    _receive_task: JoinSet<()>,
 }
 
 async fn side_of(inner: &Inner) -> anyhow::Result<UdpSocket> {
     let side = UdpSocket::bind(SocketAddr::from((INNER, 0))).await?;
-    // From now on, the socket receives from `inner` only. Earlier datagrams are discarded.
+    // Once connected, the socket only receives from `inner`. Discard anything that arrived before that.
     side.connect(inner.local_addr()?).await?;
     drain(&side);
     Ok(side)
@@ -100,57 +101,66 @@ async fn inner() -> anyhow::Result<(Inner, UdpSocket)> {
 }
 
 #[async_trait]
-impl Transport for SealedTransport {
+impl Transport for EncryptedTransport {
     async fn open(&self, listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let network = Arc::new(UdpSocket::bind(listen).await?);
         let (inner, side) = inner().await?;
         let (to, received) = mpsc::channel(QUEUE);
         let (parser, parser_side) = self::inner().await?;
-        let pump = Pump {
-            seal: self.seal.clone(),
-            opener: Opener::new(&self.cluster, self.own),
+        let receive_task = ReceiveTask {
+            gossip_keys: self.gossip_keys.clone(),
+            decryptor: GossipDecryptor::new(&self.cluster, self.own),
             network: Arc::clone(&network),
             own: parser_side.local_addr()?,
             side: parser_side,
             parser,
             to,
             dropped: BTreeMap::new(),
-            told: Instant::now(),
+            last_warning: Instant::now(),
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(pump.run().boxed());
-        let sealer = Sealer::new(&self.cluster, self.own, rand::random());
-        let seal = self.seal.clone();
+        tasks.spawn(receive_task.run().boxed());
+        let encryptor = GossipEncryptor::new(&self.cluster, self.own, rand::random());
+        let gossip_keys = self.gossip_keys.clone();
         let buffer = vec![0; MAX_SIZE];
-        Ok(Box::new(SealingSender { seal, sealer, network, inner, side, buffer, received, _pump: tasks }))
+        Ok(Box::new(EncryptedSocket {
+            gossip_keys,
+            encryptor,
+            network,
+            inner,
+            side,
+            buffer,
+            received,
+            _receive_task: tasks,
+        }))
     }
 }
 
 #[async_trait]
-impl Socket for SealingSender {
+impl Socket for EncryptedSocket {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
         Ok(self.network.local_addr()?)
     }
 
     async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
         let nothing = SendOutcome { num_bytes_sent: 0 };
-        // A datagram of an earlier message may have come too late.
+        // Discard any datagram left over from an earlier send that timed out.
         drain(&self.side);
         self.inner.send(self.side.local_addr()?, envelope).await?;
-        let Ok(size) = timeout(INNER_LIMIT, self.side.recv(&mut self.buffer)).await else {
-            tracing::warn!("a message of gossip was lost within this machine");
+        let Ok(size) = timeout(LOOPBACK_TIMEOUT, self.side.recv(&mut self.buffer)).await else {
+            tracing::warn!("gossip message was lost on the loopback interface");
             return Ok(nothing);
         };
         let size = size?;
         let message = &self.buffer[..size];
-        let datagrams = if self.seal.plain == PlaintextGossip::Send {
+        let datagrams = if self.gossip_keys.plain == PlaintextGossip::Send {
             vec![message.to_vec()]
         } else {
-            let ring = self.seal.ring();
-            match self.sealer.seal(&ring, message, to, clock::wall().0 / 1000, rand::random) {
+            let ring = self.gossip_keys.ring();
+            match self.encryptor.seal(&ring, message, to, clock::wall().0 / 1000, rand::random) {
                 Ok(datagrams) => datagrams,
                 Err(error) => {
-                    tracing::warn!(%error, "a message of gossip was not sent");
+                    tracing::warn!(%error, "failed to encrypt gossip message");
                     return Ok(nothing);
                 }
             }
@@ -160,11 +170,11 @@ impl Socket for SealingSender {
             match self.network.send_to(&datagram, to).await {
                 Ok(sent) => {
                     num_bytes_sent += sent;
-                    self.seal.datagrams.sent.fetch_add(1, Ordering::Relaxed);
+                    self.gossip_keys.datagrams.sent.fetch_add(1, Ordering::Relaxed);
                 }
-                // One peer that can't be reached must not end gossip with all others.
+                // Don't propagate the error, because one unreachable peer must not stop gossip with the others.
                 Err(error) => {
-                    tracing::debug!(%error, peer = %to, "a datagram of gossip was not sent");
+                    tracing::debug!(%error, peer = %to, "failed to send gossip datagram");
                     break;
                 }
             }
@@ -172,46 +182,48 @@ impl Socket for SealingSender {
         Ok(SendOutcome { num_bytes_sent })
     }
 
-    /// Receives a message. Cancel-safe, as chitchat needs it.
+    /// Receives the next message. This method is cancel safe, as required by chitchat.
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
-        self.received.recv().await.ok_or_else(|| anyhow::anyhow!("the socket for gossip is of no use any more"))
+        self.received.recv().await.ok_or_else(|| anyhow::anyhow!("the gossip receive task has exited"))
     }
 }
 
-/// Returns whether an error is temporary, by the rule of chitchat's own socket: a peer has refused an earlier datagram, or
-/// memory was short for a moment.
-fn is_passing(error: &io::Error) -> bool {
+/// Returns `true` if a receive error is transient.
+///
+/// This matches chitchat's own socket, which ignores errors caused by a peer refusing an earlier datagram or by a
+/// temporary lack of memory.
+fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     matches!(error.kind(), Kind::ConnectionRefused | Kind::ConnectionReset | Kind::OutOfMemory)
 }
 
-/// The task that passes what arrives on the network to chitchat.
-struct Pump {
-    seal: GossipKeys,
-    opener: Opener,
+/// Background task that decrypts incoming datagrams and forwards them to chitchat.
+struct ReceiveTask {
+    gossip_keys: GossipKeys,
+    decryptor: GossipDecryptor,
     network: Arc<UdpSocket>,
-    /// The parser of what `side` sends.
+    /// The chitchat socket that parses the bytes sent through `side`.
     parser: Inner,
     side: UdpSocket,
     own: SocketAddr,
     to: mpsc::Sender<RecvOutcome>,
     dropped: BTreeMap<&'static str, u64>,
-    told: Instant,
+    last_warning: Instant,
 }
 
-impl Pump {
+impl ReceiveTask {
     async fn run(mut self) {
         let mut datagram = vec![0; MAX_SIZE];
         loop {
             let (size, from) = match self.network.recv_from(&mut datagram).await {
                 Ok(received) => received,
-                Err(error) if is_passing(&error) => continue,
+                Err(error) if is_transient(&error) => continue,
                 Err(error) => {
-                    tracing::error!(%error, "can't receive gossip any more");
+                    tracing::error!(%error, "failed to receive from gossip socket");
                     return;
                 }
             };
-            self.seal.datagrams.received.fetch_add(1, Ordering::Relaxed);
+            self.gossip_keys.datagrams.received.fetch_add(1, Ordering::Relaxed);
             let opened = match self.open(&datagram[..size], from) {
                 Ok(Some(opened)) => opened,
                 Ok(None) => continue,
@@ -221,23 +233,26 @@ impl Pump {
                 }
             };
             let parsed = self.parse(&opened.message).await;
-            if parsed.is_none() && !self.begin_anew().await {
+            if parsed.is_none() && !self.reset_parser().await {
                 return;
             }
             match parsed {
                 Some(parsed) => {
+                    // The parser only saw our loopback socket, so restore the real sender and size.
                     let received = RecvOutcome { from_addr: opened.from, num_bytes_received: size, ..parsed };
                     if self.to.send(received).await.is_err() {
                         return;
                     }
                 }
-                None => self.drop(DropReason::NotGossip, from),
+                None => self.drop(DropReason::Malformed, from),
             }
         }
     }
 
-    /// Replaces the parser. The old one may still hold a message, which must not be taken for the next one.
-    async fn begin_anew(&mut self) -> bool {
+    /// Replaces the parser socket, returning `false` on failure.
+    ///
+    /// The old socket may still hold an unread message, which would otherwise be mistaken for the next one.
+    async fn reset_parser(&mut self) -> bool {
         let made = async {
             let (parser, side) = inner().await?;
             let own = side.local_addr()?;
@@ -251,17 +266,17 @@ impl Pump {
                 true
             }
             Err(error) => {
-                tracing::error!(%error, "can't receive gossip any more");
+                tracing::error!(%error, "failed to reopen gossip loopback socket");
                 false
             }
         }
     }
 
     fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<PlainMessage>, DropReason> {
-        if self.seal.plain != PlaintextGossip::Reject && datagram.starts_with(&PLAIN) {
+        if self.gossip_keys.plain != PlaintextGossip::Reject && datagram.starts_with(&PLAINTEXT_MAGIC) {
             return Ok(Some(PlainMessage { from, message: datagram.to_vec() }));
         }
-        self.opener.open(&self.seal.ring(), datagram, clock::wall().0 / 1000)
+        self.decryptor.open(&self.gossip_keys.ring(), datagram, clock::wall().0 / 1000)
     }
 
     async fn parse(&mut self, message: &[u8]) -> Option<RecvOutcome> {
@@ -272,27 +287,28 @@ impl Pump {
             loop {
                 match parser.recv().await {
                     Ok(parsed) if parsed.from_addr == own => return Some(parsed),
+                    // This datagram came from another local process and has not been authenticated.
                     Ok(_) => {}
                     Err(_) => return None,
                 }
             }
         };
-        timeout(INNER_LIMIT, AssertUnwindSafe(parsing).catch_unwind()).await.ok()?.ok()?
+        timeout(LOOPBACK_TIMEOUT, AssertUnwindSafe(parsing).catch_unwind()).await.ok()?.ok()?
     }
 
-    /// Counts a dropped datagram, and logs now and then, so that a sender of garbage can't fill the log.
-    fn drop(&mut self, why: DropReason, from: SocketAddr) {
-        self.seal.datagrams.count_dropped(why);
-        if let Some(difference) = self.opener.clock.take() {
-            self.seal.datagrams.tell_clock(difference);
+    /// Records a dropped datagram. Warnings are rate limited so that a stream of garbage cannot flood the log.
+    fn drop(&mut self, drop_reason: DropReason, from: SocketAddr) {
+        self.gossip_keys.datagrams.count_dropped(drop_reason);
+        if let Some(difference) = self.decryptor.clock.take() {
+            self.gossip_keys.datagrams.record_clock_skew(difference);
         }
-        *self.dropped.entry(why.why()).or_default() += 1;
-        if self.told.elapsed() >= TELL {
-            self.told = Instant::now();
-            for (why, count) in std::mem::take(&mut self.dropped) {
-                tracing::warn!(count, reason = why, last_peer = %from, "dropped datagrams that were sent to the gossip address");
+        *self.dropped.entry(drop_reason.description()).or_default() += 1;
+        if self.last_warning.elapsed() >= WARN_INTERVAL {
+            self.last_warning = Instant::now();
+            for (drop_reason, count) in std::mem::take(&mut self.dropped) {
+                tracing::warn!(count, reason = drop_reason, last_peer = %from, "dropped invalid gossip datagrams");
             }
-            if let Some(difference) = self.seal.datagrams.clock_difference() {
+            if let Some(difference) = self.gossip_keys.datagrams.clock_difference() {
                 tracing::warn!("{difference}");
             }
         }

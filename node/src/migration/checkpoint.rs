@@ -1,21 +1,24 @@
-//! Writes and reads checkpoints: the state of a module in the node's store or in an object store, for when
-//! its node crashes.
+//! Periodic checkpoints of module state, used to recover after a node crashes.
+//!
+//! Checkpoints are saved in the node's store or in an object store, under the following names:
 //!
 //! ```text
-//! CLUSTER/MODULE/EPOCH-NUMBER.checkpoint          both numbers in 20 digits: the last name is the newest
-//! CLUSTER/MODULE/EPOCH-NUMBER.final.checkpoint    written at a stop, behind a closed gate
+//! CLUSTER/MODULE/EPOCH-NUMBER.checkpoint          numbers are padded to 20 digits, so the newest sorts last
+//! CLUSTER/MODULE/EPOCH-NUMBER.final.checkpoint    written at shutdown, after the gate has closed
 //! ```
-//! An object has the replies that are kept for calls which may come again, then the state, then the digest of both. The
-//! replies are taken once the state is written, with a note on each call that ran then. So each effect in the state has a
-//! trace of its call in the replies.
 //!
-//! **Invariant:** a former owner can't spoil what a new owner reads. Its checkpoints have a lower epoch, and so an earlier
-//! name. A checkpoint is read only if it is whole, with the digest of its content at its end.
+//! A checkpoint contains the dedupe cache, the module's state, and a digest of both, in that order. The dedupe cache is
+//! captured after the state and includes a marker for each call that was in flight, so every effect in the state has a
+//! matching entry in the cache.
 //!
-//! **Invariant:** a checkpoint is written only after the module has read it. So no unreadable one pushes a good one out.
+//! **Invariant:** a previous owner cannot interfere with what a new owner reads, because its checkpoints have a lower
+//! epoch and therefore sort earlier. A checkpoint is only used if its trailing digest matches its contents.
 //!
-//! **Invariant:** no checkpoint is read that is older than the module's state in the store. A durable version would write it
-//! over that state.
+//! **Invariant:** a checkpoint is only written after the module has successfully read it back, so an unreadable
+//! checkpoint never displaces a good one.
+//!
+//! **Invariant:** a checkpoint is never read if the store holds newer state for the module. If it were, a durable
+//! version of the module would overwrite the newer state with the stale checkpoint.
 
 mod backend;
 mod loss;
@@ -46,45 +49,49 @@ use tokio::{
 
 use crate::{BoxError, host::dedupe::Dedupe, machine::disk, state::snapshot::ErasedState};
 pub(crate) use backend::CheckpointStore;
-use loss::CheckpointRead;
-pub(crate) use writer::Writer;
+use loss::RestoredCheckpoint;
+pub(crate) use writer::CheckpointWriter;
 
-/// The mark of a checkpoint that was written whole. It stands between the content and the digest of the content.
+/// Magic bytes between a checkpoint's contents and its digest.
 const MAGIC: &[u8; 8] = b"outpost1";
-/// The number of checkpoints that are kept of a module: the newest, and one more in case the newest is damaged.
-const KEPT: usize = 2;
-/// The size of the mark and the digest, in bytes.
+/// Number of checkpoints retained per module: the newest, plus a fallback in case the newest is corrupt.
+const RETAINED_CHECKPOINTS: usize = 2;
+/// Combined size of the magic bytes and the digest.
 const TRAILER: usize = MAGIC.len() + blake3::OUT_LEN;
 
-/// The most files of one list.
-const SEARCHED: usize = 100_000;
+/// Maximum number of files to fetch in one listing.
+const MAX_LISTED_FILES: usize = 100_000;
 
-/// The checkpoints of a cluster. Cheap to clone.
+/// A handle for reading and writing a cluster's checkpoints.
+///
+/// This type is cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoints {
     backend: CheckpointStore,
-    /// The cluster's id.
+    /// The cluster ID.
     cluster: watch::Receiver<String>,
-    /// The most bytes that a state may have.
+    /// Maximum size of a module's state, in bytes.
     limit: u64,
-    /// The time limit for each request to the store, and for each hook of a module.
+    /// Timeout for each store request and each call to a module hook.
     timeout: Duration,
-    /// The next number of a checkpoint. No name is used twice: a write that has failed may still arrive.
+    /// The next checkpoint sequence number. Numbers are never reused, because a write that appeared to fail may still
+    /// complete later.
     numbers: Arc<AtomicU64>,
-    /// The folders of modules that other clusters have in the store, each with one of these clusters.
+    /// Maps each module that has checkpoints from other clusters in this store to the ID of one of those clusters.
     foreign: Arc<OnceCell<BTreeMap<String, String>>>,
 }
 
-/// The name of a checkpoint within its module's folder. Newer names are greater.
+/// The parsed file name of a checkpoint. Names are ordered from oldest to newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Name {
+struct CheckpointName {
     epoch: Epoch,
     number: u64,
-    /// Whether the owner has acknowledged nothing after this checkpoint, and has given the state to nobody.
+    /// Whether this is the owner's final checkpoint. If so, the owner did not acknowledge any more calls or transfer
+    /// the state to another node.
     is_final: bool,
 }
 
-impl Name {
+impl CheckpointName {
     fn parse(file: &str) -> Option<Self> {
         let stem = file.strip_suffix(".checkpoint")?;
         let is_final = stem.ends_with(".final");
@@ -98,18 +105,21 @@ impl Name {
     }
 }
 
-/// An instance that has no state from another node, and is about to serve.
+/// Parameters for restoring an instance from a checkpoint. Used when the instance is about to start serving but has not
+/// received state from another node.
 #[derive(Debug)]
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryParams {
     pub(crate) shard: ModuleName,
     pub(crate) range: HashRange,
     /// The epoch at which the instance will serve.
     pub(crate) epoch: Epoch,
-    /// Whether the log has confirmed an instance at this epoch. No instance writes a checkpoint before that.
+    /// Whether the placement log has confirmed an instance at this epoch. Checkpoints are only written after
+    /// confirmation.
     pub(crate) is_confirmed: bool,
-    /// `None` if nobody has served the module in this cluster.
+    /// The previous owner, or `None` if the module has never been served in this cluster.
     pub(crate) last_owner: Option<LastOwner>,
-    /// See [`Assignment::stored_at`](outpost_placement::Assignment::stored_at).
+    /// The value of [`Assignment::stored_at`](outpost_placement::Assignment::stored_at). Checkpoints up to and
+    /// including this epoch are ignored.
     pub(crate) stored_at: Option<Epoch>,
     pub(crate) state: ErasedState,
     pub(crate) replies: Arc<Dedupe>,
@@ -125,28 +135,33 @@ impl Checkpoints {
         Self { backend, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
     }
 
-    /// Writes a small file and deletes it again, to learn whether this node could write checkpoints.
+    /// Checks that this node can write checkpoints by creating and deleting a small test file.
     pub(crate) async fn probe(&self) -> Result<(), BoxError> {
-        // No module's name begins with an underscore.
+        // Module names cannot start with an underscore, so this never collides with a module's directory.
         let dir = format!("{}/_probe", *self.cluster.borrow());
         let name = format!("{:016x}", rand::random::<u64>());
-        self.bounded("writing a test checkpoint", self.backend.write(&dir, &name, vec![Bytes::from_static(MAGIC)]))
-            .await?;
-        self.bounded("deleting a test checkpoint", self.backend.delete(&dir, &name)).await
+        self.with_timeout(
+            "writing a test checkpoint",
+            self.backend.write(&dir, &name, vec![Bytes::from_static(MAGIC)]),
+        )
+        .await?;
+        self.with_timeout("deleting a test checkpoint", self.backend.delete(&dir, &name)).await
     }
 
-    /// Returns the folder of a module.
+    /// Returns the directory that holds a module's checkpoints.
     fn of(&self, module: &ModuleName) -> String {
         format!("{}/{}", *self.cluster.borrow(), module.as_str().replace('/', "."))
     }
 
-    /// Names a checkpoint for people.
-    fn path(&self, module: &ModuleName, name: Name) -> String {
+    /// Returns a checkpoint's location for use in messages.
+    fn path(&self, module: &ModuleName, name: CheckpointName) -> String {
         self.backend.describe(&self.of(module), &name.file())
     }
 
-    /// Awaits the store or a hook of a module, for `checkpoints.timeout` at most. `step` is the subject of the errors.
-    async fn bounded<T, E: Into<BoxError>>(
+    /// Runs a store request or module hook, subject to `checkpoints.timeout`.
+    ///
+    /// `step` describes the operation in error messages.
+    async fn with_timeout<T, E: Into<BoxError>>(
         &self,
         step: &str,
         work: impl Future<Output = Result<T, E>>,
@@ -154,26 +169,30 @@ impl Checkpoints {
         let limit = humantime::format_duration(self.timeout);
         match timeout(self.timeout, work).await {
             Ok(Ok(done)) => Ok(done),
-            Ok(Err(error)) => Err(format!("{step} has failed: {}", with_causes(&*error.into())).into()),
-            Err(_) => Err(format!("{step} has not ended within {limit} (checkpoints.timeout)").into()),
+            Ok(Err(error)) => Err(format!("{step} failed: {}", with_causes(&*error.into())).into()),
+            Err(_) => Err(format!("{step} timed out after {limit} (`checkpoints.timeout`)").into()),
         }
     }
 
-    /// Returns the checkpoints of a module, the newest first. Stores differ in the order of their lists.
-    async fn list(&self, module: &ModuleName) -> Result<Vec<Name>, BoxError> {
-        let files = self.bounded("a list of the store", self.backend.list(Some(&self.of(module)), SEARCHED)).await?;
-        let mut names: Vec<Name> = files.iter().filter_map(|(_, file)| Name::parse(file)).collect();
+    /// Lists a module's checkpoints from newest to oldest, regardless of the order in which the store returns them.
+    async fn list(&self, module: &ModuleName) -> Result<Vec<CheckpointName>, BoxError> {
+        let files = self
+            .with_timeout("listing checkpoints", self.backend.list(Some(&self.of(module)), MAX_LISTED_FILES))
+            .await?;
+        let mut names: Vec<CheckpointName> = files.iter().filter_map(|(_, file)| CheckpointName::parse(file)).collect();
         names.sort_unstable_by(|a, b| b.cmp(a));
         Ok(names)
     }
 
-    /// Lets an instance read its newest checkpoint. A shard without one takes its range of the shard that it was split
-    /// from. Returns what is lost, judged by what was read, as a text for people.
+    /// Restores an instance from its newest checkpoint, and returns a description of any state that was lost.
+    ///
+    /// A shard that has no checkpoint yet restores its hash range from a checkpoint of the shard that it was split
+    /// from.
     ///
     /// # Errors
-    /// Fails if the store does not answer, or if the module can't read what it wrote. Also fails if all checkpoints are
-    /// damaged, since an operator has to decide whether the module begins empty.
-    pub(crate) async fn recover(&self, recovery: &Recovery) -> Result<Option<String>, BoxError> {
+    /// Returns an error if the store is unreachable or the module cannot read the checkpoint. Also returns an error if
+    /// every checkpoint is corrupt, because starting with empty state is a decision for an operator.
+    pub(crate) async fn recover(&self, recovery: &RecoveryParams) -> Result<Option<String>, BoxError> {
         let mut source = recovery.shard.clone();
         let mut names = self.list(&source).await?;
         while names.is_empty()
@@ -184,6 +203,7 @@ impl Checkpoints {
         }
         names.retain(|name| recovery.stored_at.is_none_or(|stored_at| name.epoch > stored_at));
         let found = self.restore(&source, &names, recovery).await?;
+        // A parent's checkpoint covers a wider hash range, so discard the keys that belong to sibling shards.
         if source != recovery.shard {
             recovery.state.hooks.retain(recovery.range)?;
         }
@@ -194,72 +214,82 @@ impl Checkpoints {
         })
     }
 
-    /// Restores the first of the checkpoints of `module` that is whole. Damaged ones are skipped, with a warning in the log.
+    /// Restores the first intact checkpoint in `names`. Corrupt checkpoints are logged and skipped.
     async fn restore(
         &self,
         module: &ModuleName,
-        names: &[Name],
-        into: &Recovery,
-    ) -> Result<Option<CheckpointRead>, BoxError> {
+        names: &[CheckpointName],
+        into: &RecoveryParams,
+    ) -> Result<Option<RestoredCheckpoint>, BoxError> {
         let Some(&newest) = names.first() else {
-            tracing::debug!(%module, "the module has no checkpoint, and starts with empty state");
+            tracing::debug!(%module, "no checkpoint found; starting with empty state");
             return Ok(None);
         };
-        // This cluster has not written it. The checkpoints of this instance would sort before it, and no start would read them.
+        // This cluster cannot have written a checkpoint with such an epoch. If we continued, our own checkpoints would
+        // sort before it and would never be restored.
         if newest.epoch > into.epoch || (newest.epoch == into.epoch && !into.is_confirmed) {
             let text = format!(
-                "a checkpoint has epoch {}, which this cluster has not used; if a copy of a data directory has written it, \
-                 delete `{}`; if the placement log is from a backup, restart the node with cluster.epoch_offset = {0}",
+                "found a checkpoint with epoch {0}, which this cluster has not used yet. If it was written by a node \
+                 with a copied data directory, delete `{1}`. If the placement log was restored from a backup, restart \
+                 the node with `cluster.epoch_offset = {0}`",
                 newest.epoch,
                 self.path(module, newest)
             );
             return Err(text.into());
         }
+        // Continue after the newest number, so that our checkpoints sort after it even within the same epoch.
         self.numbers.fetch_max(newest.number.saturating_add(1), Ordering::Relaxed);
         for &name in names {
             let checkpoint = self.path(module, name);
             let (object, age) =
-                self.bounded("a read of the store", self.backend.read(&self.of(module), &name.file())).await?;
+                self.with_timeout("reading the checkpoint", self.backend.read(&self.of(module), &name.file())).await?;
             let Some((kept, content)) = disk::blocking(move || content(object)).await? else {
-                tracing::warn!(%module, %checkpoint, "a checkpoint is damaged; the one before it is taken");
+                tracing::warn!(%module, %checkpoint, "skipping corrupt checkpoint");
                 continue;
             };
             into.replies.decode(&kept)?;
             let bytes = content.len();
-            self.bounded("the module's `restore` of its checkpoint", into.state.load(content)).await?;
+            self.with_timeout("restoring the module from its checkpoint", into.state.load(content)).await?;
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-            tracing::info!(%module, %checkpoint, bytes, age_ms, "restored");
-            return Ok(Some(CheckpointRead { epoch: name.epoch, is_final: name.is_final, age }));
+            tracing::debug!(%module, %checkpoint, bytes, age_ms, "restored checkpoint");
+            return Ok(Some(RestoredCheckpoint { epoch: name.epoch, is_final: name.is_final, age }));
         }
         let text = format!(
-            "none of the {} checkpoints of module `{module}` is whole, the newest is `{}`; put a whole one in its place, or \
-             delete all of them for the module to begin {}",
+            "all {} checkpoints of module `{module}` are corrupt (newest: `{}`); replace the newest with an intact \
+             copy, or delete them all to start the module {}",
             names.len(),
             self.path(module, newest),
-            module
-                .parent()
-                .map_or_else(|| "empty".to_owned(), |parent| format!("with any old checkpoint of `{parent}`"))
+            module.parent().map_or_else(
+                || "with empty state".to_owned(),
+                |parent| format!("from an older checkpoint of `{parent}`, if one exists")
+            )
         );
         Err(text.into())
     }
 
-    /// Returns another cluster that has checkpoints of a shard's module in this store. The store is searched once.
+    /// Returns the ID of another cluster that has checkpoints for the same module in this store, if any.
+    ///
+    /// The store is only listed on the first call.
     async fn other_cluster(&self, shard: &ModuleName) -> Option<&str> {
         let mut foreign = self.foreign.get_or_init(|| self.list_foreign()).await.iter();
         let found = foreign.find(|(dir, _)| dir.split('.').next() == Some(shard.module()));
         found.map(|(_, cluster)| cluster.as_str())
     }
 
-    /// Returns the folders of modules that other clusters have in the store, each with one of these clusters.
+    /// Finds the modules that have checkpoints from other clusters, and maps each one to the ID of one of those
+    /// clusters.
     async fn list_foreign(&self) -> BTreeMap<String, String> {
-        // The node may have the right to list only its own cluster's folder.
-        let files = self.bounded("a list of the store", self.backend.list(None, SEARCHED)).await.unwrap_or_default();
+        // Ignore errors, because the node's credentials may only allow listing its own cluster's prefix.
+        let files = self
+            .with_timeout("listing checkpoints", self.backend.list(None, MAX_LISTED_FILES))
+            .await
+            .unwrap_or_default();
         let own = self.cluster.borrow().clone();
         let mut dirs = BTreeMap::new();
         for (dir, file) in &files {
             if let Some((cluster, module)) = dir.split_once('/')
                 && cluster != own
-                && Name::parse(file).is_some()
+                && CheckpointName::parse(file).is_some()
             {
                 dirs.insert(module.to_owned(), cluster.to_owned());
             }
@@ -268,7 +298,7 @@ impl Checkpoints {
     }
 }
 
-/// Returns the replies and the state in an object, if the object is whole.
+/// Splits a checkpoint into its dedupe cache and its state. Returns `None` if the checkpoint is corrupt.
 fn content(object: Bytes) -> Option<(Bytes, Bytes)> {
     let split = object.len().checked_sub(TRAILER)?;
     let content = object.slice(..split);
@@ -277,12 +307,13 @@ fn content(object: Bytes) -> Option<(Bytes, Bytes)> {
     if blake3::hash(&content).as_bytes() != digest {
         return None;
     }
+    // The dedupe cache is prefixed with its length, and the state takes up the remaining bytes.
     let (length, _) = content.split_first_chunk()?;
     let end = usize::try_from(u64::from_le_bytes(*length)).ok()?.checked_add(length.len())?;
     (end <= content.len()).then(|| (content.slice(length.len()..end), content.slice(end..)))
 }
 
-/// Returns the state in an object, if the object is whole.
+/// Returns the state section of a checkpoint, or `None` if the checkpoint is corrupt.
 #[cfg(outpost_simulation)]
 pub(crate) fn state_of(object: Bytes) -> Option<Bytes> {
     content(object).map(|(_, state)| state)

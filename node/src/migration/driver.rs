@@ -1,4 +1,5 @@
-//! Carries out what the core decides: runs factories, opens and closes gates, updates the routes, proposes changes to the log.
+//! Executes the commands of the migration state machine: runs factories, opens and closes gates, updates routes, and
+//! submits proposals to the placement log.
 
 mod checkpoints;
 mod handover;
@@ -22,9 +23,9 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Claim, Command, Hosting, KnownStore, State, StateClass,
-    destination::{LocalState, Preference},
-    migration::{Core, InstanceId, MoveCommand, MoveEvent, Release},
+    Command, Hosting, KnownStore, OwnershipClaim, State, StateClass,
+    destination::{LocalState, LocalityPreference},
+    migration::{InstanceId, MigrationCore, MoveCommand, MoveEvent, Release},
 };
 use outpost_proto::{
     id::{Incarnation, ModuleName, Timestamp},
@@ -40,214 +41,221 @@ use tokio_util::task::TaskTracker;
 
 use super::{
     checkpoint::Checkpoints,
-    transfer::{Offers, ReleaseRequest},
+    transfer::{MoveOffers, ReleaseRequest},
 };
 use crate::{
     call::{
         channel::{Channel, DeclaredCalls},
         slot::Slot,
         startup::StartupWaits,
-        table::Table,
-        target::Target,
+        table::ServiceTable,
+        target::SlotTarget,
     },
     consensus::Log,
     context::{call_path::SealingModules, panics::panic_text},
     host::{
-        dedupe::{Dedupe, book::Bounds},
+        dedupe::{Dedupe, cache::DedupeLimits},
         deliveries::DeliverySources,
         gate::Gate,
         shard::Shard,
     },
-    link::{Links, external::Externals},
+    link::{Links, external::ExternalModules},
     machine::{
-        LeaseEnd, clock,
-        probes::{self, Rule},
+        LeaseExpiry, clock,
+        probes::{self, SafetyRule},
     },
-    membership::{CallsInside, InstanceReport, Members, Membership, Stage},
+    membership::{InFlightCalls, InstanceReport, InstanceStage, Members, Membership},
     module::{
-        BuiltService, Context, ErasedFactory, Limits, Ownership, Propose, Proposer, Shared, StartError, StateMaker,
-        Supply, start,
+        BuiltService, Context, ErasedFactory, FactoryInputs, Limits, Ownership, ProposeFn, Proposer, SharedValues,
+        StartError, StateFactory, start,
     },
-    observe::counters::Durations,
-    routing::{ClusterView, Routes},
+    observe::counters::LatencyHistogram,
+    routing::{ClusterView, RouteUpdater},
     security::NodeTls,
     store::{node_store::NodeStore, shard_store::ShardStore},
     supervision::Supervisor,
 };
-use instance::{FactoryRun, Instance, Opening, finish_calls};
+use instance::{FactoryRun, Instance, OpenParams, finish_calls};
 use program::LocalProgram;
 
-/// The interval at which the core looks at the time.
+/// Interval at which the migration state machine is polled so that it can handle timeouts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The most events of jobs that wait for the driver.
+/// Capacity of the channels that carry events from jobs to the driver.
 const QUEUE: usize = 64;
-/// The time that calls have to notice that they were cut off.
-const CUT_OFF: Duration = Duration::from_millis(100);
+/// How long to wait for calls to exit after they have been cancelled.
+const CANCEL_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
-/// The most shards that arrive at once. Each has a connection of its own.
-const TRANSFERS: usize = 64;
-/// The most shards, and the most owners that serve, whose instances other nodes hear of at a time.
-const GOSSIPED: usize = 32;
+/// Maximum number of concurrent inbound shard transfers. Each transfer uses its own connection.
+const MAX_CONCURRENT_TRANSFERS: usize = 64;
+/// Maximum number of instances to publish through gossip. Shards and exclusive modules that are serving each have their
+/// own limit of this size.
+const MAX_GOSSIPED_INSTANCES: usize = 32;
 
-/// The index of a module in the program, its factory, the factory's parameters, and what the driver keeps of them.
-type FactoryCall = Result<(usize, ErasedFactory, Supply, FactoryRun), StartError>;
+/// A prepared factory call: the module's index in the program, its factory, the factory's inputs, and the handles that
+/// the driver retains.
+type FactoryCall = Result<(usize, ErasedFactory, FactoryInputs, FactoryRun), StartError>;
 
-/// A module of the program, or a shard of one, as it is run.
+/// Everything the driver needs to run instances of a module or shard.
 #[derive(Clone)]
-pub(crate) struct Runnable {
+pub(crate) struct ModuleRuntime {
     pub(crate) shard: Arc<Shard>,
-    pub(crate) shared: Shared,
-    /// The turns to be activated, which all shards of the module share. Each activation may use a connection of one pool.
+    pub(crate) shared: SharedValues,
+    /// Limits concurrent activations across all shards of the module, since each activation may take a connection from
+    /// the same pool.
     pub(crate) activations: Arc<Semaphore>,
 
-    /// The module's place in the order of registration.
+    /// Index of the module in registration order.
     pub(crate) index: usize,
     pub(crate) factory: ErasedFactory,
     pub(crate) config: Option<ConfigValue>,
-    /// Makes the state of a new instance, if the module has one.
-    pub(crate) state: Option<StateMaker>,
-    /// The node's store, if the module keeps its state there.
+    /// Creates the state for a new instance. `None` if the module is stateless.
+    pub(crate) state: Option<StateFactory>,
+    /// The node's store, if the module persists its state there.
     pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) class: StateClass,
-    /// The interval between checkpoints, if the state is checkpointed.
+    /// Interval between checkpoints. Only used if the state is checkpointed.
     pub(crate) checkpoint_every: Duration,
     pub(crate) supervisor: Arc<Supervisor>,
-    /// The modules that this module declares that it calls.
+    /// The modules that this module has declared as dependencies.
     pub(crate) declared: Arc<DeclaredCalls>,
     pub(crate) slots: Vec<Arc<Slot>>,
 }
 
-/// A module's configuration. Each instance gets a copy of it.
+/// A module's type-erased configuration, which is cloned for each instance.
 pub(crate) type ConfigValue = Arc<Mutex<Box<dyn Any + Send>>>;
 
-/// The dependencies of a driver.
+/// The node services and settings that a [`ModuleDriver`] depends on.
 #[derive(Debug)]
-pub(crate) struct Deps {
+pub(crate) struct DriverDeps {
     pub(crate) me: Incarnation,
     pub(crate) trust: NodeTls,
     pub(crate) log: Log,
     pub(crate) membership: Membership,
-    /// The term of the lease under which exclusive modules may be served, if they may.
+    /// The term number of the node's current lease, or `None` if the node is not allowed to serve exclusive modules.
     pub(crate) lease: watch::Receiver<Option<u64>>,
-    /// The end of that lease, for gates.
-    pub(crate) lease_end: Arc<LeaseEnd>,
-    /// The modules that move away from this node, as their targets ask for them.
-    pub(crate) offers: Arc<Offers>,
+    /// The lease expiry time. Each module's admission gate checks it on every call.
+    pub(crate) lease_end: Arc<LeaseExpiry>,
+    /// The moves that are leaving this node. Shared with the service that handles state transfer requests.
+    pub(crate) offers: Arc<MoveOffers>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) resources: crate::module::Resources,
-    pub(crate) topics: Arc<crate::broadcast::hub::Hub>,
-    pub(crate) externals: Arc<Externals>,
-    pub(crate) table: Arc<Table>,
+    pub(crate) topics: Arc<crate::broadcast::hub::BroadcastHub>,
+    pub(crate) externals: Arc<ExternalModules>,
+    pub(crate) table: Arc<ServiceTable>,
     pub(crate) waits: Arc<StartupWaits>,
-    /// Notified when another node reports where a module is, and when a module fails.
+    /// Notified when a module fails or another node reports a module's location.
     pub(crate) wake: Arc<Notify>,
-    /// The last entry of the log that the gates reflect.
-    pub(crate) obeyed: Arc<AtomicU64>,
+    /// Index of the last placement log entry that has been applied to the modules' admission gates.
+    pub(crate) enforced_index: Arc<AtomicU64>,
     pub(crate) limits: Limits,
     pub(crate) start_timeout: Duration,
     pub(crate) drain_timeout: Duration,
     pub(crate) stream_grace_period: Duration,
     pub(crate) seal_timeout: Duration,
     pub(crate) handover_timeout: Duration,
-    /// The most bytes that a module's state may have.
+    /// Maximum size of a module's state, in bytes.
     pub(crate) max_state: u64,
-    pub(crate) prefer: Preference,
-    /// The bounds of the answers that an instance keeps.
-    pub(crate) dedupe: Bounds,
+    pub(crate) prefer: LocalityPreference,
+    /// Size limits for each instance's dedupe cache.
+    pub(crate) dedupe: DedupeLimits,
 }
 
-/// The driver of this node's modules: see [`crate::migration`].
-pub(crate) struct Driver {
-    deps: Deps,
-    /// The way of the modules' jobs to the log.
-    propose: Arc<Propose>,
-    core: Core,
-    modules: BTreeMap<ModuleName, Runnable>,
+/// Manages the lifecycle of every module instance on this node.
+///
+/// See [`crate::migration`] for an overview.
+pub(crate) struct ModuleDriver {
+    deps: DriverDeps,
+    /// Callback used by scheduled jobs to submit proposals to the placement log.
+    propose: Arc<ProposeFn>,
+    core: MigrationCore,
+    modules: BTreeMap<ModuleName, ModuleRuntime>,
     instances: HashMap<InstanceId, Instance>,
     state: watch::Receiver<Arc<State>>,
     members: watch::Receiver<Arc<Members>>,
-    routes: Routes,
-    /// The modules that move, on any node, and the index of the state that says so.
+    routes: RouteUpdater,
+    /// A cached list of all modules that are currently moving in the cluster, along with the log index at which the
+    /// list was computed.
     moving: (u64, Vec<ModuleName>),
-    /// The closed gates of modules that move away.
+    /// Admission gates that are closed because their module is moving to another node.
     closed: BTreeMap<ModuleName, ClosedGate>,
-    /// The times for which gates were closed until the release.
-    pauses: Arc<Durations>,
+    /// Histogram of how long each move paused its module, measured from closing the gate to releasing the module.
+    pauses: Arc<LatencyHistogram>,
     jobs: JoinSet<JobResult>,
-    /// The changes of shards that wait for the answer to the last batch.
+    /// Shard assignment changes that are queued until the previous batch completes.
     batch: Vec<Command>,
-    /// The batches without an answer.
+    /// Tracks the proposal batches that are in flight.
     batches: TaskTracker,
     proposing: Arc<Semaphore>,
     transfers: Arc<Semaphore>,
-    /// The version of the spec whose budgets are in force, and the pools that they are for.
+    /// The spec version and the set of pools from which the current budgets were computed.
     budgets: Option<(u64, Vec<ModuleName>)>,
-    /// The adoptions that the instances have been told of.
-    adoptions: BTreeMap<ModuleName, Claim>,
-    /// The store that the instances have been told of.
+    /// The last seen ownership claims from `outpost module adopt`, used to detect new ones.
+    adoptions: BTreeMap<ModuleName, OwnershipClaim>,
+    /// The store that was last seen in the placement log, used to detect when it changes.
     store: Option<KnownStore>,
-    /// The jobs of each instance: its start, its filling, its activation, its sealing.
-    doing: HashMap<InstanceId, Vec<AbortHandle>>,
-    /// The modules that are being sealed, on any node.
+    /// Abort handles for each instance's running jobs, such as startup, state transfer, activation, and sealing.
+    instance_jobs: HashMap<InstanceId, Vec<AbortHandle>>,
+    /// The modules that are being sealed anywhere in the cluster.
     sealing: Arc<SealingModules>,
-    /// The events that jobs send before they end.
+    /// Channel for progress events that jobs send while they are still running.
     events: (mpsc::Sender<MoveEvent>, mpsc::Receiver<MoveEvent>),
-    /// The requests of targets that have the state, and ask for the release.
+    /// Channel for release requests from targets that have received the complete state.
     installed: (mpsc::Sender<ReleaseRequest>, mpsc::Receiver<ReleaseRequest>),
-    /// The senders that answer these requests, by instance.
-    asked: HashMap<InstanceId, oneshot::Sender<Release>>,
-    /// The size in bytes of the state in each instance that is being filled, when last measured.
-    filled: BTreeMap<ModuleName, u64>,
-    /// The calls inside each instance that is about to be handed over, when last measured.
-    inside: BTreeMap<ModuleName, CallsInside>,
-    /// The instances that let calls finish.
+    /// Response channels for pending release requests, keyed by instance.
+    pending_releases: HashMap<InstanceId, oneshot::Sender<Release>>,
+    /// Bytes of state received so far by each incoming instance, as of the last measurement.
+    received_bytes: BTreeMap<ModuleName, u64>,
+    /// In-flight calls of each instance that is about to be handed over, as of the last measurement.
+    inside: BTreeMap<ModuleName, InFlightCalls>,
+    /// Shutdown tasks of retired instances, which are waiting for their calls to finish.
     retiring: JoinSet<usize>,
     hosting: watch::Sender<BTreeMap<ModuleName, InstanceReport>>,
-    /// The index of the last state that the core has seen.
-    decided: u64,
-    began: Instant,
+    /// Log index of the last placement state that was passed to the migration state machine.
+    seen_index: u64,
+    started_at: Instant,
 }
 
-/// A gate that is closed for a move.
+/// Tracks how long a module's admission gate has been closed during a move.
 #[derive(Debug)]
 struct ClosedGate {
     since: Instant,
-    /// The time of `since` on the wall clock, for people.
+    /// Wall-clock equivalent of `since`, for display.
     at: Timestamp,
-    /// The time for which the gate had been closed at the release.
-    given: Option<Duration>,
+    /// How long the gate had been closed when the module was released.
+    released_after: Option<Duration>,
 }
 
 impl ClosedGate {
     fn now() -> Self {
-        Self { since: Instant::now(), at: clock::wall(), given: None }
+        Self { since: Instant::now(), at: clock::wall(), released_after: None }
     }
 }
 
-/// A job that ended.
+/// The outcome of a background job.
 enum JobResult {
     Started { module: ModuleName, id: InstanceId, built: Result<(FactoryRun, Vec<BuiltService>), StartError> },
-    Asked { modules: Vec<ModuleName> },
-    Divided { module: ModuleName, id: InstanceId, move_id: u64, children: Vec<split::Child> },
-    With(MoveEvent),
+    ProposalDone { modules: Vec<ModuleName> },
+    Divided { module: ModuleName, id: InstanceId, move_id: u64, children: Vec<split::PendingShard> },
+    Event(MoveEvent),
 }
 
-/// An order of the node to its driver.
+/// A command sent by the node to its [`ModuleDriver`].
 #[derive(Debug)]
-pub(crate) enum Order {
-    /// Tells modules that they will end, so that they end calls which never end by themselves.
+pub(crate) enum DriverCommand {
+    /// Notifies modules of an upcoming shutdown, so that they can finish long-lived calls.
     Drain,
-    /// Runs the factory of a module and discards the instance, unless the node has one. `done` is dropped at the end.
+    /// Runs a module's factory as a check and discards the result. Does nothing if the node already has an instance of
+    /// the module. `done` is dropped on completion.
     TryFactory { module: ModuleName, done: oneshot::Sender<()> },
-    /// Ends every instance. The answer is the number of tasks that had to be dropped.
+    /// Stops all instances and responds with the number of tasks that had to be aborted.
     Stop { grace: Duration, done: oneshot::Sender<usize> },
 }
 
-impl Driver {
-    pub(crate) fn new(deps: Deps, modules: BTreeMap<ModuleName, Runnable>) -> Self {
-        let classes = modules.iter().map(|(name, runnable)| (name.clone(), runnable.class)).collect();
+impl ModuleDriver {
+    pub(crate) fn new(deps: DriverDeps, modules: BTreeMap<ModuleName, ModuleRuntime>) -> Self {
+        let classes = modules.iter().map(|(name, runtime)| (name.clone(), runtime.class)).collect();
         let links = Links::new(deps.trust.clone(), deps.log.cluster().borrow().clone());
-        let routes = Routes::new(
+        let routes = RouteUpdater::new(
             deps.me.clone(),
             deps.prefer.clone(),
             links,
@@ -256,8 +264,8 @@ impl Driver {
         );
         Self {
             propose: propose_to(deps.log.clone()),
-            core: Core::new(deps.me.clone(), classes, deps.handover_timeout)
-                .serving_copies(probes::is_broken(Rule::CopyIsNamed)),
+            core: MigrationCore::new(deps.me.clone(), classes, deps.handover_timeout)
+                .serving_copies(probes::is_broken(SafetyRule::TargetWaitsForRelease)),
             state: deps.log.state(),
             members: deps.membership.members(),
             deps,
@@ -271,25 +279,25 @@ impl Driver {
             batch: Vec::new(),
             batches: TaskTracker::new(),
             proposing: Arc::new(Semaphore::new(proposals::IN_FLIGHT)),
-            transfers: Arc::new(Semaphore::new(TRANSFERS)),
+            transfers: Arc::new(Semaphore::new(MAX_CONCURRENT_TRANSFERS)),
             budgets: None,
             adoptions: BTreeMap::new(),
             store: None,
-            doing: HashMap::new(),
+            instance_jobs: HashMap::new(),
             sealing: Arc::default(),
             events: mpsc::channel(QUEUE),
             installed: mpsc::channel(QUEUE),
-            asked: HashMap::new(),
-            filled: BTreeMap::new(),
+            pending_releases: HashMap::new(),
+            received_bytes: BTreeMap::new(),
             inside: BTreeMap::new(),
             retiring: JoinSet::new(),
             hosting: watch::Sender::default(),
-            decided: 0,
-            began: Instant::now(),
+            seen_index: 0,
+            started_at: Instant::now(),
         }
     }
 
-    /// Returns what the node runs, as it changes.
+    /// Subscribes to the status of the instances on this node.
     pub(crate) fn hosting(&self) -> watch::Receiver<BTreeMap<ModuleName, InstanceReport>> {
         self.hosting.subscribe()
     }
@@ -299,45 +307,48 @@ impl Driver {
         self.routes.links()
     }
 
-    /// Returns how long the gates of modules that moved away were closed.
-    pub(crate) fn pauses(&self) -> Arc<Durations> {
+    /// Returns a histogram of how long modules were paused while moving off this node.
+    pub(crate) fn pauses(&self) -> Arc<LatencyHistogram> {
         Arc::clone(&self.pauses)
     }
 
-    /// Starts all modules of this node at once, and waits for them. This is for a node that is alone, where a module that
-    /// does not start has nowhere else to go.
+    /// Starts all of this node's modules concurrently and waits for them.
+    ///
+    /// This is used by single-node clusters, where a module that fails to start cannot be placed anywhere else.
     ///
     /// # Errors
-    /// Returns the error of the first factory that failed. The other modules are ended.
+    /// Returns the error from the first factory that fails. All other modules are stopped.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends the modules that have started.
+    /// Dropping the future stops the modules that have already started.
     pub(crate) async fn start_all(&mut self) -> Result<(), StartError> {
         let term = *self.deps.lease.borrow_and_update();
         let commands = self.decide(MoveEvent::Lease { term });
         let (starts, others): (Vec<_>, Vec<_>) =
             commands.into_iter().partition(|command| matches!(command, MoveCommand::Start { .. }));
-        self.carry_out(others);
+        self.execute(others);
         let mut starting = Vec::new();
         let mut batch = Vec::new();
         for command in starts {
             let MoveCommand::Start { module, id } = command else { continue };
-            let (index, factory, supply, tasks) = match self.prepare(&module) {
+            let (index, factory, inputs, running) = match self.prepare(&module) {
                 Ok(prepared) => prepared,
-                // An earlier version of the program had this module. Its assignment is kept.
+                // The module only existed in an earlier version of the program. Leave its assignment alone.
                 Err(StartError::UnknownModule { .. }) => continue,
                 Err(error) => return Err(error),
             };
-            batch.push((index, factory, supply));
-            starting.push(Some((module, id, tasks)));
+            batch.push((index, factory, inputs));
+            starting.push(Some((module, id, running)));
         }
         self.set_slots();
         let waits = Arc::clone(&self.deps.waits);
-        let began = Instant::now();
+        let started_at = Instant::now();
         start(&waits, batch, self.deps.limits, self.deps.start_timeout, |position, built| {
-            let Some((module, id, tasks)) = starting[position].take() else { return };
-            tasks.tasks.supervisor().factory_succeeded(began.elapsed());
-            let started = self.install(module.clone(), id, tasks, built);
+            let Some((module, id, running)) = starting[position].take() else { return };
+            running.tasks.supervisor().factory_succeeded(started_at.elapsed());
+            let started = self.install(module.clone(), id, running, built);
             self.handle(started);
+            // Route calls to this module right away, since factories that are still running may depend on it.
             let view =
                 ClusterView { state: Arc::clone(&self.state.borrow()), members: Arc::clone(&self.members.borrow()) };
             let program = LocalProgram { modules: &self.modules, core: &self.core, instances: &self.instances };
@@ -348,72 +359,74 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs until an order stops it.
-    pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    /// Runs the driver's event loop until it is told to stop or the command channel closes.
+    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<DriverCommand>) {
+        let mut poll_timer = interval(POLL_INTERVAL);
+        poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let event = tokio::select! {
                 biased;
-                order = orders.recv() => match order {
+                command = commands.recv() => match command {
                     None => return,
-                    Some(Order::Drain) => {
+                    Some(DriverCommand::Drain) => {
                         for instance in self.instances.values() {
                             instance.running.tasks.drain();
                         }
-                        MoveEvent::Look
+                        MoveEvent::Reconcile
                     }
-                    Some(Order::TryFactory { module, done }) => {
+                    Some(DriverCommand::TryFactory { module, done }) => {
                         self.try_factory(&module, done);
                         continue;
                     }
-                    Some(Order::Stop { grace, done }) => {
-                        // The node may have stopped waiting for the answer.
+                    Some(DriverCommand::Stop { grace, done }) => {
+                        // The node may no longer be waiting for the result.
                         let _ = done.send(self.end(grace).await);
                         return;
                     }
                 },
-                Ok(()) = self.state.changed() => MoveEvent::Look,
-                Some(_) = self.retiring.join_next() => MoveEvent::Look,
+                Ok(()) = self.state.changed() => MoveEvent::Reconcile,
+                Some(_) = self.retiring.join_next() => MoveEvent::Reconcile,
                 Some(job) = self.jobs.join_next() => self.done(job),
                 Some(event) = self.events.1.recv() => event,
-                Some(installed) = self.installed.1.recv() => self.asks(installed),
+                Some(installed) = self.installed.1.recv() => self.on_release_request(installed),
                 Ok(()) = self.deps.lease.changed() => {
-                    // Calls that a gate refused for lack of a lease wait for this.
-                    for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
+                    // Wake the calls that gates turned away while there was no lease.
+                    for slot in self.modules.values().flat_map(|runtime| &runtime.slots) {
                         slot.opened();
                     }
                     MoveEvent::Lease { term: *self.deps.lease.borrow_and_update() }
                 }
-                Ok(()) = self.members.changed() => MoveEvent::Look,
+                Ok(()) = self.members.changed() => MoveEvent::Reconcile,
                 () = self.deps.wake.notified() => {
-                    // Any module may have a new hint.
-                    self.routes.review_all();
-                    MoveEvent::Look
+                    // We don't know which module the location hint is for, so recheck all routes.
+                    self.routes.invalidate_all();
+                    MoveEvent::Reconcile
                 }
-                _ = looks.tick() => {
+                _ = poll_timer.tick() => {
                     self.measure();
                     self.count_panics();
-                    MoveEvent::Look
+                    MoveEvent::Reconcile
                 }
             };
             self.handle(event);
-            // The steps below look at all shards, so events that are ready share them.
+            // The steps below iterate over all shards, so process any other ready events first to amortize the cost.
             for _ in 0..QUEUE {
                 match self.ready_event() {
-                    Some(MoveEvent::Look) => {}
+                    Some(MoveEvent::Reconcile) => {}
                     Some(event) => self.handle(event),
                     None => break,
                 }
             }
-            // Other events may be ready all the time, and a hint must not wait for them.
+            // The biased `select!` can starve `wake` under load, so check for hints here as well.
             if self.deps.wake.notified().now_or_never().is_some() {
-                self.routes.review_all();
+                self.routes.invalidate_all();
             }
             self.restart_failed();
             self.send_batch();
             self.set_slots();
-            self.deps.obeyed.store(self.decided, Ordering::SeqCst);
+            // This index is reported with lease renewals, so it must only advance after the gates and slots are
+            // updated.
+            self.deps.enforced_index.store(self.seen_index, Ordering::SeqCst);
         }
     }
 
@@ -426,12 +439,12 @@ impl Driver {
             return Some(event);
         }
         let request = self.installed.1.try_recv().ok()?;
-        Some(self.asks(request))
+        Some(self.on_release_request(request))
     }
 
-    /// Notes that a target asks for the release.
-    fn asks(&mut self, ReleaseRequest { module, id, move_id, release }: ReleaseRequest) -> MoveEvent {
-        self.asked.insert(id, release);
+    /// Registers a target's release request and returns the corresponding event for the core.
+    fn on_release_request(&mut self, ReleaseRequest { module, id, move_id, release }: ReleaseRequest) -> MoveEvent {
+        self.pending_releases.insert(id, release);
         MoveEvent::Installed { module, id, move_id }
     }
 
@@ -440,27 +453,27 @@ impl Driver {
             self.closed.insert(module.clone(), ClosedGate::now());
         }
         let commands = self.decide(event);
-        self.carry_out(commands);
-        // Targets that have no release now get none for this request.
-        self.asked.clear();
+        self.execute(commands);
+        // Any request that the core did not grant is denied by dropping its sender.
+        self.pending_releases.clear();
     }
 
     fn decide(&mut self, event: MoveEvent) -> Vec<MoveCommand> {
         let state = Arc::clone(&self.state.borrow_and_update());
-        if std::mem::replace(&mut self.decided, state.index) != state.index {
+        if std::mem::replace(&mut self.seen_index, state.index) != state.index {
             self.follow_splits(&state);
             self.follow_adoptions(&state);
             self.follow_budgets(&state);
         }
         if let MoveEvent::Failed { module, error, .. } = &event
-            && let Some(runnable) = self.modules.get(module)
+            && let Some(runtime) = self.modules.get(module)
         {
-            runnable.supervisor.start_failed(module, error);
+            runtime.supervisor.start_failed(module, error);
         }
-        self.core.on_event(self.began.elapsed(), event, &state)
+        self.core.on_event(self.started_at.elapsed(), event, &state)
     }
 
-    /// Puts the budgets in force. They depend on the spec, and on which modules are pools.
+    /// Reapplies module budgets if the spec or the set of pools has changed.
     fn follow_budgets(&mut self, state: &State) {
         let (version, spec) = state.spec();
         let pools =
@@ -470,11 +483,11 @@ impl Driver {
             return;
         }
         self.budgets = basis;
-        // The shards of a module share its supervisor, which reports a change only once.
+        // All shards of a module share a supervisor, which only reports the change for the first one.
         let mut changed = BTreeSet::new();
-        for (name, runnable) in &self.modules {
+        for (name, runtime) in &self.modules {
             let hosting = state.assignments.get(name).map(|assignment| &assignment.hosting);
-            if runnable.supervisor.apply(spec, hosting) {
+            if runtime.supervisor.apply(spec, hosting) {
                 changed.insert(name.module());
             }
             if changed.contains(name.module()) {
@@ -486,8 +499,8 @@ impl Driver {
     fn follow_adoptions(&mut self, state: &State) {
         if self.store != state.store {
             self.store.clone_from(&state.store);
-            let stored = self.modules.values().filter(|runnable| runnable.store.is_some());
-            for module in stored.map(|runnable| runnable.supervisor.module().clone()).collect::<BTreeSet<_>>() {
+            let stored = self.modules.values().filter(|runtime| runtime.store.is_some());
+            for module in stored.map(|runtime| runtime.supervisor.module().clone()).collect::<BTreeSet<_>>() {
                 self.retry_now(&module);
             }
         }
@@ -502,51 +515,51 @@ impl Driver {
 
     fn done(&mut self, job: Result<JobResult, JoinError>) -> MoveEvent {
         let done = job.unwrap_or_else(|error| {
-            // An aborted job is not wanted any more.
+            // Jobs are only aborted on purpose, so cancellation is not an error.
             if !error.is_cancelled() {
-                tracing::error!(%error, "a job of the module driver ended");
+                tracing::error!(%error, "module driver job panicked");
             }
-            JobResult::With(MoveEvent::Look)
+            JobResult::Event(MoveEvent::Reconcile)
         });
         if let JobResult::Started { id, .. } = &done {
-            self.doing.remove(id);
+            self.instance_jobs.remove(id);
         }
         match done {
-            JobResult::Started { module, id, built: Ok((tasks, built)) } => self.install(module, id, tasks, built),
+            JobResult::Started { module, id, built: Ok((running, built)) } => self.install(module, id, running, built),
             JobResult::Started { module, id, built: Err(error) } => {
-                tracing::error!(%module, %error, "module did not start");
+                tracing::error!(%module, %error, "module failed to start");
                 MoveEvent::Failed { module, id, error: error.to_string() }
             }
-            JobResult::Asked { modules } => {
+            JobResult::ProposalDone { modules } => {
                 for module in modules {
-                    self.handle(MoveEvent::Asked { module });
+                    self.handle(MoveEvent::ProposalDone { module });
                 }
-                MoveEvent::Look
+                MoveEvent::Reconcile
             }
             JobResult::Divided { module, id, move_id, children } => self.divided(module, id, move_id, children),
-            JobResult::With(event) => event,
+            JobResult::Event(event) => event,
         }
     }
 
-    /// Measures the state of the instances, and the calls inside those that are about to be handed over.
+    /// Samples state sizes, transfer progress, and the in-flight calls of instances that are about to be handed over.
     fn measure(&mut self) {
         for instance in self.instances.values().filter(|instance| instance.opened.is_some()) {
-            if let Some((state, runnable)) = instance.running.state.as_ref().zip(self.modules.get(&instance.module)) {
+            if let Some((state, runtime)) = instance.running.state.as_ref().zip(self.modules.get(&instance.module)) {
                 let bytes = state.hooks.size();
-                runnable.shard.usage().bytes = bytes;
+                runtime.shard.usage().bytes = bytes;
             }
         }
-        let filled = self.core.instances().into_iter().filter_map(|(module, (id, _))| {
-            let bytes = self.instances.get(&id)?.filled.load(Ordering::Relaxed);
+        let received_bytes = self.core.instances().into_iter().filter_map(|(module, (id, _))| {
+            let bytes = self.instances.get(&id)?.received_bytes.load(Ordering::Relaxed);
             (bytes > 0).then_some((module, bytes))
         });
-        self.filled = filled.collect();
+        self.received_bytes = received_bytes.collect();
         let instances = self.core.instances();
-        let leaving = self.core.hosting().into_iter().filter(|(_, hosted)| hosted.state == Stage::Draining);
+        let leaving = self.core.hosting().into_iter().filter(|(_, hosted)| hosted.state == InstanceStage::Draining);
         let inside = leaving.filter_map(|(module, _)| {
             let gate = &self.instances.get(&instances.get(&module)?.0)?.running.gate;
             let closed = self.closed.get(&module).map(|closed| closed.at).unwrap_or_default();
-            Some((module, CallsInside { calls: gate.inside() as u64, streams: gate.streams() as u64, closed }))
+            Some((module, InFlightCalls { calls: gate.inside() as u64, streams: gate.streams() as u64, closed }))
         });
         self.inside = inside.collect();
     }
@@ -555,7 +568,7 @@ impl Driver {
         &mut self,
         module: ModuleName,
         id: InstanceId,
-        tasks: FactoryRun,
+        running: FactoryRun,
         built: Vec<BuiltService>,
     ) -> MoveEvent {
         for slot in self.slots(&module) {
@@ -563,39 +576,41 @@ impl Driver {
                 tracing::warn!(
                     %module,
                     service = slot.service(),
-                    "nodes do not retry this module's DEDUPE methods, because its kept answers can't move to another \
-                     node; declare the module `.state(StateClass::Ephemeral)`"
+                    "`DEDUPE` methods of this module will not be retried because its cached responses cannot move to \
+                     another node; register the module with `.state(StateClass::Ephemeral)`"
                 );
             }
         }
-        let kept = Dedupe::new(module.clone(), self.deps.dedupe, self.deps.limits.max_message_bytes);
-        if let Some(runnable) = self.modules.get(&module) {
-            runnable.supervisor.facts.host.instances.watch(&tasks.gate);
-            if runnable.store.is_some() && tasks.census().is_some_and(|census| census.caches_responses()) {
-                kept.defer_unconfirmed_to_store();
+        let dedupe_cache = Dedupe::new(module.clone(), self.deps.dedupe, self.deps.limits.max_message_bytes);
+        if let Some(runtime) = self.modules.get(&module) {
+            runtime.supervisor.info.host.instances.watch(&running.gate);
+            if runtime.store.is_some()
+                && running.entity_admin().is_some_and(|entity_admin| entity_admin.caches_responses())
+            {
+                dedupe_cache.defer_unconfirmed_to_store();
             }
         }
         tracing::debug!(%module, "module started");
-        let hooks = tasks.ownership.has_hooks();
-        self.instances.insert(id, Instance::new(module.clone(), tasks, built, kept));
+        let hooks = running.ownership.has_hooks();
+        self.instances.insert(id, Instance::new(module.clone(), running, built, dedupe_cache));
         MoveEvent::Started { module, id, hooks }
     }
 
-    fn carry_out(&mut self, commands: Vec<MoveCommand>) {
+    fn execute(&mut self, commands: Vec<MoveCommand>) {
         for command in commands {
             match command {
                 MoveCommand::Start { module, id } => self.begin(module, id),
                 MoveCommand::Fill { module, id, move_id, from } => self.fill(module, id, move_id, &from),
                 MoveCommand::Activate { module, id, epoch, restore } => self.activate(module, id, epoch, restore),
                 MoveCommand::Open { module, id, epoch, own, term } => {
-                    self.open(&module, id, Opening { epoch, own, term })
+                    self.open(&module, id, OpenParams { epoch, own, term })
                 }
                 MoveCommand::Close { module, id } => {
                     if let Some(instance) = self.instances.get_mut(&id) {
                         instance.opened = None;
                         instance.running.gate.close();
                         instance.running.tasks.interrupt();
-                        tracing::debug!(%module, "closed");
+                        tracing::debug!(%module, "gate closed");
                     }
                 }
                 MoveCommand::Seal { module, id, move_id, term } => self.seal(module, id, move_id, term),
@@ -603,36 +618,36 @@ impl Driver {
                 MoveCommand::Adopt { parent, first } => self.adopt(parent, first),
                 MoveCommand::Release { module, id, move_id } => self.release(&module, id, move_id),
                 MoveCommand::Retire { module, id } => self.retire(module, id),
-                MoveCommand::Propose { module, expect, change, why } => self.propose(module, expect, change, why),
+                MoveCommand::Propose { module, expect, change, reason } => self.propose(module, expect, change, reason),
             }
         }
     }
 
     fn slots(&self, module: &ModuleName) -> &[Arc<Slot>] {
-        self.modules.get(module).map_or(&[], |runnable| &runnable.slots)
+        self.modules.get(module).map_or(&[], |runtime| &runtime.slots)
     }
 
-    /// Returns what is needed to run the factory of a module once more.
+    /// Prepares a call to the module's factory.
     fn prepare(&self, module: &ModuleName) -> FactoryCall {
-        // If there is no such module, the placement asks for one that this program lacks.
-        let runnable = self.modules.get(module).ok_or_else(|| StartError::UnknownModule { module: module.clone() })?;
-        self.prepare_as(runnable, module, runnable.shard.range)
+        // The placement can refer to a module that this version of the program does not have.
+        let runtime = self.modules.get(module).ok_or_else(|| StartError::UnknownModule { module: module.clone() })?;
+        self.prepare_as(runtime, module, runtime.shard.range)
     }
 
-    fn prepare_as(&self, runnable: &Runnable, module: &ModuleName, range: HashRange) -> FactoryCall {
-        // The module's own code runs here, and may panic.
-        let state = panic::catch_unwind(AssertUnwindSafe(|| runnable.state.as_ref().map(StateMaker::make)));
+    fn prepare_as(&self, runtime: &ModuleRuntime, module: &ModuleName, range: HashRange) -> FactoryCall {
+        // Creating the state runs user code, which may panic.
+        let state = panic::catch_unwind(AssertUnwindSafe(|| runtime.state.as_ref().map(StateFactory::make)));
         let state = state.map_err(|panic| {
-            let message = format!("while it made its state: {}", panic_text(&*panic));
+            let message = format!("failed to create the initial state: {}", panic_text(&*panic));
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
         let proposer = Proposer { me: self.deps.me.clone(), propose: Arc::downgrade(&self.propose) };
         let ownership = Ownership::new(module, Some(proposer), self.deps.log.state());
-        let running = FactoryRun::new(module, &runnable.supervisor, state, gate, ownership);
-        let channel = Channel::of_module(Arc::clone(&runnable.declared), Arc::clone(&self.deps.table));
+        let running = FactoryRun::new(module, &runtime.supervisor, state, gate, ownership);
+        let channel = Channel::of_module(Arc::clone(&runtime.declared), Arc::clone(&self.deps.table));
         let clock = self.deps.log.clock().clone();
-        let supply = Supply {
+        let inputs = FactoryInputs {
             context: Context {
                 module: module.clone(),
                 range,
@@ -640,44 +655,50 @@ impl Driver {
                 tasks: running.tasks.clone(),
                 ownership: running.ownership.clone(),
                 clock,
-                shared: runnable.shared.clone(),
+                shared: runtime.shared.clone(),
             },
             table: Arc::clone(&self.deps.table),
-            config: runnable.config.clone(),
+            config: runtime.config.clone(),
             state: running.state.clone(),
-            class: runnable.class,
-            rows: runnable.store.clone().map(|store| Arc::new(ShardStore::new(store, module.clone()))),
+            class: runtime.class,
+            rows: runtime.store.clone().map(|store| Arc::new(ShardStore::new(store, module.clone()))),
             extensions: http::Extensions::new(),
             resources: self.deps.resources.clone(),
             topics: Arc::clone(&self.deps.topics),
         };
-        Ok((runnable.index, runnable.factory.clone(), supply, running))
+        Ok((runtime.index, runtime.factory.clone(), inputs, running))
     }
 
-    /// Runs a job for an instance, until the instance ends or something else is decided.
-    fn work(&mut self, module: ModuleName, id: InstanceId, work: impl Future<Output = MoveEvent> + Send + 'static) {
+    /// Spawns a job for an instance. The job is aborted if the instance is opened or retired before it completes.
+    fn spawn_job(
+        &mut self,
+        module: ModuleName,
+        id: InstanceId,
+        work: impl Future<Output = MoveEvent> + Send + 'static,
+    ) {
         let work = self.jobs.spawn(async move {
             match AssertUnwindSafe(work).catch_unwind().await {
-                Ok(event) => JobResult::With(event),
+                Ok(event) => JobResult::Event(event),
                 Err(panic) => {
-                    let error = format!("it panicked: {}", panic_text(&*panic));
-                    tracing::error!(%module, error, "a job for a module panicked");
-                    JobResult::With(MoveEvent::Failed { module, id, error })
+                    let error = format!("module panicked: {}", panic_text(&*panic));
+                    tracing::error!(%module, error, "module lifecycle job panicked");
+                    JobResult::Event(MoveEvent::Failed { module, id, error })
                 }
             }
         });
-        let doing = self.doing.entry(id).or_default();
-        doing.retain(|work| !work.is_finished());
-        doing.push(work);
+        let instance_jobs = self.instance_jobs.entry(id).or_default();
+        instance_jobs.retain(|work| !work.is_finished());
+        instance_jobs.push(work);
     }
 
-    fn stop_work(&mut self, id: InstanceId) {
-        for work in self.doing.remove(&id).into_iter().flatten() {
+    fn abort_jobs(&mut self, id: InstanceId) {
+        for work in self.instance_jobs.remove(&id).into_iter().flatten() {
             work.abort();
         }
     }
 
-    /// Sets the slots of each module whose destination has changed, and tells other nodes what runs here.
+    /// Updates the routing slots of modules whose location has changed, and publishes this node's instances through
+    /// gossip.
     fn set_slots(&mut self) {
         let state = Arc::clone(&self.state.borrow());
         let members = Arc::clone(&self.members.borrow_and_update());
@@ -691,77 +712,83 @@ impl Driver {
         self.routes.update(&program, &ClusterView { state, members });
         let mut hosting = self.core.hosting();
         for (module, hosted) in &mut hosting {
-            // Callers of a replicated module choose among the hosts that serve.
+            // Report a restarting instance as starting, so that callers of a replicated module pick another host.
             let instance = instances.get(module).and_then(|(id, _)| self.instances.get(id));
-            if hosted.state == Stage::Serving && instance.is_some_and(|instance| instance.down.is_some()) {
-                hosted.state = Stage::Starting;
+            if hosted.state == InstanceStage::Serving && instance.is_some_and(|instance| instance.down.is_some()) {
+                hosted.state = InstanceStage::Starting;
             }
-            hosted.bytes = self.filled.get(module).copied().unwrap_or_default();
-            hosted.inside = if hosted.state == Stage::Draining { self.inside.get(module).copied() } else { None };
+            hosted.bytes = self.received_bytes.get(module).copied().unwrap_or_default();
+            hosted.inside =
+                if hosted.state == InstanceStage::Draining { self.inside.get(module).copied() } else { None };
         }
         if *self.hosting.borrow() == hosting {
             return;
         }
         self.hosting.send_replace(hosting.clone());
         if let Err(error) = self.deps.membership.set_hosting(self.gossiped(hosting)) {
-            tracing::warn!(%error, "can't publish by gossip which modules this node hosts");
+            tracing::warn!(%error, "failed to publish hosted modules to gossip");
         }
     }
 
-    /// Leaves out most instances that the log describes well enough: shards, and the owners that serve.
+    /// Selects the instances to publish through gossip. Most shards are omitted, and the number of exclusive modules is
+    /// capped once they are serving, because the placement log already describes them.
     fn gossiped(&self, mut hosting: BTreeMap<ModuleName, InstanceReport>) -> BTreeMap<ModuleName, InstanceReport> {
-        let mut shards = 0..GOSSIPED;
-        let mut owners = 0..GOSSIPED;
+        // The ranges act as counters that run out after the given number of entries.
+        let mut shards = 0..MAX_GOSSIPED_INSTANCES;
+        let mut owners = 0..MAX_GOSSIPED_INSTANCES;
         hosting.retain(|module, hosted| {
-            let is_news =
-                hosted.error.is_some() || hosted.inside.is_some() || (hosted.state == Stage::Ready && hosted.bytes > 0);
+            let is_notable = hosted.error.is_some()
+                || hosted.inside.is_some()
+                || (hosted.state == InstanceStage::Ready && hosted.bytes > 0);
             match hosted.state {
-                _ if module.is_shard() => is_news && shards.next().is_some(),
-                Stage::Serving if self.is_owner(module) => owners.next().is_some(),
+                _ if module.is_shard() => is_notable && shards.next().is_some(),
+                InstanceStage::Serving if self.is_owner(module) => owners.next().is_some(),
                 _ => true,
             }
         });
         hosting
     }
 
-    /// Returns whether this node serves a module under its lease.
+    /// Returns `true` if this node serves `module` exclusively under its lease.
     fn is_owner(&self, module: &ModuleName) -> bool {
         let opened = self.core.instance_of(module).and_then(|(id, _)| self.instances.get(&id)?.opened);
         opened.is_some_and(|opened| opened.term.is_some())
     }
 
-    /// Ends every instance. Returns how many tasks had to be dropped.
+    /// Stops all instances and returns the number of tasks that had to be aborted.
     async fn end(&mut self, grace: Duration) -> usize {
-        for slot in self.modules.values().flat_map(|runnable| &runnable.slots) {
-            slot.set(Target::Stopped);
+        for slot in self.modules.values().flat_map(|runtime| &runtime.slots) {
+            slot.set(SlotTarget::Stopped);
         }
         self.jobs.abort_all();
-        let mut ends = JoinSet::new();
+        let mut stopping = JoinSet::new();
         let state = Arc::clone(&self.state.borrow());
         for (module, (id, own)) in self.core.instances() {
             let Some(mut instance) = self.instances.remove(&id) else { continue };
+            // Dropping the pending restart aborts its task.
             instance.down = None;
             instance.running.gate.close();
             let child_since = self.core.child_since(&module, &state);
             let writer = match instance.checkpoints.take().map(|(writer, _task)| writer) {
-                // A new shard has a state to save even before it has served.
+                // A shard created by a split has state to save even if it has not served any calls yet.
                 None if child_since.is_some() => self.checkpoint_writer(&instance),
                 writer => writer,
             };
-            ends.spawn(async move {
+            stopping.spawn(async move {
                 let left = instance.running.stop(grace).await;
-                // No other node has this state. With a last checkpoint, the next start loses nothing.
+                // This may be the only copy of the state, so write a final checkpoint to avoid losing changes.
                 if let Some(writer) = writer {
-                    writer.write_last(child_since.unwrap_or_default(), own == LocalState::Given, grace).await;
+                    writer.write_final(child_since.unwrap_or_default(), own == LocalState::Released, grace).await;
                 }
                 left
             });
         }
         let mut left = 0;
-        while let Some(ended) = ends.join_next().await {
+        while let Some(ended) = stopping.join_next().await {
+            // If a shutdown task itself panicked, count it as one aborted task.
             left += ended.unwrap_or(1);
         }
-        // Instances that were moved away before may still let calls finish.
+        // Instances that were retired earlier may still be draining their calls.
         let ended = async {
             while let Some(ended) = self.retiring.join_next().await {
                 left += ended.unwrap_or(1);
@@ -774,23 +801,23 @@ impl Driver {
     }
 }
 
-fn propose_to(log: Log) -> Arc<Propose> {
+fn propose_to(log: Log) -> Arc<ProposeFn> {
     Arc::new(move |command| {
         let log = log.clone();
         Box::pin(async move { log.propose_own(command).await.ok()?.ok() })
     })
 }
 
-impl Drop for Driver {
+impl Drop for ModuleDriver {
     fn drop(&mut self) {
-        // Services hold handles on each other, and a target that stays in a slot would keep them alive.
-        for runnable in self.modules.values() {
-            for slot in &runnable.slots {
-                slot.set(Target::Stopped);
+        // Services hold handles to each other, so clear the slots to break the reference cycles.
+        for runtime in self.modules.values() {
+            for slot in &runtime.slots {
+                slot.set(SlotTarget::Stopped);
             }
-            runnable.shard.usage().served_by(None, None, DeliverySources::default());
+            runtime.shard.usage().served_by(None, None, DeliverySources::default());
         }
     }
 }
 
-debug_fields!(Driver { core });
+debug_fields!(ModuleDriver { core });

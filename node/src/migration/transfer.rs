@@ -1,19 +1,21 @@
-//! Transfers the state of a module from the node that serves it to the node that it moves to.
+//! Transfers a module's state from the source of a move to its target.
 //!
 //! ```text
 //! target                                   source
-//!   │ begin (which move) ────────────────────▶│
-//!   │◀────────────── base: chunks, end ───────│ snapshot, while it serves; only of a module that tracks its changes
+//!   │ begin (identifies the move) ───────────▶│
+//!   │◀────────────── base: chunks, end ───────│ live snapshot, only if the module tracks changes
 //!   │◀────────────────────────────── copied ──│
-//!   │   (the target commits Handover; the source closes its gate, calls inside finish)
-//!   │◀─── changes, or the state: chunks, end ─│
-//!   │◀─── replies: chunks, end ───────────────│ what the framework keeps of calls that may come again
-//!   │◀─── whole: digest, bytes ───────────────│
+//!   │   (the target commits Handover; the source closes its gate and drains in-flight calls)
+//!   │◀─── changes or full state: chunks, end ─│
+//!   │◀─── replies: chunks, end ───────────────│ the dedupe cache, for calls that may be retried
+//!   │◀─── complete: digest, bytes ────────────│
 //!   │ installed: digest ─────────────────────▶│
-//!   │◀──────────────────────────────── yours ─│ the release: from now on the target serves
+//!   │◀───────────────────────────── released ─│ the release, after which the target serves
 //! ```
-//! The target asks, so that a source whose target has gone keeps nothing for it. If anything breaks before `installed`, the
-//! source keeps the module, and serves on at once. If the release may have been lost, the target asks again.
+//!
+//! The target initiates the transfer, so the source holds no resources for a target that has disappeared. If anything
+//! fails before `installed`, the source keeps the module and resumes serving immediately. If the release might have
+//! been lost in transit, the target requests it again.
 
 use std::{
     collections::BTreeMap,
@@ -31,8 +33,9 @@ use futures_util::FutureExt as _;
 use outpost_placement::migration::{InstanceId, MoveEvent, Release};
 use outpost_proto::{
     cluster::v1::{
-        Copied, SampleRequest, Section, SectionEnd, TransferBegin, TransferRequest, TransferResponse, Whole, Yours,
-        handoff_client::HandoffClient, handoff_server::Handoff, transfer_request, transfer_response::Step,
+        Complete, Copied, Released, SampleRequest, Section, SectionEnd, TransferBegin, TransferRequest,
+        TransferResponse, handoff_client::HandoffClient, handoff_server::Handoff, transfer_request,
+        transfer_response::Step,
     },
     id::{Incarnation, ModuleName, NodeId},
     text::with_causes,
@@ -56,146 +59,149 @@ use crate::{
     BoxError,
     host::dedupe::Dedupe,
     security::{self, NodeTls, Peer},
-    state::snapshot::{ErasedState, Hooks, SnapshotReader, SnapshotWriter},
+    state::snapshot::{DynSnapshot, ErasedState, SnapshotReader, SnapshotWriter},
 };
 
-/// The longest time that a source waits for a step of its target, and that a target waits for a connection or for the
-/// release.
-const SILENCE: Duration = Duration::from_secs(10);
-/// The most chunks in flight within the source.
+/// Timeout for each step of a transfer. On the source, it applies to receiving the next message. On the target, it
+/// applies to connecting and to obtaining the release.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of chunks buffered on the source.
 const QUEUE: usize = 8;
-/// The size of the pieces that replies are sent in, in bytes.
+/// Chunk size for sending the dedupe cache, in bytes.
 const CHUNK: usize = 256 << 10;
-/// The most bytes in flight between the nodes.
+/// HTTP/2 flow control window, in bytes.
 const WINDOW: u32 = 8 << 20;
-/// The most bytes in an HTTP/2 frame. Fewer frames are less work for both nodes.
+/// Maximum HTTP/2 frame size, in bytes. Larger frames reduce the overhead on both nodes.
 const FRAME: u32 = 1 << 20;
-/// The most bytes in a message: a chunk, and what is around it.
+/// Maximum size of a gRPC message, which holds one chunk plus framing.
 const MAX_MESSAGE: usize = 4 << 20;
 
-/// The request of a target that has the state, and asks for the release.
+/// A request to release a module, sent by a target that has received the complete state.
 #[derive(Debug)]
 pub(crate) struct ReleaseRequest {
     pub(crate) module: ModuleName,
     pub(crate) id: InstanceId,
     pub(crate) move_id: u64,
-    /// Sends the release. Dropped if the module is not released.
+    /// Channel for granting the release. The sender is dropped if the request is denied.
     pub(crate) release: oneshot::Sender<Release>,
 }
 
-/// A module that moves away, as it is offered to its target.
+/// The source's record of an outgoing move, from which the target can pull the module's state.
 #[derive(Debug)]
-pub(crate) struct Offer {
+pub(crate) struct MoveOffer {
     pub(crate) module: ModuleName,
     pub(crate) id: InstanceId,
     pub(crate) move_id: u64,
     pub(crate) to: Incarnation,
-    /// The module's state, and the replies that are kept for calls which may come again. `None` if nothing travels.
+    /// The module's state and dedupe cache, or `None` if the move does not transfer state.
     pub(crate) state: Option<(Option<ErasedState>, Arc<Dedupe>)>,
-    /// The move for which the instance is empty: no call is inside, and none will be.
-    pub(crate) empty: watch::Receiver<u64>,
-    /// Cancelled when the move is over.
+    /// ID of the move for which the instance has been sealed and drained.
+    pub(crate) sealed_move: watch::Receiver<u64>,
+    /// Cancelled when the move completes or is aborted.
     pub(crate) over: CancellationToken,
-    /// Cancelled when the module has ended here, whatever becomes of the move.
+    /// Cancelled when the source instance stops, regardless of the outcome of the move.
     pub(crate) gone: CancellationToken,
     pub(crate) events: mpsc::Sender<MoveEvent>,
     pub(crate) installed: mpsc::Sender<ReleaseRequest>,
-    /// The most bytes that the state may have.
+    /// Maximum size of the state, in bytes.
     pub(crate) limit: u64,
-    /// The digest of the sealed state, once that was sent: see [`Checksum`].
+    /// The [`Checksum`] of the sealed state. Set once all of the state has been sent.
     pub(crate) sent: Mutex<Option<String>>,
 }
 
-impl Offer {
-    /// Returns whether a request names this move and its target.
+impl MoveOffer {
+    /// Returns `true` if `begin` refers to this move and comes from its target.
     fn matches(&self, begin: &TransferBegin) -> bool {
         self.move_id == begin.r#move && self.to.node.as_str() == begin.node && self.to.generation == begin.generation
     }
 
-    /// Returns the module's hooks, if it has a state that travels.
-    pub(crate) fn hooks(&self) -> Option<&Arc<dyn Hooks>> {
+    /// Returns the module's snapshot hooks, or `None` if there is no state to transfer.
+    pub(crate) fn hooks(&self) -> Option<&Arc<dyn DynSnapshot>> {
         self.state.as_ref().and_then(|(held, _)| held.as_ref()).map(|held| &held.hooks)
     }
 }
 
-/// The states that other nodes may ask for.
+/// Registry of the module states that other nodes can request from this node.
 #[derive(Debug, Default)]
-pub(crate) struct Offers {
-    /// The modules that move away from this node.
-    moving: watch::Sender<BTreeMap<ModuleName, Arc<Offer>>>,
-    /// The state of the instance that has last served each module here. The instance owns it.
-    served: Mutex<BTreeMap<ModuleName, Weak<dyn Hooks>>>,
+pub(crate) struct MoveOffers {
+    /// Outgoing moves, keyed by module.
+    moving: watch::Sender<BTreeMap<ModuleName, Arc<MoveOffer>>>,
+    /// The state of each module's most recently active instance on this node. The references are weak because the
+    /// instance owns its state.
+    served: Mutex<BTreeMap<ModuleName, Weak<dyn DynSnapshot>>>,
 }
 
-impl Offers {
-    /// Replaces the offers.
-    pub(crate) fn set(&self, offers: BTreeMap<ModuleName, Arc<Offer>>) {
+impl MoveOffers {
+    /// Replaces the set of outgoing moves.
+    pub(crate) fn set(&self, offers: BTreeMap<ModuleName, Arc<MoveOffer>>) {
         self.moving.send_replace(offers);
     }
 
-    pub(crate) fn now(&self) -> BTreeMap<ModuleName, Arc<Offer>> {
+    pub(crate) fn now(&self) -> BTreeMap<ModuleName, Arc<MoveOffer>> {
         self.moving.borrow().clone()
     }
 
-    /// Lets other nodes have samples of a state, as long as its instance lives.
+    /// Makes `state` available for sampling by other nodes for as long as its instance exists.
     pub(crate) fn serve(&self, module: &ModuleName, state: &ErasedState) {
         self.served.lock().insert(module.clone(), Arc::downgrade(&state.hooks));
     }
 
-    fn served(&self, module: &str) -> Option<Arc<dyn Hooks>> {
+    fn served(&self, module: &str) -> Option<Arc<dyn DynSnapshot>> {
         self.served.lock().get(module)?.upgrade()
     }
 
-    /// Returns the offer of a move. Waits for a while, since this node may have yet to hear of the move.
-    async fn find(&self, begin: &TransferBegin) -> Result<Arc<Offer>, Status> {
+    /// Returns the outgoing move that matches `begin`. Waits for a while in case this node has not learned about the
+    /// move yet.
+    async fn find(&self, begin: &TransferBegin) -> Result<Arc<MoveOffer>, Status> {
         let mut offers = self.moving.subscribe();
         let wait = async {
             let all =
                 offers.wait_for(|all| all.get(begin.module.as_str()).is_some_and(|offer| offer.matches(begin))).await;
             all.ok()?.get(begin.module.as_str()).cloned()
         };
-        match timeout(SILENCE, wait).await {
+        match timeout(STEP_TIMEOUT, wait).await {
             Ok(Some(offer)) => Ok(offer),
             _ => {
                 let text =
-                    format!("module `{}` is not on its way to {}#{}", begin.module, begin.node, begin.generation);
+                    format!("module `{}` is not being moved to {}#{}", begin.module, begin.node, begin.generation);
                 Err(Status::failed_precondition(text))
             }
         }
     }
 }
 
-/// The service that sends states to their targets.
+/// The gRPC service that streams module state to other nodes.
 #[derive(Debug)]
-pub(crate) struct Source {
-    offers: Arc<Offers>,
-    /// The cluster's id.
+pub(crate) struct HandoffService {
+    offers: Arc<MoveOffers>,
+    /// The cluster ID.
     cluster: watch::Receiver<String>,
-    giving: Mutex<JoinSet<()>>,
+    sending: Mutex<JoinSet<()>>,
 }
 
-impl Source {
-    pub(crate) fn new(offers: Arc<Offers>, cluster: watch::Receiver<String>) -> Self {
-        Self { offers, cluster, giving: Mutex::default() }
+impl HandoffService {
+    pub(crate) fn new(offers: Arc<MoveOffers>, cluster: watch::Receiver<String>) -> Self {
+        Self { offers, cluster, sending: Mutex::default() }
     }
 
-    /// Checks that a request comes from the node that it names, and from this cluster.
+    /// Checks that a request is for this cluster and that the peer is the node that it claims to be.
     fn admit(&self, peer: Option<&Peer>, cluster: &str, node: &str) -> Result<(), Status> {
         if *self.cluster.borrow() != cluster {
-            return Err(Status::failed_precondition(format!("this node is not of cluster `{cluster}`")));
+            return Err(Status::failed_precondition(format!("this node is not a member of cluster `{cluster}`")));
         }
-        security::may_speak_for(peer, node)
+        security::verify_peer_node(peer, node)
     }
 
-    /// Returns the responses that `give` sends from a task of its own.
-    fn respond<F>(&self, give: impl FnOnce(StateSender) -> F) -> Response<ResponseStream>
+    /// Runs `send_state` in a separate task and returns the stream of responses that it sends.
+    fn respond<F>(&self, send_state: impl FnOnce(StateSender) -> F) -> Response<ResponseStream>
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let (to, responses) = mpsc::channel(QUEUE);
-        let mut giving = self.giving.lock();
-        while giving.try_join_next().is_some() {}
-        giving.spawn(give(StateSender { to, checksum: Checksum::default(), bytes: 0 }));
+        let mut sending = self.sending.lock();
+        // Reap finished tasks so that the set does not grow without bound.
+        while sending.try_join_next().is_some() {}
+        sending.spawn(send_state(StateSender { to, checksum: Checksum::default(), bytes: 0 }));
         Response::new(Box::pin(ReceiverStream::new(responses)))
     }
 }
@@ -203,7 +209,7 @@ impl Source {
 type ResponseStream = Pin<Box<dyn Stream<Item = Result<TransferResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Handoff for Source {
+impl Handoff for HandoffService {
     type TransferStream = ResponseStream;
 
     async fn transfer(
@@ -212,28 +218,32 @@ impl Handoff for Source {
     ) -> Result<Response<Self::TransferStream>, Status> {
         let peer = request.extensions().get::<Peer>().cloned();
         let mut requests = request.into_inner();
-        let first = timeout(SILENCE, requests.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("the target did not say what it wants"))??;
+        let first = timeout(STEP_TIMEOUT, requests.message()).await;
+        let first = first
+            .map_err(|_| Status::deadline_exceeded("timed out waiting for the first message of a state transfer"))??;
         let Some(TransferRequest { step: Some(transfer_request::Step::Begin(begin)) }) = first else {
-            return Err(Status::invalid_argument("a transfer begins with `begin`"));
+            return Err(Status::invalid_argument(
+                "protocol error: expected `begin` as the first message of a state transfer",
+            ));
         };
         self.admit(peer.as_ref(), &begin.cluster, &begin.node)?;
         let offer = self.offers.find(&begin).await?;
-        // The task ends when the stream of responses does, since nothing can be sent after that.
+        // The task exits when the response stream is dropped, because sending fails from then on.
         Ok(self.respond(|out| async move {
             let to = out.to.clone();
-            let giving = tokio::select! {
+            let sending = tokio::select! {
                 biased;
-                () = offer.gone.cancelled() => Err(Status::aborted("the module has ended here")),
+                () = offer.gone.cancelled() => Err(Status::aborted("the module stopped on the source node")),
                 () = offer.over.cancelled() => Err(move_over()),
-                given = offer.give(out, requests, &begin) => given,
+                given = offer.send_state(out, requests, &begin) => given,
             };
-            let Err(status) = giving else { return };
+            let Err(status) = sending else { return };
             if !is_move_over(&status) {
-                tracing::warn!(module = %offer.module, to = %offer.to, error = status.message(), "a state was not handed over");
-                offer.untaken(status.message()).await;
+                // This is not a warning, because it also happens when the target learns of an aborted move first.
+                tracing::info!(module = %offer.module, to = %offer.to, error = status.message(), "state transfer to target was interrupted");
+                offer.report_not_received(status.message()).await;
             }
-            // The target may have gone.
+            // The target may have disconnected already.
             let _ = to.send(Err(status)).await;
         }))
     }
@@ -246,7 +256,7 @@ impl Handoff for Source {
         let hooks = self.offers.served(module).ok_or_else(|| no_state(module))?;
         Ok(self.respond(|mut out| async move {
             let to = out.to.clone();
-            // The node that asks has the limits of size and time, and hangs up.
+            // The requesting node enforces the size and time limits by closing the stream.
             tokio::select! {
                 () = to.closed() => {}
                 sent = out.section(Section::Sample, &hooks, u64::MAX) => if let Err(status) = sent {
@@ -257,15 +267,16 @@ impl Handoff for Source {
     }
 }
 
-/// The stream to a target, with the checksum and the size of what was sent.
+/// The sending half of a transfer, which tracks the checksum and size of the data sent so far.
 struct StateSender {
     to: mpsc::Sender<Result<TransferResponse, Status>>,
     checksum: Checksum,
     bytes: u64,
 }
 
-/// The checksum of all chunks, in their order. It finds chunks that were damaged or mixed up on the way. An attacker could
-/// change the checksum too; certificates protect against that.
+/// A running checksum over all chunks of a transfer.
+///
+/// This detects corrupted or reordered chunks. It offers no protection against tampering, which is the job of TLS.
 #[derive(Default)]
 struct Checksum(xxhash3_128::Hasher);
 
@@ -274,8 +285,8 @@ impl Checksum {
         self.0.write(chunk);
     }
 
-    /// Returns the XXH3 hash of 128 bits, in hexadecimal.
-    fn told(&self) -> String {
+    /// Returns the 128-bit XXH3 hash as a hex string.
+    fn to_hex(&self) -> String {
         format!("{:032x}", self.0.finish_128())
     }
 }
@@ -283,7 +294,7 @@ impl Checksum {
 impl StateSender {
     async fn step(&self, step: Step) -> Result<(), Status> {
         let sent = self.to.send(Ok(TransferResponse { step: Some(step) })).await;
-        sent.map_err(|_| Status::cancelled("the target has gone"))
+        sent.map_err(|_| Status::cancelled("the target node disconnected"))
     }
 
     async fn chunk(&mut self, chunk: Bytes) -> Result<(), Status> {
@@ -292,15 +303,15 @@ impl StateSender {
         self.step(Step::Chunk(chunk)).await
     }
 
-    /// Sends a section that the module writes. All sections together may have `limit` bytes.
-    async fn section(&mut self, section: Section, hooks: &Arc<dyn Hooks>, limit: u64) -> Result<(), Status> {
+    /// Streams a section produced by the module's hooks. `limit` applies to the combined size of all sections.
+    async fn section(&mut self, section: Section, hooks: &Arc<dyn DynSnapshot>, limit: u64) -> Result<(), Status> {
         self.step(Step::Begin(section.into())).await?;
         let (mut writer, mut chunks) = SnapshotWriter::new(limit.saturating_sub(self.bytes));
         writer.is_sample = section == Section::Sample;
         writer.is_precopy = section == Section::Base || writer.is_sample;
         let hooks = Arc::clone(hooks);
-        // The module writes on a task of its own, so that one core writes while another one sends. The task ends with this
-        // future.
+        // Run the hook in a separate task so that serializing and sending can proceed in parallel. The `JoinSet` aborts
+        // the task if this future is dropped.
         let mut writing = JoinSet::new();
         writing.spawn(async move {
             match section {
@@ -313,34 +324,36 @@ impl StateSender {
         }
         match writing.join_next().await {
             Some(Ok(written)) => written.map_err(|error| failed(&error))?,
-            _ => return Err(Status::aborted("the module was dropped while it wrote its state")),
+            _ => return Err(Status::aborted("the module panicked or was stopped while writing its state")),
         }
         self.step(Step::End(SectionEnd {})).await
     }
 }
 
-impl Offer {
-    async fn give(
+impl MoveOffer {
+    async fn send_state(
         &self,
         mut out: StateSender,
         mut requests: Streaming<TransferRequest>,
         begin: &TransferBegin,
     ) -> Result<(), Status> {
+        // A target that already has the state is repeating its request because the release was lost.
         let known = self.sent.lock().clone();
         if known.is_some_and(|sent| !begin.installed.is_empty() && sent == begin.installed) {
-            return out.step(Step::Yours(self.release().await)).await;
+            return out.step(Step::Released(self.release().await)).await;
         }
         if !begin.installed.is_empty() {
-            return Err(Status::failed_precondition("the state that the target has is not the one that was sealed"));
+            return Err(Status::failed_precondition("the target's state digest does not match the sealed state"));
         }
         let hooks = self.hooks();
         let tracks = match hooks {
             Some(hooks) => {
                 let tracks = hooks.track_changes(true).map_err(|error| failed(&error))?;
-                // The end of a move also ends the tracking, and may have come just before this.
+                // The driver disables tracking when a move ends. If that happened just before we enabled it, we have to
+                // disable it again ourselves.
                 if self.over.is_cancelled() || self.gone.is_cancelled() {
                     hooks.track_changes(false).map_err(|error| failed(&error))?;
-                    // The cancellation ends this future, and answers the target.
+                    // The caller will see the cancellation, drop this future, and respond to the target.
                     return std::future::pending().await;
                 }
                 tracks
@@ -351,12 +364,13 @@ impl Offer {
             out.section(Section::Base, hooks, self.limit).await?;
         }
         out.step(Step::Copied(Copied {})).await?;
-        let mut empty = self.empty.clone();
+        // Wait until the gate is sealed and all calls have finished, after which the state can no longer change.
+        let mut sealed_move = self.sealed_move.clone();
         tokio::select! {
-            sealed = empty.wait_for(|empty| *empty == self.move_id) => {
-                sealed.map_err(|_| Status::aborted("the module has ended here"))?;
+            sealed = sealed_move.wait_for(|sealed_move| *sealed_move == self.move_id) => {
+                sealed.map_err(|_| Status::aborted("the module stopped on the source node"))?;
             }
-            () = out.to.closed() => return Err(Status::cancelled("the target has gone")),
+            () = out.to.closed() => return Err(Status::cancelled("the target node disconnected")),
         }
         if let Some(hooks) = hooks {
             let section = if tracks { Section::Changes } else { Section::State };
@@ -370,26 +384,30 @@ impl Offer {
             }
             out.step(Step::End(SectionEnd {})).await?;
         }
-        let digest = out.checksum.told();
+        let digest = out.checksum.to_hex();
+        // Record the digest before sending it. From then on, the target is able to request the release, so a failure
+        // must no longer be reported as `NotReceived`.
         *self.sent.lock() = Some(digest.clone());
-        out.step(Step::Whole(Whole { digest: digest.clone(), bytes: out.bytes })).await?;
-        let response = timeout(SILENCE, requests.message()).await;
-        let response =
-            response.map_err(|_| Status::deadline_exceeded("the target does not say that it has the state"))??;
+        out.step(Step::Complete(Complete { digest: digest.clone(), bytes: out.bytes })).await?;
+        let response = timeout(STEP_TIMEOUT, requests.message()).await;
+        let response = response
+            .map_err(|_| Status::deadline_exceeded("timed out waiting for the target to acknowledge the state"))??;
         match response.and_then(|request| request.step) {
             Some(transfer_request::Step::Installed(installed)) if installed == digest => {
-                out.step(Step::Yours(self.release().await)).await
+                out.step(Step::Released(self.release().await)).await
             }
-            _ => Err(Status::aborted("the target did not take the state")),
+            _ => Err(Status::aborted("the target did not acknowledge the state")),
         }
     }
 
-    /// Reports that a target has not got all of the state. Such a target can't ask for the release, so callers need not
-    /// wait for it.
-    async fn untaken(&self, error: &str) {
+    /// Notifies the driver that the target did not receive the complete state.
+    ///
+    /// In that case, the target can never ask for the module to be released, so the source can resume serving without
+    /// waiting for it.
+    async fn report_not_received(&self, error: &str) {
         if self.sent.lock().is_none() {
-            let error = format!("{} did not take the state: {error}", self.to.node);
-            // The driver may have ended.
+            let error = format!("state transfer to {} failed: {error}", self.to.node);
+            // Sending only fails if the driver has stopped.
             let _ = self
                 .events
                 .send(MoveEvent::NotReceived { module: self.module.clone(), id: self.id, move_id: self.move_id, error })
@@ -397,43 +415,45 @@ impl Offer {
         }
     }
 
-    /// Waits until the module is released to the target. Never returns if it is not released: the log will show that.
-    async fn release(&self) -> Yours {
+    /// Asks the driver to release the module to the target and waits for it to do so.
+    ///
+    /// If the request is denied, this future never completes, and the outcome is determined by the placement log.
+    async fn release(&self) -> Released {
         let (release, given) = oneshot::channel();
         let request = ReleaseRequest { module: self.module.clone(), id: self.id, move_id: self.move_id, release };
-        // The driver may have ended.
+        // Sending only fails if the driver has stopped.
         let _ = self.installed.send(request).await;
         match given.await {
-            Ok(Release { waited, cut }) => {
-                Yours { waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), cut }
+            Ok(Release { waited, cancelled }) => {
+                Released { waited_us: u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), cancelled }
             }
             Err(_) => std::future::pending().await,
         }
     }
 }
 
-/// Returns the next step of a source that has yet to send the whole state.
+/// Receives the next message from the source, treating the end of the stream as an error.
 async fn next_step(responses: &mut Streaming<TransferResponse>) -> Result<Step, Status> {
     let step = responses.message().await?.and_then(|response| response.step);
-    step.ok_or_else(|| Status::aborted("the source ended in the middle of the state"))
+    step.ok_or_else(|| Status::aborted("the source closed the stream before sending the complete state"))
 }
 
-fn out_of_turn() -> Status {
-    Status::aborted("the source sent something out of turn")
+fn unexpected_message() -> Status {
+    Status::aborted("protocol error: unexpected message from the source of a state transfer")
 }
 
 fn failed(error: &BoxError) -> Status {
     Status::aborted(with_causes(&**error))
 }
 
-/// The reasons why a target has no state.
+/// Error returned when the target of a move does not obtain the module's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReceiveError {
-    /// The move is over, as this node's log will show. Nothing has failed.
+    /// The move is no longer in progress, although this node's log does not show that yet. This is not a failure.
     Over,
-    /// The source failed, or the connection to it. The module could have taken the state.
+    /// The source or the connection failed. The module itself is not at fault.
     Lost(String),
-    /// The module, or this node, can't take the state.
+    /// The module or this node rejected the state.
     Refused(String),
 }
 
@@ -449,7 +469,7 @@ impl From<Status> for ReceiveError {
     }
 }
 
-/// Opens a connection for states to another node.
+/// Opens a dedicated connection to `node` for transferring state.
 pub(super) async fn connect(
     trust: &NodeTls,
     node: &NodeId,
@@ -458,7 +478,7 @@ pub(super) async fn connect(
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| unreachable(node, address, &error))?;
     let endpoint = endpoint
-        .connect_timeout(SILENCE)
+        .connect_timeout(STEP_TIMEOUT)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .max_frame_size(FRAME)
@@ -471,67 +491,71 @@ pub(super) async fn connect(
 }
 
 fn unreachable(node: &NodeId, address: SocketAddr, error: &tonic::transport::Error) -> Status {
-    Status::unavailable(format!("node `{node}` at {address} can't be reached: {}", with_causes(error)))
+    Status::unavailable(format!("failed to connect to node `{node}` at {address}: {}", with_causes(error)))
 }
 
-/// The target's end of a transfer.
+/// The receiving half of a state transfer, which runs on the target node.
 #[derive(Debug)]
 pub(crate) struct StateReceiver {
     pub(crate) cluster: String,
     pub(crate) module: ModuleName,
     pub(crate) id: InstanceId,
-    /// The driver, which gets the progress.
+    /// Channel for reporting progress to the driver.
     pub(crate) events: mpsc::Sender<MoveEvent>,
     pub(crate) move_id: u64,
     pub(crate) me: Incarnation,
     pub(crate) from: NodeId,
-    /// The address of the source.
+    /// Address of the source node.
     pub(crate) address: SocketAddr,
     pub(crate) trust: NodeTls,
     pub(crate) state: Option<ErasedState>,
     pub(crate) replies: Arc<Dedupe>,
-    /// The number of bytes that have arrived.
+    /// Number of bytes received so far.
     pub(crate) progress: Arc<AtomicU64>,
     pub(crate) limit: u64,
 }
 
 impl StateReceiver {
-    /// Takes the state, and waits until the source releases the module. Sends [`MoveEvent::Copied`] once it has all that can be
-    /// had while the source serves. Returns the size of the state in bytes.
+    /// Receives the state and waits for the source to release the module. Returns the size of the state in bytes, along
+    /// with the release.
+    ///
+    /// Sends [`MoveEvent::Copied`] once everything that can be copied while the source is still serving has arrived.
     ///
     /// # Errors
-    /// Fails if the source can't be reached or gives up the move, if the state does not arrive whole, and if the module
-    /// refuses the state.
+    /// Returns an error if the source is unreachable or aborts the move, if the state is incomplete or corrupt, or if
+    /// the module rejects it.
+    ///
     /// # Cancel safety
-    /// Dropping the future leaves the instance with an incomplete state, which must not serve.
+    /// Dropping the future leaves the instance with partial state, so the instance must not serve afterwards.
     pub(crate) async fn take(&self) -> Result<(u64, Release), ReceiveError> {
-        let (digest, bytes, yours) = self.try_take().await?;
-        let yours = match yours {
-            Some(yours) => yours,
-            None => self.ask_again(&digest).await?,
+        let (digest, bytes, released) = self.receive_state().await?;
+        let released = match released {
+            Some(released) => released,
+            None => self.retry_release(&digest).await?,
         };
-        Ok((bytes, Release { waited: Duration::from_micros(yours.waited_us), cut: yours.cut }))
+        Ok((bytes, Release { waited: Duration::from_micros(released.waited_us), cancelled: released.cancelled }))
     }
 
-    /// Asks again, for a while, for a release that may have been lost.
-    async fn ask_again(&self, digest: &str) -> Result<Yours, Status> {
+    /// Repeats the release request until it succeeds or times out, in case the first response was lost.
+    async fn retry_release(&self, digest: &str) -> Result<Released, Status> {
         let asking = async {
             loop {
-                match self.try_ask(digest).await {
-                    Ok(yours) => return Ok(yours),
+                match self.request_release(digest).await {
+                    Ok(released) => return Ok(released),
                     Err(status) if is_move_over(&status) => return Err(status),
                     Err(status) => {
-                        tracing::debug!(module = %self.module, from = %self.from, error = status.message(), "the source was not asked");
+                        tracing::debug!(module = %self.module, from = %self.from, error = status.message(), "release request failed; retrying");
                     }
                 }
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        match timeout(SILENCE, asking).await {
+        match timeout(STEP_TIMEOUT, asking).await {
             Ok(result) => result,
-            Err(_) => {
-                Err(Status::deadline_exceeded(format!("node `{}` did not confirm the release in time", self.from)))
-            }
+            Err(_) => Err(Status::deadline_exceeded(format!(
+                "timed out waiting for node `{}` to release the module",
+                self.from
+            ))),
         }
     }
 
@@ -553,14 +577,15 @@ impl StateReceiver {
     ) -> Result<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>), Status> {
         let mut client = connect(&self.trust, &self.from, self.address).await?;
         let (to, requests) = mpsc::channel(2);
-        // A new channel has room.
+        // This cannot fail, because the channel was just created.
         let _ = to.try_send(self.begin(installed));
         let responses = client.transfer(ReceiverStream::new(requests)).await?.into_inner();
         Ok((to, responses))
     }
 
-    /// Takes the state. Returns its digest and its size, and the release unless that was lost on the way.
-    async fn try_take(&self) -> Result<(String, u64, Option<Yours>), ReceiveError> {
+    /// Receives the state and returns its digest, its size, and the release. The release is `None` if it was lost in
+    /// transit.
+    async fn receive_state(&self) -> Result<(String, u64, Option<Released>), ReceiveError> {
         let (to, mut responses) = self.open("").await?;
         let mut checksum = Checksum::default();
         let mut bytes = 0;
@@ -571,13 +596,13 @@ impl StateReceiver {
                     bytes += self.section(section, &mut responses, &mut checksum).await?;
                 }
                 Step::Copied(Copied {}) => {
-                    // The driver may have ended.
+                    // Sending only fails if the driver has stopped.
                     let _ = self.events.send(MoveEvent::Copied { module: self.module.clone(), id: self.id }).await;
                 }
-                Step::Whole(whole) => {
-                    let digest = checksum.told();
-                    if (digest.as_str(), bytes) != (whole.digest.as_str(), whole.bytes) {
-                        let text = format!("the state arrived with another digest: {bytes} of {} bytes", whole.bytes);
+                Step::Complete(complete) => {
+                    let digest = checksum.to_hex();
+                    if (digest.as_str(), bytes) != (complete.digest.as_str(), complete.bytes) {
+                        let text = format!("state checksum mismatch (received {bytes} of {} bytes)", complete.bytes);
                         return Err(ReceiveError::Lost(text));
                     }
                     let installed = transfer_request::Step::Installed(digest.clone());
@@ -586,19 +611,21 @@ impl StateReceiver {
                         Ok(()) => responses.message().await,
                         Err(_) => Ok(None),
                     };
-                    let yours = match response {
-                        Ok(Some(TransferResponse { step: Some(Step::Yours(yours)) })) => Some(yours),
+                    // The source may already have released the module, so a failure here is not final. The caller asks
+                    // again.
+                    let released = match response {
+                        Ok(Some(TransferResponse { step: Some(Step::Released(released)) })) => Some(released),
                         Err(status) if is_move_over(&status) => return Err(ReceiveError::Over),
                         _ => None,
                     };
-                    return Ok((digest, bytes, yours));
+                    return Ok((digest, bytes, released));
                 }
-                Step::Chunk(_) | Step::End(_) | Step::Yours(_) => return Err(out_of_turn().into()),
+                Step::Chunk(_) | Step::End(_) | Step::Released(_) => return Err(unexpected_message().into()),
             }
         }
     }
 
-    /// Lets the module read a section. Returns the size of the section in bytes.
+    /// Feeds one section of the transfer to the module and returns the section's size in bytes.
     async fn section(
         &self,
         section: Section,
@@ -621,7 +648,7 @@ impl StateReceiver {
                 reading.spawn(async move { Ok(replies.decode(&reader.rest().await?)?) }.boxed())
             }
             Section::Unspecified | Section::Sample => {
-                return Err(ReceiveError::refused("the source sent a section that this node does not know"));
+                return Err(ReceiveError::refused("protocol error: unknown section type in state transfer"));
             }
         };
         let mut bytes = 0;
@@ -630,38 +657,42 @@ impl StateReceiver {
                 Step::Chunk(chunk) => {
                     bytes += chunk.len() as u64;
                     if self.progress.fetch_add(chunk.len() as u64, Ordering::Relaxed) > self.limit {
-                        return Err(ReceiveError::Refused(format!("the state has more than {} bytes", self.limit)));
+                        return Err(ReceiveError::Refused(format!(
+                            "state exceeds the limit of {} bytes (`cluster.max_state_size`)",
+                            self.limit
+                        )));
                     }
                     checksum.add(&chunk);
-                    // If the module has failed, its own error is returned below.
+                    // If the reader is gone because the hook failed, the hook's error takes precedence below.
                     if to.send(Ok(chunk)).await.is_err() {
-                        break Err(ReceiveError::refused("the module does not read its state to the end"));
+                        break Err(ReceiveError::refused("the module stopped reading before the end of its state"));
                     }
                 }
                 Step::End(SectionEnd {}) => break Ok(bytes),
-                _ => return Err(out_of_turn().into()),
+                _ => return Err(unexpected_message().into()),
             }
         };
+        // Closing the channel signals the end of the section to the hook.
         drop(to);
         match reading.join_next().await {
             Some(Ok(Ok(()))) => fed,
             Some(Ok(Err(error))) => Err(ReceiveError::Refused(with_causes(&*error))),
-            _ => Err(ReceiveError::refused("it panicked while it read its state")),
+            _ => Err(ReceiveError::refused("the module panicked while restoring its state")),
         }
     }
 
-    fn hooks(&self) -> Result<Arc<dyn Hooks>, ReceiveError> {
+    fn hooks(&self) -> Result<Arc<dyn DynSnapshot>, ReceiveError> {
         match &self.state {
             Some(state) => Ok(Arc::clone(&state.hooks)),
-            None => Err(ReceiveError::refused("the module has no state in this node's program")),
+            None => Err(ReceiveError::refused("the module is stateless in this node's version of the program")),
         }
     }
 
-    async fn try_ask(&self, digest: &str) -> Result<Yours, Status> {
+    async fn request_release(&self, digest: &str) -> Result<Released, Status> {
         let (_to, mut responses) = self.open(digest).await?;
         match responses.message().await?.and_then(|response| response.step) {
-            Some(Step::Yours(yours)) => Ok(yours),
-            _ => Err(out_of_turn()),
+            Some(Step::Released(released)) => Ok(released),
+            _ => Err(unexpected_message()),
         }
     }
 }
@@ -676,22 +707,22 @@ mod tests {
     use tonic::transport::Server;
 
     use super::*;
-    use crate::host::dedupe::book::Bounds;
+    use crate::host::dedupe::cache::DedupeLimits;
 
     #[tokio::test]
-    async fn ended_move_is_no_failure_of_its_target() {
+    async fn aborted_move_is_not_reported_as_target_failure() {
         let module = ModuleName::parse("cart").unwrap();
         let me = Incarnation { node: NodeId::parse("b").unwrap(), generation: 1 };
         let (installed, _installed) = mpsc::channel(1);
-        let (_empty, empty) = watch::channel(0);
-        let replies = Dedupe::new(module.clone(), Bounds { entries: 1, bytes: 1 << 20 }, 1 << 20);
-        let offer = Arc::new(Offer {
+        let (_empty, sealed_move) = watch::channel(0);
+        let replies = Dedupe::new(module.clone(), DedupeLimits { entries: 1, bytes: 1 << 20 }, 1 << 20);
+        let offer = Arc::new(MoveOffer {
             module: module.clone(),
             id: 1,
             move_id: 7,
             to: me.clone(),
             state: None,
-            empty,
+            sealed_move,
             events: mpsc::channel(1).0,
             installed,
             limit: 1 << 20,
@@ -699,17 +730,17 @@ mod tests {
             gone: CancellationToken::new(),
             sent: Mutex::default(),
         });
-        let offers = Arc::new(Offers::default());
+        let offers = Arc::new(MoveOffers::default());
         offers.set(BTreeMap::from([(module.clone(), Arc::clone(&offer))]));
         let (_cluster, cluster) = watch::channel("c".to_owned());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let service = HandoffServer::new(Source::new(offers, cluster));
+        let service = HandoffServer::new(HandoffService::new(offers, cluster));
         let mut serving = JoinSet::new();
         serving.spawn(Server::builder().serve_with_incoming(service, TcpListenerStream::new(listener)));
 
-        let (events, mut told) = mpsc::channel(4);
-        let taking = StateReceiver {
+        let (events, mut received) = mpsc::channel(4);
+        let receiver = StateReceiver {
             cluster: "c".to_owned(),
             module,
             id: 2,
@@ -724,10 +755,10 @@ mod tests {
             progress: Arc::default(),
             limit: 1 << 20,
         };
-        let mut taken = pin!(taking.take());
+        let mut taken = pin!(receiver.take());
         tokio::select! {
             taken = &mut taken => panic!("{taken:?}"),
-            event = told.recv() => assert!(matches!(event, Some(MoveEvent::Copied { .. })), "{event:?}"),
+            event = received.recv() => assert!(matches!(event, Some(MoveEvent::Copied { .. })), "{event:?}"),
         }
         offer.over.cancel();
         assert_eq!(taken.await, Err(ReceiveError::Over));

@@ -1,4 +1,4 @@
-//! Defines [`Broadcast`]: a live topic, as a module sees it.
+//! The module-facing API for broadcasts (in-memory pub/sub).
 
 use std::{
     future::poll_fn,
@@ -20,23 +20,26 @@ use twox_hash::XxHash3_64;
 use super::Context;
 use crate::{
     broadcast::{
-        hub::{Hub, Subscriber},
-        inbox::{Gap, Keep},
-        topic::Topic,
-        watcher::{Watcher, typed},
+        hub::{BroadcastHub, TopicSubscriber},
+        inbox::{Gap, Retention},
+        topic::BroadcastTopic,
+        watcher::{StateWatcher, typed},
     },
-    context::chain::{self, Commit},
+    context::chain::{self, CommitOutcome},
 };
 
-/// The most bytes of a message.
-const MAX_MESSAGE: usize = 1 << 20;
-/// A longer key is replaced by its digest, since a client may have chosen it.
-const MAX_KEY: usize = 256;
+/// Maximum encoded size of a broadcast message, in bytes.
+const MAX_MESSAGE_SIZE: usize = 1 << 20;
+/// Maximum key length, in bytes. Longer keys are replaced by their hash, because keys may be supplied by clients.
+const MAX_KEY_LEN: usize = 256;
 
-/// A live topic: messages for those who listen now, on any node. A parameter of a module's factory. Cheap to clone.
+/// A pub/sub topic that delivers messages to all current subscribers, on any node.
 ///
-/// The type `M` is the topic, so all modules that take a `Broadcast<Price>` share one. Nothing is saved. A subscriber
-/// gets the messages of one sender in their order, and a [`Gap`] wherever it may have missed some.
+/// Obtain one by taking it as a factory parameter. The message type `M` identifies the topic, so all modules that take
+/// a `Broadcast<Price>` share the same topic. `Broadcast` is cheap to clone.
+///
+/// Messages are not persisted. Subscribers receive each sender's messages in order, and receive a [`Gap`] whenever they
+/// may have missed some.
 ///
 /// ```
 /// use outpost::{Broadcast, Gap};
@@ -46,20 +49,22 @@ const MAX_KEY: usize = 256;
 /// prices.send("mug", price)?;
 /// match mug.recv().await {
 ///     Ok(price) => println!("{price:?}"),
-///     Err(Gap { .. }) => println!("read the price anew"),
+///     Err(Gap { .. }) => println!("missed updates; reload the price"),
 /// }
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
 pub struct Broadcast<M> {
-    hub: Arc<Hub>,
-    topic: Arc<Topic>,
-    /// The instance that sends, if its module has one owner at a time.
+    hub: Arc<BroadcastHub>,
+    topic: Arc<BroadcastTopic>,
+    /// Context of the sending instance, if its module is exclusive.
     owner: Option<Context>,
     _messages: PhantomData<fn(M) -> M>,
 }
 
-/// The messages of one key. This is a stream without an end. Dropping it ends the subscription.
+/// A subscription to one key of a [`Broadcast`].
+///
+/// This type implements [`Stream`], and the stream never ends. Drop the subscription to unsubscribe.
 ///
 /// ```
 /// # use outpost_docs::v1::Count;
@@ -67,23 +72,25 @@ pub struct Broadcast<M> {
 ///     loop {
 ///         match counts.recv().await {
 ///             Ok(count) => println!("{}", count.value),
-///             Err(_gap) => println!("some counts are missing"),
+///             Err(_gap) => println!("missed some counts"),
 ///         }
 ///     }
 /// }
 /// ```
 #[derive(Debug)]
 pub struct Subscription<M> {
-    subscriber: Subscriber,
+    subscriber: TopicSubscriber,
     _messages: PhantomData<fn() -> M>,
 }
 
-fn key_of(key: &(impl AsKey + ?Sized)) -> Key {
-    key.with_bytes(|key| if key.len() > MAX_KEY { Key::new(&blake3::hash(key).as_bytes()[..]) } else { Key::new(key) })
+fn bounded_key(key: &(impl AsKey + ?Sized)) -> Key {
+    key.with_bytes(
+        |key| if key.len() > MAX_KEY_LEN { Key::new(&blake3::hash(key).as_bytes()[..]) } else { Key::new(key) },
+    )
 }
 
 impl<M: Name + Default + 'static> Broadcast<M> {
-    pub(crate) fn of(hub: &Arc<Hub>) -> Self {
+    pub(crate) fn of(hub: &Arc<BroadcastHub>) -> Self {
         Self { hub: Arc::clone(hub), topic: hub.open::<M>(), owner: None, _messages: PhantomData }
     }
 
@@ -91,36 +98,42 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         Self { owner, ..self }
     }
 
-    /// Creates a topic outside of any node, for a module's own tests. Only its clones share it.
+    /// Creates a topic that is not attached to a node, for use in unit tests.
+    ///
+    /// Messages are only shared between clones of the returned value.
     #[must_use]
     pub fn detached() -> Self {
         Self::of(&Arc::default())
     }
 
-    /// Sends a message to the subscribers of a key. Waits for nobody.
+    /// Sends a message to all subscribers of `key`, without waiting for them to receive it.
     ///
-    /// In a method that may change an entity, and in the `update` of a durable value, the message leaves after the commit.
-    /// If the method fails, nothing is sent. If the commit fails, the subscribers get a gap in its place.
+    /// When called from a method that can modify an entity, or from a durable value's `update`, the message is held
+    /// back until the change commits. If the method fails, the message is discarded. If the commit fails, subscribers
+    /// receive a [`Gap`] instead.
     ///
     /// # Errors
-    /// RESOURCE_EXHAUSTED if the encoded message has more than 1 MiB.
+    /// Returns `RESOURCE_EXHAUSTED` if the encoded message is larger than 1 MiB.
     pub fn send(&self, key: &(impl AsKey + ?Sized), message: M) -> Result<(), Status> {
         let size = message.encoded_len();
-        if size > MAX_MESSAGE {
-            let problem = format!("a message of `{}` has {size} bytes, and may have {MAX_MESSAGE}", self.topic.name);
+        if size > MAX_MESSAGE_SIZE {
+            let problem = format!(
+                "`{}` broadcast message is {size} bytes, which exceeds the limit of {MAX_MESSAGE_SIZE}",
+                self.topic.name
+            );
             return Err(Status::resource_exhausted(problem));
         }
-        let key = key_of(key);
+        let key = bounded_key(key);
         let sender = self.owner.as_ref().map(sender);
         if chain::is_in_entity() {
             let hub = Arc::clone(&self.hub);
             let topic = Arc::clone(&self.topic);
             chain::after_commit(Box::new(move |commit| match commit {
-                Commit::Succeeded => {
+                CommitOutcome::Succeeded => {
                     topic.send(&key, message, sender);
                     hub.enforce_limit();
                 }
-                Commit::Unknown => topic.send_gap(&key),
+                CommitOutcome::Unknown => topic.send_gap(&key),
             }));
         } else {
             self.topic.send(&key, message, sender);
@@ -129,25 +142,37 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         Ok(())
     }
 
-    /// Subscribes to a key. Each message that any node sends after this has returned comes, or a gap does.
+    /// Subscribes to `key`.
     ///
-    /// This takes a round trip to the other nodes, and two seconds at most. Cancel safe.
+    /// Once this method returns, every message sent from any node is either delivered or reported as a [`Gap`].
+    /// Establishing the subscription requires a round trip to the other nodes, which takes at most two seconds.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
     pub async fn subscribe(&self, key: &(impl AsKey + ?Sized)) -> Subscription<M> {
-        let subscriber = self.hub.subscribe(&self.topic, key_of(key), Keep::All);
+        // Subscribe before syncing, so that the other nodes know about the subscription by the time we return.
+        let subscriber = self.hub.subscribe(&self.topic, bounded_key(key), Retention::All);
         self.hub.sync().boxed().await;
         Subscription { subscriber, _messages: PhantomData }
     }
 
-    /// Returns the current state of a key, and then the latest state after each change. A slow consumer skips states. No state
-    /// comes after a newer one, but one may come twice.
+    /// Returns a stream that yields the current state of `key`, followed by the latest state after each change.
     ///
-    /// Each message of the key must be its whole state, and `read` must return the same. The stream retries `read` after
-    /// UNAVAILABLE, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and ABORTED, so it outlasts moves and crashes. Any other error of
-    /// `read` is its last item.
+    /// A slow consumer skips intermediate states. States are never yielded out of order, but the same state may be
+    /// yielded more than once.
     ///
-    /// The first state always follows this stream's own `read`, so `read` can check that the visitor may see the key. After a
-    /// gap, the watchers of a key on one node share a single read. So `read` must not tailor the state to one visitor, and
-    /// it does not notice when access is revoked: check that in each state.
+    /// Every message sent for the key must contain its complete state, and `read` must fetch that same state. If `read`
+    /// fails with `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `RESOURCE_EXHAUSTED` or `ABORTED`, it is retried, which lets the
+    /// stream survive moves and crashes. Any other error is yielded and ends the stream.
+    ///
+    /// # Authorization
+    ///
+    /// The stream always calls its own `read` before yielding the first state, so `read` can check that the user has
+    /// access to the key. After a gap, however, all watchers of a key on the same node share a single read. `read` must
+    /// therefore not tailor the state to a particular user, and cannot be relied on to detect revoked access. To handle
+    /// revocation, check access on every state.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use futures_util::StreamExt as _;
@@ -172,7 +197,7 @@ impl<M: Name + Default + 'static> Broadcast<M> {
         R: FnMut() -> F,
         F: Future<Output = Result<Response<M>, Status>>,
     {
-        let watcher = Watcher::new(self.hub.subscribe(&self.topic, key_of(key), Keep::Latest), read);
+        let watcher = StateWatcher::new(self.hub.subscribe(&self.topic, bounded_key(key), Retention::Latest), read);
         Box::pin(stream::try_unfold(watcher, |mut watcher| async move { Ok(Some((watcher.next().await?, watcher))) }))
     }
 }
@@ -187,10 +212,13 @@ fn sender(owner: &Context) -> TopicSender {
 }
 
 impl<M: Send + Sync + 'static> Subscription<M> {
-    /// Waits for the next message. Cancel safe.
+    /// Receives the next message.
     ///
     /// # Errors
-    /// Messages may have been missed. The subscription goes on.
+    /// Returns [`Gap`] if messages may have been missed. The subscription remains usable afterwards.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
     pub async fn recv(&mut self) -> Result<Arc<M>, Gap> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }

@@ -1,8 +1,8 @@
-//! Records what a registration has declared, so that a start can refuse a contradiction.
+//! Records the builder methods called on a module, so that conflicting options can be reported at startup.
 
-/// A question that a registration answers once at most.
+/// A module option that can only be set to one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum ModuleOption {
     State,
     Hosts,
     Clients,
@@ -13,14 +13,14 @@ pub(crate) enum Question {
     Host,
     Prefix,
     Origins,
-    /// The routing of the method with this name.
+    /// The routing rule for the named method.
     Routing(String),
 }
 
-/// An answer of a registration.
+/// A recorded call to one of a module's builder methods.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BuilderCall {
-    pub(crate) question: Question,
-    /// The answer as its author has written it: `.stateless()`.
+    pub(crate) option: ModuleOption,
+    /// The call as it would appear in source code, such as `.stateless()`.
     pub(crate) code: String,
 }

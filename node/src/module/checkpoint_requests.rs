@@ -1,46 +1,48 @@
-//! Lets the entities of a checkpointed instance ask for a checkpoint, and tells them whether they follow a crash.
+//! Allows the entities of a checkpointed instance to request a checkpoint and to detect that they were restored after a
+//! crash.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use tokio::sync::watch;
 
-/// The link between the entities of an instance and the writer of its checkpoints. Requests have numbers.
+/// Passes checkpoint requests from an instance's entities to its checkpoint writer. Each request has a sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointRequests {
-    asked: watch::Sender<u64>,
+    requested: watch::Sender<u64>,
     written: watch::Sender<u64>,
-    follows_crash: AtomicBool,
+    recovered_from_crash: AtomicBool,
 }
 
 impl CheckpointRequests {
-    /// Notes that the instance has read a checkpoint that lacks the last changes of its writer.
-    pub(crate) fn note_crash(&self) {
-        self.follows_crash.store(true, Relaxed);
+    /// Records that the instance was restored from a checkpoint that is missing the previous owner's last changes.
+    pub(crate) fn mark_recovered_from_crash(&self) {
+        self.recovered_from_crash.store(true, Relaxed);
     }
 
-    pub(crate) fn follows_crash(&self) -> bool {
-        self.follows_crash.load(Relaxed)
+    pub(crate) fn recovered_from_crash(&self) -> bool {
+        self.recovered_from_crash.load(Relaxed)
     }
 
-    /// Asks for a checkpoint. The future ends when one is stored that has all changes until now.
-    pub(crate) fn ask(&self) -> impl Future<Output = ()> {
-        self.asked.send_modify(|asked| *asked += 1);
-        let request = self.last_asked();
+    /// Requests a checkpoint. The returned future completes once a checkpoint containing all changes so far has been
+    /// stored.
+    pub(crate) fn request(&self) -> impl Future<Output = ()> {
+        self.requested.send_modify(|requested| *requested += 1);
+        let request = self.last_requested();
         async move {
-            // `self` keeps the channel open.
+            // This cannot fail, because `self` owns the sender.
             let _ = self.written.subscribe().wait_for(|written| *written >= request).await;
         }
     }
 
-    /// Returns the number of the last request. The writer reads it before it takes a snapshot.
-    pub(crate) fn last_asked(&self) -> u64 {
-        *self.asked.borrow()
+    /// Returns the sequence number of the latest request. The writer reads this before taking a snapshot.
+    pub(crate) fn last_requested(&self) -> u64 {
+        *self.requested.borrow()
     }
 
-    /// Answers the requests up to this one, and waits for the next.
+    /// Marks all requests up to and including `request` as completed, and waits for the next request.
     pub(crate) async fn respond(&self, request: u64) {
         self.written.send_replace(request);
-        // `self` keeps the channel open.
-        let _ = self.asked.subscribe().wait_for(|asked| *asked > request).await;
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.requested.subscribe().wait_for(|requested| *requested > request).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Defines [`Context`] and [`Config`], which a module's factory takes as parameters.
+//! The [`Context`] and [`Config`] factory parameters.
 
 use std::{
     ops::Deref,
@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use outpost_placement::{Claim, Command, State};
+use outpost_placement::{Command, OwnershipClaim, State};
 use outpost_proto::{
     id::{Epoch, Incarnation, ModuleName},
     shard::HashRange,
@@ -25,22 +25,25 @@ use tokio::{
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::{
-    RestartPolicy, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::Shared, tasks::TaskError,
+    RestartPolicy, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::SharedValues, tasks::TaskError,
 };
 use crate::{
     BoxError, call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, machine::ClusterClock,
     supervision::Supervisor,
 };
 
-/// The failed health checks in a row that fail a module. Kubernetes' probes have the same default.
-const FAILED_CHECKS: u32 = 3;
+/// Number of consecutive failed health checks after which a module is unhealthy. Matches the default for Kubernetes
+/// probes.
+const FAILURE_THRESHOLD: u32 = 3;
 
-/// A module's own configuration: the table `[modules.NAME]` of the application's configuration file. Environment variables
-/// and flags override its values. A parameter of the module's factory.
+/// A factory parameter that provides the module's configuration.
 ///
-/// `T` implements `Deserialize`, `Clone`, and `Serialize`, since `APP config` prints the configuration. Keep values that
-/// must not be printed in a [`Secret`](crate::Secret). Put `#[serde(default)]` on the type to give keys default values. A
-/// key that `T` does not have is an error at start, with or without serde's `deny_unknown_fields`.
+/// The value is deserialized from the `[modules.NAME]` table of the application's configuration file, and can be
+/// overridden by environment variables and command-line flags.
+///
+/// `T` must implement `Deserialize` and `Clone`, as well as `Serialize` so that `APP config` can print it. Wrap
+/// sensitive values in [`Secret`](crate::Secret) to keep them out of that output. Use `#[serde(default)]` to provide
+/// default values. Unknown keys are rejected at startup, whether or not `T` uses `#[serde(deny_unknown_fields)]`.
 ///
 /// ```
 /// use outpost::{BoxError, Config, Module, Secret};
@@ -52,23 +55,23 @@ const FAILED_CHECKS: u32 = 3;
 /// }
 ///
 /// async fn new(settings: Config<Settings>) -> Result<(), BoxError> {
-///     println!("mail comes from {}", settings.sender);
+///     println!("sending mail as {}", settings.sender);
 ///     Ok(())
 /// }
 ///
-/// // The flag `--set modules.mail.sender=shop@example.org` sets a key.
+/// // Override a key with `--set modules.mail.sender=shop@example.org`.
 /// let module = Module::worker("mail", new);
 /// ```
 #[derive(Debug, Clone)]
 pub struct Config<T>(T);
 
 impl<T> Config<T> {
-    /// Wraps a value, for a module's own tests.
+    /// Creates a `Config` from a value, for use in unit tests.
     pub fn new(config: T) -> Self {
         Self(config)
     }
 
-    /// Returns the configuration itself.
+    /// Consumes the `Config`, returning the wrapped value.
     pub fn into_inner(self) -> T {
         self.0
     }
@@ -82,14 +85,16 @@ impl<T> Deref for Config<T> {
     }
 }
 
-/// A module's access to its node: tasks, shutdown, the epoch, and calls to other modules. A parameter of the module's
-/// factory. Cheap to clone.
+/// A factory parameter that gives a module access to its runtime environment.
+///
+/// Use it to run background tasks, listen for shutdown, read the current epoch and call other modules. `Context` is
+/// cheap to clone.
 ///
 /// ```
 /// # use std::time::Duration;
 /// # async fn sweep() {}
 /// async fn new(ctx: outpost::Context) -> Result<(), outpost::BoxError> {
-///     // Only the node that serves the module runs this.
+///     // Runs only on the node that currently serves the module.
 ///     ctx.every("sweep", Duration::from_secs(60), sweep);
 ///     Ok(())
 /// }
@@ -102,12 +107,14 @@ pub struct Context {
     pub(crate) tasks: Tasks,
     pub(crate) ownership: Ownership,
     pub(crate) clock: ClusterClock,
-    pub(crate) shared: Shared,
+    pub(crate) shared: SharedValues,
 }
 
 impl Context {
-    /// Creates a context outside of any node, for a module's own tests. Its channel knows no service, its epoch is 1, its
-    /// hooks never run, and its tasks are never asked to end.
+    /// Creates a context that is not attached to a node, for use in unit tests.
+    ///
+    /// The context has an epoch of 1 and a channel with no services. Its hooks never run, and its tasks are never told
+    /// to shut down.
     #[must_use]
     pub fn detached(module: ModuleName) -> Self {
         let ownership = Ownership::default();
@@ -121,21 +128,23 @@ impl Context {
             tasks,
             ownership,
             clock: ClusterClock::default(),
-            shared: Shared::default(),
+            shared: SharedValues::default(),
         }
     }
 
-    /// Returns the epoch at which this instance serves the module, or 0 before it has served.
+    /// Returns this instance's ownership epoch, or 0 if it has not started serving yet.
     ///
-    /// The epoch grows with each change of the owner and each restart, and is never used
-    /// again in this cluster. Another cluster has the same epochs, so protect a database with [`Context::fence`].
+    /// The epoch increases whenever the module changes owner or restarts, and is never reused within a cluster. Epochs
+    /// are not unique across clusters, so use [`Context::fence`] rather than the raw epoch to protect a database.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.ownership.epoch().0
     }
 
-    /// Returns the right of this instance to write to its module's database, at its present epoch: see
-    /// [`fence`](crate::fence). Ask for it anew in each hook and each call.
+    /// Returns a fence that authorizes this instance to write to the module's database in the current epoch.
+    ///
+    /// Because the epoch can change, call this method in every hook and every call instead of storing the result. See
+    /// the [`fence`](crate::fence) module for details.
     #[must_use]
     pub fn fence(&self) -> Fence {
         let OwnershipState { claim, holder, .. } = &*self.ownership.0;
@@ -148,25 +157,31 @@ impl Context {
         }
     }
 
-    /// Sets the work that raises the fence in the node's store. It runs before all hooks of [`Context::on_activate`], so that
-    /// they may use that store.
-    pub(crate) fn before_activation(&self, prepare: impl Fn(u64) -> Work + Send + Sync + 'static) {
+    /// Registers the hook that updates the fencing token in the store.
+    ///
+    /// It runs before any [`Context::on_activate`] hooks, so that those can use the store.
+    pub(crate) fn before_activation(&self, prepare: impl Fn(u64) -> HookFuture + Send + Sync + 'static) {
         self.ownership.0.hooks.lock().insert(0, Arc::new(prepare));
     }
 
-    /// Returns the id of the store that the placement log has recorded.
+    /// Returns the store ID recorded in the placement log.
     pub(crate) fn recorded_store(&self) -> Option<String> {
         self.ownership.0.state.borrow().store.as_ref().map(|store| store.id.clone())
     }
 
-    /// Registers a hook that runs whenever this instance becomes the one that serves. The hook gets the new epoch. It runs
-    /// after the module's state was restored, and before the first call. Callers wait meanwhile.
+    /// Registers a hook that runs each time this instance starts serving the module.
     ///
-    /// Use the hook to raise the fence of the module's own store, and to load what an earlier owner wrote since the factory
-    /// ran.
+    /// The hook receives the new epoch. It runs after the module's state has been restored and before the first call is
+    /// admitted, so callers wait until it completes.
     ///
-    /// If the hook fails, this instance does not serve. The cluster tries again, here and on other nodes. Before the hooks
-    /// run again, the supervised tasks end that were started since they last began.
+    /// Use it to raise the fence in the module's own database, and to load anything that the previous owner wrote after
+    /// the factory ran.
+    ///
+    /// The hook must complete within `node.start_timeout`. At most `node.max_concurrent_activations` shards of a module
+    /// run their hooks concurrently on a node, so a hook should not wait for another shard.
+    ///
+    /// If the hook fails, the instance does not start serving, and the cluster retries on this node or another.
+    /// Supervised tasks that were started during the failed attempt are stopped before the hooks run again.
     pub fn on_activate<F, E>(&self, hook: impl Fn(u64) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
@@ -178,34 +193,37 @@ impl Context {
         }));
     }
 
-    /// Returns the hashes of the keys that this instance owns. A module that is not split owns all.
+    /// Returns the range of key hashes that this instance owns. An unsharded module owns the entire range.
     #[must_use]
     pub fn range(&self) -> HashRange {
         self.range
     }
 
-    /// Returns the name of the module, with its shard if it is sharded: `cart/17`.
+    /// Returns the module's name. For a sharded module, this includes the shard, as in `cart/17`.
     #[must_use]
     pub fn module(&self) -> &ModuleName {
         &self.module
     }
 
-    /// Returns a transport for stock tonic clients. It reaches the modules that this module declares as dependencies, by
-    /// handle parameters or with [`Module::depends_on`](crate::Module::depends_on). Calls of other modules fail with
-    /// PERMISSION_DENIED.
+    /// Returns a channel for use with regular tonic clients.
+    ///
+    /// The channel can reach any module that this module depends on, either through a handle parameter or through
+    /// [`Module::depends_on`](crate::Module::depends_on). Calls to any other module fail with `PERMISSION_DENIED`.
     #[must_use]
     pub fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    /// Runs a task on the node that serves the module, and starts it again as `restart` says. `task` makes each run.
+    /// Runs a background task on the node that serves the module, restarting it according to `restart`.
     ///
-    /// Only the owner runs the task, through moves and crashes. Each host of a replicated module runs it. A move drops the
-    /// run at its next `await`, and the new owner starts its own. A run that has waited for [`Context::draining`] may first
-    /// finish, for `cluster.seal_timeout` at most.
+    /// `task` is called to create a new future each time the task starts. The task only runs on the module's current
+    /// owner, and follows the module through moves and failovers. For a replicated module, it runs on every host.
     ///
-    /// An error or a panic is a failure. `outpost module tree` shows it. Restarts count against the module's
-    /// [limit](crate::Budget::restart_limit).
+    /// When the module moves, the task is cancelled at its next `.await` point and started afresh on the new owner. A
+    /// task that has awaited [`Context::draining`] is given up to `cluster.seal_timeout` to finish first.
+    ///
+    /// A task that returns an error or panics is considered failed, and is reported by `outpost module tree`. Restarts
+    /// count toward the module's [restart limit](crate::Budget::restart_limit).
     ///
     /// ```
     /// # use outpost::{BoxError, Context, RestartPolicy};
@@ -225,24 +243,28 @@ impl Context {
         });
     }
 
-    /// Checks the module's health on the node that serves it, with a pause before each check. A check fails if it returns an
-    /// error, or takes longer than `pause`. Three failed checks in a row restart the module.
+    /// Registers a periodic health check, which runs on the node that serves the module.
     ///
-    /// Check only what a restart can mend, such as a connection of this instance.
-    pub fn health_check<F>(&self, pause: Duration, check: impl FnMut() -> F + Send + 'static)
+    /// `interval` is both the delay before each check and the timeout for the check. The module is restarted after three
+    /// consecutive checks return an error or time out.
+    ///
+    /// Only check for problems that a restart can fix, such as a broken connection owned by this instance.
+    pub fn health_check<F>(&self, interval: Duration, check: impl FnMut() -> F + Send + 'static)
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
         let tasks = self.tasks.clone();
         let check = callable(check);
-        self.supervise("health", RestartPolicy::Always, move || check_health(tasks.clone(), pause, check.clone()));
+        self.supervise("health", RestartPolicy::Always, move || check_health(tasks.clone(), interval, check.clone()));
     }
 
-    /// Runs `work` in a span of this name. The span begins a trace, unless the current call has one. The calls and the
-    /// `tracing` spans of the work are parts of it.
+    /// Runs `work` inside a span with the given name.
     ///
-    /// Each run of [`Context::every`] and each reminder has such a span. Use it for a piece of work in a task that never
-    /// ends. Traces are sampled as those of clients are.
+    /// The span starts a new trace unless the current call already has one. Any calls and `tracing` spans within `work`
+    /// become part of the trace.
+    ///
+    /// Reminders and iterations of [`Context::every`] are traced automatically. Use this method to trace individual
+    /// units of work in a long-running task. These traces are sampled in the same way as client requests.
     ///
     /// ```
     /// # use outpost::Context;
@@ -256,67 +278,71 @@ impl Context {
     /// ```
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and ends the span.
+    /// Dropping the future drops `work` and ends the span.
     pub async fn trace<F: Future>(&self, name: &str, work: F) -> F::Output {
-        root::in_span(self.tasks.supervisor().facts.observer.tracer.get(), &self.module, name, work).await
+        root::in_span(self.tasks.supervisor().info.observer.tracer.get(), &self.module, name, work).await
     }
 
-    /// Spawns a task that belongs to this instance of the module, and ends with the instance.
+    /// Spawns a task whose lifetime is tied to this module instance.
     ///
-    /// While a module moves, it has an instance on both nodes, and each instance runs its tasks. For work that only the
-    /// serving node may do, use [`Context::supervise`] or [`Context::every`].
+    /// During a move, the module has an instance on both nodes, and each runs its own tasks. For work that must only
+    /// run on the serving node, use [`Context::supervise`] or [`Context::every`] instead.
     ///
-    /// When the instance ends, the task is dropped at its next `await`. A task that has waited for [`Context::stopping`] or
-    /// [`Context::draining`] may first finish its work, and is dropped at the deadline. A panic in the task is reported,
-    /// and ends nothing else. The task does not start again.
+    /// When the instance stops, the task is cancelled at its next `.await` point. A task that has awaited
+    /// [`Context::stopping`] or [`Context::draining`] is allowed to finish its work until the shutdown deadline.
+    ///
+    /// If the task panics, the panic is reported, but the rest of the module is unaffected and the task is not
+    /// restarted.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(name, task.map(Ok).boxed());
     }
 
-    /// Waits until the node begins to stop, or the module begins to move or to restart.
+    /// Waits until the node starts shutting down, or the module starts moving or restarting.
     ///
-    /// Calls in flight may still finish. Calls that never end by themselves, such as subscriptions, should end now: they
-    /// use up the time that the other calls have.
+    /// In-flight calls can still complete at this point. Calls that would otherwise run indefinitely, such as
+    /// subscriptions, should return now so that they do not use up the grace period that other calls need.
     ///
-    /// A move may be given up. A later call of this function then waits for the next move or stop.
+    /// A move can be aborted. In that case, calling this method again waits for the next move or shutdown.
     ///
     /// # Cancel safety
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub async fn draining(&self) {
         self.tasks.draining().await;
     }
 
-    /// Waits until the module should end. Calls in flight have finished by then, and no more calls will come.
+    /// Waits until the module is asked to stop.
+    ///
+    /// By the time this completes, all in-flight calls have finished and no new calls will be admitted.
     ///
     /// # Cancel safety
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub fn stopping(&self) -> WaitForCancellationFuture<'_> {
         self.tasks.stopping()
     }
 }
 
-/// Runs a module's health check after each pause, and reports the results. Never returns.
-async fn check_health<F>(tasks: Tasks, pause: Duration, check: impl Fn() -> F) -> Result<(), BoxError>
+/// Runs a module's health check in a loop and reports the results to its supervisor. This function never returns.
+async fn check_health<F>(tasks: Tasks, interval: Duration, check: impl Fn() -> F) -> Result<(), BoxError>
 where
     F: Future<Output = Result<(), BoxError>>,
 {
     let mut failed = 0;
     loop {
-        sleep(pause).await;
+        sleep(interval).await;
         let checked =
-            timeout(pause, check()).await.unwrap_or_else(|_| Err(format!("no answer within {pause:?}").into()));
-        failed = if checked.is_ok() { 0 } else { FAILED_CHECKS.min(failed + 1) };
+            timeout(interval, check()).await.unwrap_or_else(|_| Err(format!("timed out after {interval:?}").into()));
+        failed = if checked.is_ok() { 0 } else { FAILURE_THRESHOLD.min(failed + 1) };
         match checked {
             Ok(()) => tasks.healthy(),
-            Err(error) if failed == FAILED_CHECKS => {
-                tasks.unhealthy(format!("{failed} health checks have failed: {}", with_causes(&*error)));
+            Err(error) if failed == FAILURE_THRESHOLD => {
+                tasks.unhealthy(format!("{failed} consecutive health checks failed: {}", with_causes(&*error)));
             }
             Err(_) => {}
         }
     }
 }
 
-/// Lets each run of a task call the same function, even after the function has panicked.
+/// Wraps an `FnMut` in a cloneable `Fn` that remains callable after a panic, so that a restarted task can reuse it.
 pub(crate) fn callable<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
     let function = Arc::new(Mutex::new(function));
     move || function.lock()()
@@ -324,24 +350,25 @@ pub(crate) fn callable<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T 
 
 debug_fields!(Context { module });
 
-type Work = BoxFuture<'static, Result<(), BoxError>>;
+type HookFuture = BoxFuture<'static, Result<(), BoxError>>;
 
-/// The terms on which an instance of a module serves, and the hooks that run before it does. Cheap to clone.
+/// The ownership state of a module instance: its epoch, its claim on the module's data and its activation hooks. Cheap
+/// to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Ownership(Arc<OwnershipState>);
 
 struct OwnershipState {
     module: ModuleName,
     epoch: AtomicU64,
-    /// The cluster's claim to the module's data, as it was at the last activation.
-    claim: Mutex<Claim>,
-    /// The name of this process in a fence.
+    /// The cluster's claim on the module's data as of the last activation.
+    claim: Mutex<OwnershipClaim>,
+    /// The ID that represents this process in fencing tokens.
     holder: String,
     state: watch::Receiver<Arc<State>>,
-    /// `None` outside of any node.
+    /// Handle for proposing commands to the placement log. `None` in a detached context.
     proposer: Option<Proposer>,
     hooks: Mutex<Vec<ActivationHook>>,
-    /// The names of the instance's jobs.
+    /// Names of the jobs registered by this instance.
     jobs: Mutex<Vec<&'static str>>,
     checkpoints: CheckpointRequests,
     deliveries: DeliverySources,
@@ -349,20 +376,22 @@ struct OwnershipState {
 
 debug_fields!(OwnershipState { epoch });
 
-/// A process as a member of its cluster.
+/// A handle for proposing commands to the placement log on behalf of this node.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     pub(crate) me: Incarnation,
-    /// A context may outlive its node, and must not keep the log's file open.
-    pub(crate) propose: std::sync::Weak<Propose>,
+    /// The proposal function. The reference is weak because a context can outlive its node and must not keep the log
+    /// file open.
+    pub(crate) propose: std::sync::Weak<ProposeFn>,
 }
 
-/// Proposes a command to the log. Returns the index of its entry, if it is known to have made its change.
-pub(crate) type Propose = dyn Fn(Command) -> BoxFuture<'static, Option<u64>> + Send + Sync;
+/// A function that proposes a command to the placement log, returning the entry's index if the command is known to have
+/// taken effect.
+pub(crate) type ProposeFn = dyn Fn(Command) -> BoxFuture<'static, Option<u64>> + Send + Sync;
 
-type ActivationHook = Arc<dyn Fn(u64) -> Work + Send + Sync>;
+type ActivationHook = Arc<dyn Fn(u64) -> HookFuture + Send + Sync>;
 
-/// The ownership of an instance outside of any node.
+/// Creates the ownership state for an instance that is not attached to a node.
 impl Default for Ownership {
     fn default() -> Self {
         let state = State { cluster: "detached".to_owned(), ..State::default() };
@@ -395,7 +424,7 @@ impl Ownership {
         self.0.proposer.clone()
     }
 
-    /// Returns whether the instance has had no job of this name.
+    /// Registers a job name. Returns `false` if the instance already has a job with that name.
     pub(crate) fn add_job(&self, name: &'static str) -> bool {
         let mut jobs = self.0.jobs.lock();
         let is_new = !jobs.contains(&name);
@@ -415,7 +444,7 @@ impl Ownership {
         &self.0.deliveries
     }
 
-    /// Raises the epoch. A restart may have raised it further already.
+    /// Advances the epoch. Does nothing if a restart has already advanced it further.
     pub(crate) fn set(&self, epoch: Epoch) {
         self.0.epoch.fetch_max(epoch.0, Ordering::SeqCst);
     }
@@ -424,29 +453,31 @@ impl Ownership {
         Epoch(self.0.epoch.load(Ordering::SeqCst))
     }
 
-    /// Returns whether the module has hooks to run before it serves.
+    /// Returns `true` if any activation hooks are registered.
     pub(crate) fn has_hooks(&self) -> bool {
         !self.0.hooks.lock().is_empty()
     }
 
     pub(crate) fn drop_hooks(&self) {
+        // Move the hooks out first, so that their destructors run after the lock has been released.
         let _hooks = std::mem::take(&mut *self.0.hooks.lock());
     }
 
-    /// Sets the epoch and the claim, and runs the hooks.
+    /// Updates the epoch and claim, and then runs the activation hooks in order.
     ///
     /// # Errors
-    /// The first error of a hook. A panic counts as an error.
+    /// Returns the error of the first hook that fails or panics.
     pub(crate) async fn activate(&self, epoch: Epoch) -> Result<(), BoxError> {
         self.set(epoch);
         let claim = self.0.state.borrow().claim(&self.0.module);
         *self.0.claim.lock() = claim;
+        // Clone the list so that the lock is not held while the hooks run.
         let hooks = self.0.hooks.lock().clone();
         for hook in hooks {
             let run = AssertUnwindSafe(async move { hook(epoch.0).await }).catch_unwind();
             run.await.unwrap_or_else(|panic| {
                 let text = crate::context::panics::panic_text(&*panic);
-                Err(format!("what runs on its activation panicked: {text}").into())
+                Err(format!("`on_activate` hook panicked: {text}").into())
             })?;
         }
         Ok(())

@@ -1,15 +1,17 @@
-//! Changes a registered module for a test.
+//! Test doubles for registered modules.
 
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future};
-use outpost_placement::{Count, Kind};
+use outpost_placement::{HostingKind, ReplicaCount};
 
 use super::{BuiltService, ErasedFactory, Module, ServiceSet, state_class::StateClass};
 use crate::BoxError;
 
 impl Module {
-    /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.
+    /// Replaces the module's services with `servers`.
+    ///
+    /// All instances share the same servers, so the module becomes stateless. Its configuration is still accepted.
     pub(crate) fn fake(&mut self, servers: impl ServiceSet + Clone + Sync) {
         self.factory = ErasedFactory::new(
             move || future::ok::<_, BoxError>(servers.clone()),
@@ -21,15 +23,15 @@ impl Module {
         self.states.clear();
         self.versioned = None;
         self.sharding = None;
-        if self.kind == Kind::External {
-            self.kind = Kind::Replicated(Count::Every);
+        if self.kind == HostingKind::External {
+            self.kind = HostingKind::Replicated(ReplicaCount::Every);
         }
     }
 
     /// Disables direct calls to the module's services, so that every call is encoded.
     pub(crate) fn encode_all_calls(&mut self) {
         let build = Arc::clone(&self.factory.build);
-        self.factory.build = Arc::new(move |supply| build(supply).map_ok(without_direct_calls).boxed());
+        self.factory.build = Arc::new(move |inputs| build(inputs).map_ok(without_direct_calls).boxed());
     }
 }
 

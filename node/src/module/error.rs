@@ -1,4 +1,4 @@
-//! Defines [`StartError`].
+//! Errors that can occur while starting a node.
 
 use std::time::Duration;
 
@@ -7,135 +7,139 @@ use outpost_proto::{
     text::{chain, lines},
 };
 
-/// The reason why a node did not start.
+/// Error returned when a node fails to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The modules do not fit together. Holds an error for each fault.
+    /// The registered modules failed validation. Contains all errors that were found.
     #[error("{}", lines(.0))]
     Program(Vec<crate::module::ProgramError>),
-    /// Settings are wrong. Holds an error for each of them.
+    /// The configuration is invalid. Contains an error for each invalid setting.
     #[error("{}", lines(.0))]
     Config(Vec<crate::config::ConfigError>),
-    /// An environment variable of OpenTelemetry is wrong.
-    #[error("can't export traces: {0}")]
+    /// An OpenTelemetry environment variable is invalid.
+    #[error("failed to set up trace export: {0}")]
     Traces(String),
-    /// The node can't listen on an address.
-    #[error("can't listen on {address} (`{key}`, {origin}): {error}; {remedy}")]
+    /// The node failed to bind a listening address.
+    #[error("failed to listen on {address} (`{key}`, {origin}): {error}; {remedy}")]
     Listen {
-        /// The address as configured.
+        /// The configured address.
         address: String,
-        /// The configuration key that holds it.
+        /// The configuration key for the address.
         key: &'static str,
-        /// The place where the address was set.
+        /// The configuration source that set the address.
         origin: String,
-        /// The operating system's error.
+        /// The underlying I/O error.
         error: std::io::Error,
-        /// The remedy.
+        /// A suggestion for fixing the problem.
         remedy: &'static str,
     },
-    /// A certificate or key can't be used.
+    /// A certificate or key is invalid or could not be loaded.
     #[error("{0}")]
     Trust(#[from] crate::security::TrustError),
     /// A module's factory returned an error.
     #[error("module `{module}` did not start: {error}")]
     Factory {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The factory's error, with its causes.
+        /// The error returned by the factory, including its source chain.
         error: String,
     },
-    /// A resource could not be built.
-    #[error("resource `{name}` can't be built: {error}")]
+    /// A resource's factory failed.
+    #[error("failed to create resource `{name}`: {error}")]
     Resource {
-        /// The name that [`App::provide`](crate::App::provide) has given it.
+        /// The name that was passed to [`App::provide`](crate::App::provide).
         name: String,
-        /// The error of its function, with its causes.
+        /// The error returned by the factory, including its source chain.
         error: String,
     },
     /// A module's factory panicked.
-    #[error("module `{module}` did not start: its factory panicked: {message}")]
+    #[error("module `{module}` did not start: factory panicked: {message}")]
     FactoryPanicked {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The text of the panic.
+        /// The panic message.
         message: String,
     },
-    /// A module's factory took too long.
-    #[error("module `{module}` did not start within {}{}; see what its factory does, or raise `node.start_timeout`",
+    /// A module's factory did not complete within the startup timeout.
+    #[error(
+        "module `{module}` did not start within {}{}; check whether its factory is stuck, or increase \
+         `node.start_timeout`",
         humantime::format_duration(*limit), waiting(.awaited_by))]
     FactoryTimeout {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The limit, `node.start_timeout`.
+        /// The configured `node.start_timeout`.
         limit: Duration,
-        /// The modules whose factories were calling this module.
+        /// The modules whose factories were waiting on a call to this module.
         awaited_by: Vec<ModuleName>,
     },
-    /// Factories call each other's modules, so none of them can finish.
-    #[error("factories wait for each other: {}; a factory may only call modules whose factories do not call it", chain(.0))]
+    /// Two or more factories are deadlocked because each one calls the other's module.
+    #[error("deadlock between module factories: {}; remove one of these calls or make it after startup", chain(.0))]
     FactoryCycle(Vec<ModuleName>),
-    /// The cluster wants the node to run a module that its program lacks.
-    #[error("module `{module}` is not part of this program")]
+    /// The node was assigned a module that is not registered in this application.
+    #[error("module `{module}` is not registered in this application")]
     UnknownModule {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
     },
-    /// A module is registered as sharded, and a call could not find its shard.
-    #[error("module `{module}` can't be sharded: {problem}")]
+    /// A module is registered as sharded, but some of its calls cannot be routed to a shard.
+    #[error("cannot shard module `{module}`: {problem}")]
     Sharding {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The problem, and what to write.
+        /// A description of the problem and how to fix it.
         problem: String,
     },
-    /// The requests of a web module would go elsewhere.
-    #[error("web module `{module}` can't be at `{mount}`: {problem}; give it another place with `.at(..)`")]
+    /// A web module's mount point conflicts with another route.
+    #[error("cannot mount web module `{module}` at `{mount}`: {problem}; choose a different path with `.at(..)`")]
     Mount {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// Its host and its prefix.
+        /// The module's host and path prefix.
         mount: String,
-        /// The other taker of that place.
+        /// A description of the conflicting route.
         problem: String,
     },
-    /// The node could not become part of a cluster.
+    /// The node failed to create or join a cluster.
     #[error("{0}")]
     Cluster(String),
-    /// The cluster that the node was about to join has lost its placement log for good.
+    /// The cluster that the node tried to join has permanently lost its placement log.
     #[error("{reason}")]
     LogLost {
-        /// The state of the log, and the remedy.
+        /// A description of the log's state and how to recover.
         reason: String,
-        /// The highest epoch of the cluster. The next cluster has to begin above it: `cluster.epoch_offset`.
+        /// The highest epoch that the cluster reached. A replacement cluster must start above it, using
+        /// `cluster.epoch_offset`.
         epoch: u64,
     },
-    /// The node can't use its store.
-    #[error("`store.url` can't be used: {0}")]
+    /// The store is misconfigured or unreachable.
+    #[error("failed to open the store (`store.url`): {0}")]
     Store(String),
-    /// Checkpoints can't be kept where `checkpoints.url` says.
-    #[error("checkpoints can't be kept at {url} (`checkpoints.url`): {error}")]
+    /// The checkpoint storage configured by `checkpoints.url` is unusable.
+    #[error("cannot store checkpoints at {url} (`checkpoints.url`): {error}")]
     Checkpoints {
-        /// The setting, without credentials.
+        /// The configured URL, with credentials removed.
         url: String,
-        /// The problem.
+        /// The underlying error message.
         error: String,
     },
-    /// The program's version of a module is incompatible with the version that the cluster runs.
+    /// This version of a module is incompatible with the version running in the cluster.
     #[error(
-        "this version of the program is incompatible with the cluster: {problems}. Make the change compatible; if a \
-         node with the other version is gone for good, remove it with `outpost node remove`. To allow these differences in this \
-         rollout, add to the settings: `cluster.allow_incompatible = [{overrides}]`"
+        "this version of the application is incompatible with the cluster: {problems}. Make the change backward \
+         compatible, or set `cluster.allow_incompatible = [{overrides}]` to deploy it anyway. If a node that ran the \
+         other version is permanently gone, remove it with `outpost node remove`"
     )]
     Incompatible {
-        /// The differences.
+        /// A description of each incompatibility.
         problems: String,
-        /// The values of `cluster.allow_incompatible` that allow them, in quotes and separated by commas.
+        /// The `cluster.allow_incompatible` values that would permit these incompatibilities, as a comma-separated list
+        /// of quoted strings.
         overrides: String,
     },
-    /// The descriptors of the program's services contradict each other, or are incomplete.
+    /// The protobuf descriptors of the application's services are conflicting or incomplete.
     #[error(
-        "can't use the descriptors of the program's services: {0}; give `Module::descriptors` a set that includes all \
-         imports"
+        "invalid service descriptors: {0}; make sure that the descriptor set passed to `Module::descriptors` includes \
+         all imports"
     )]
     Descriptors(String),
 }

@@ -1,4 +1,4 @@
-//! Defines factories: async functions whose parameters declare what a module needs.
+//! Module factories: async functions whose parameters declare a module's dependencies.
 
 use std::{
     any::{Any, TypeId, type_name},
@@ -16,98 +16,102 @@ use tonic::{body::Body, server::NamedService};
 use super::{
     Broadcast, Config, Context, direct_of,
     resource::{Resource, Resources},
-    state_maker::StateMaker,
+    state_factory::StateFactory,
 };
 use crate::{
     BoxError,
-    broadcast::hub::Hub,
-    call::{handle::Handle, route::Route, table::Table},
+    broadcast::hub::BroadcastHub,
+    call::{handle::Handle, route::Route, table::ServiceTable},
     config::ModuleConfig,
-    host::local::{Local, Tonic},
+    host::local::{Local, TonicService},
     state::snapshot::{ErasedState, Snapshot, State},
     store::shard_store::ShardStore,
 };
 
-/// The needs of a module, collected from the parameters of its factory.
+/// A module's requirements, collected from its factory's parameter types.
 #[derive(Debug, Default)]
-pub struct Needs {
-    /// Full names of the services that the module calls.
+pub struct Requirements {
+    /// Fully qualified names of the services that the module calls.
     pub(crate) services: Vec<&'static str>,
-    /// The reader of the module's configuration.
+    /// Deserializer for the module's configuration, if the factory takes a `Config`.
     pub(crate) config: Option<ModuleConfig>,
-    /// A constructor for each parameter that is a state.
-    pub(crate) states: Vec<StateMaker>,
-    /// The type of each resource that the module takes, with its name.
+    /// A constructor for each state parameter.
+    pub(crate) states: Vec<StateFactory>,
+    /// Type ID and type name of each resource that the factory requires.
     pub(crate) resources: Vec<(TypeId, &'static str)>,
-    /// The full names of the events that the module publishes.
+    /// Fully qualified names of the events that the module publishes.
     pub(crate) events: Vec<String>,
     /// Whether the module makes one-way calls.
     pub(crate) sends: bool,
 }
 
-/// The source of the parameters for one instance of a module.
+/// The inputs from which the factory parameters of one module instance are extracted.
 #[derive(Debug)]
-pub struct Supply {
+pub struct FactoryInputs {
     pub(crate) context: Context,
-    pub(crate) table: Arc<Table>,
-    /// The module's configuration: a `T` if the factory takes `Config<T>`. Each instance of the module gets a copy.
+    pub(crate) table: Arc<ServiceTable>,
+    /// The module's configuration, holding a `T` if the factory takes `Config<T>`. Cloned for each instance.
     pub(crate) config: Option<Arc<Mutex<Box<dyn Any + Send>>>>,
-    /// The state of this instance: a `T` if the factory takes `State<T>`.
+    /// The instance's state, holding a `T` if the factory takes `State<T>`.
     pub(crate) state: Option<ErasedState>,
     pub(crate) class: StateClass,
-    /// The instance's rows in the node's store, if the module keeps its state there.
+    /// Access to the instance's rows in the store, if the module is durable.
     pub(crate) rows: Option<Arc<ShardStore>>,
-    /// The values that several parameters of this instance share.
+    /// Values shared between multiple parameters of the same instance.
     pub(crate) extensions: http::Extensions,
     pub(crate) resources: Resources,
-    pub(crate) topics: Arc<Hub>,
+    pub(crate) topics: Arc<BroadcastHub>,
 }
 
-/// A type that a factory may take as a parameter: a generated handle, [`Config`], [`State`],
-/// [`Entities`](crate::Entities), [`Durable`](crate::Durable), [`DurableMap`](crate::DurableMap),
-/// [`Outbox`](crate::Outbox), [`Topic`](crate::Topic), [`Broadcast`],
-/// [`Resource`] or [`Context`].
+/// A type that can be used as a factory parameter.
 ///
-/// `S` supplies the parameter. The functions of [`App::provide`](crate::App::provide) and
-/// [`App::command`](crate::App::command) belong to no module, and have other parameters.
+/// This trait is implemented for generated handles, [`Config`], [`State`], [`Entities`](crate::Entities),
+/// [`Durable`](crate::Durable), [`DurableMap`](crate::DurableMap), [`Outbox`](crate::Outbox), [`Topic`](crate::Topic),
+/// [`Broadcast`], [`Resource`] and [`Context`].
+///
+/// `S` is the source that the parameter is extracted from. Functions passed to [`App::provide`](crate::App::provide)
+/// and [`App::command`](crate::App::command) do not belong to a module, so they use a different source and accept a
+/// different set of parameters.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` can't be a parameter here",
+    message = "`{Self}` cannot be used as a parameter of this function",
     label = "this function takes a `{Self}`",
-    note = "a module's factory takes generated handles (`CartHandle`), `outpost::Config<T>` where T: Serialize + \
-            Deserialize + Clone, `outpost::State<T>` where T: Snapshot, `outpost::Entities<T>`, `outpost::Durable<T>`, \
-            `outpost::DurableMap<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
-            `outpost::Broadcast<M>`, `outpost::Resource<T>`, and `outpost::Context`",
-    note = "a stored `T` needs `Clone`, `Default` and serde's traits, and `M` is a protobuf message with `prost::Name`",
-    note = "the factory of a resource takes `Config<T>`, `Resource<T>` or `Metrics`; a command takes `Resource<T>` or `Arguments`"
+    note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>` where `T: Serialize \
+         + Deserialize + Clone`, `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
+         `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
+         `outpost::Broadcast<M>`, `outpost::Resource<T>` and `outpost::Context`",
+    note = "a stored `T` must implement `Clone`, `Default`, `Serialize` and `Deserialize`, and `M` must be a protobuf \
+         message that implements `prost::Name`",
+    note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \
+         `Arguments`"
 )]
-pub trait Parameter<S = Supply>: Sized + Send {
+pub trait Parameter<S = FactoryInputs>: Sized + Send {
     #[doc(hidden)]
-    fn declare(needs: &mut Needs);
+    fn declare(requirements: &mut Requirements);
     #[doc(hidden)]
-    fn take(supply: &mut S) -> Self;
+    fn take(inputs: &mut S) -> Self;
 }
 
-// Or the compiler would say of each wrong parameter that it is no handle.
+// Without this attribute, the compiler would report every invalid parameter as not implementing `Handle`.
 #[diagnostic::do_not_recommend]
 impl<H: Handle> Parameter for H {
-    fn declare(needs: &mut Needs) {
-        needs.services.push(H::SERVICE);
+    fn declare(requirements: &mut Requirements) {
+        requirements.services.push(H::SERVICE);
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        let slot = supply.table.service(H::SERVICE).expect("the program was checked to have the service");
-        // Policies and figures know modules, and not their shards.
-        let module = outpost_proto::id::ModuleName::parse(supply.context.module().module())
-            .expect("a shard is named after its module");
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let slot = inputs.table.service(H::SERVICE).expect("dependencies are validated before factories run");
+        // Policies and metrics identify the caller by module, so strip the shard suffix.
+        let module = outpost_proto::id::ModuleName::parse(inputs.context.module().module())
+            .expect("a shard name always starts with a valid module name");
         H::from_route(Route::of_module(module, Arc::clone(slot)))
     }
 }
 
 impl Parameter for Context {
-    fn declare(_: &mut Needs) {}
+    fn declare(_: &mut Requirements) {}
 
-    fn take(supply: &mut Supply) -> Self {
-        supply.context.clone()
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        inputs.context.clone()
     }
 }
 
@@ -115,73 +119,76 @@ impl<T> Parameter for Config<T>
 where
     T: Serialize + DeserializeOwned + Clone + Send + 'static,
 {
-    fn declare(needs: &mut Needs) {
-        needs.config = Some(ModuleConfig::of::<T>());
+    fn declare(requirements: &mut Requirements) {
+        requirements.config = Some(ModuleConfig::of::<T>());
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        let config = supply.config.as_ref().and_then(|config| config.lock().downcast_ref::<T>().cloned());
-        Self::new(config.expect("the configuration was read as this type"))
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let config = inputs.config.as_ref().and_then(|config| config.lock().downcast_ref::<T>().cloned());
+        Self::new(config.expect("the config was deserialized as the type declared by this parameter"))
     }
 }
 
 impl<T: Send + Sync + 'static> Parameter for Resource<T> {
-    fn declare(needs: &mut Needs) {
-        needs.resources.push((TypeId::of::<T>(), type_name::<T>()));
+    fn declare(requirements: &mut Requirements) {
+        requirements.resources.push((TypeId::of::<T>(), type_name::<T>()));
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        supply.resources.get()
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        inputs.resources.get()
     }
 }
 
 impl<M: prost::Name + Default + 'static> Parameter for Broadcast<M> {
-    fn declare(_: &mut Needs) {}
+    fn declare(_: &mut Requirements) {}
 
-    fn take(supply: &mut Supply) -> Self {
-        Self::of(&supply.topics).owned_by(supply.class.is_some().then(|| supply.context.clone()))
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        Self::of(&inputs.topics).owned_by(inputs.class.is_some().then(|| inputs.context.clone()))
     }
 }
 
 impl<T: Snapshot> Parameter for State<T> {
-    fn declare(needs: &mut Needs) {
-        needs.states.push(StateMaker::of::<T>());
+    fn declare(requirements: &mut Requirements) {
+        requirements.states.push(StateFactory::of::<T>());
     }
 
-    fn take(supply: &mut Supply) -> Self {
-        let state = supply.state.as_ref().and_then(ErasedState::state);
-        state.expect("the program was checked to have one state, of this type")
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let state = inputs.state.as_ref().and_then(ErasedState::state);
+        state.expect("validation ensures that this is the factory's only state parameter")
     }
 }
 
-/// An async function that builds a module's services, or a resource. `P` is the tuple of its parameters, which are 12 at
-/// most.
-pub trait Factory<P, S = Supply>: Send + Sync + 'static {
-    /// The value that the factory builds.
+/// An async function that builds a module's services or a resource.
+///
+/// This trait is implemented for async functions with up to 12 parameters. `P` is the tuple of parameter types.
+pub trait Factory<P, S = FactoryInputs>: Send + Sync + 'static {
+    /// The type of value that the factory produces.
     type Output: Send + 'static;
     #[doc(hidden)]
-    fn declare(needs: &mut Needs);
+    fn declare(requirements: &mut Requirements);
     #[doc(hidden)]
-    fn build(&self, supply: S) -> BoxFuture<'static, Result<Self::Output, BoxError>>;
+    fn build(&self, inputs: S) -> BoxFuture<'static, Result<Self::Output, BoxError>>;
 }
 
-// The shape of the function and its parameters are separate bounds, so that the compiler names the one that is wrong.
+// Use separate bounds for the function's signature and its parameters, so that compiler errors point at the one that is
+// not satisfied.
 impl<F: AsyncFunction<P>, P: Parameters<S>, S> Factory<P, S> for F {
     type Output = F::Built;
 
-    fn declare(needs: &mut Needs) {
-        P::declare(needs);
+    fn declare(requirements: &mut Requirements) {
+        P::declare(requirements);
     }
 
-    fn build(&self, mut supply: S) -> BoxFuture<'static, Result<F::Built, BoxError>> {
-        self.call_with(P::take(&mut supply))
+    fn build(&self, mut inputs: S) -> BoxFuture<'static, Result<F::Built, BoxError>> {
+        self.call_with(P::take(&mut inputs))
     }
 }
 
-/// An async function that returns a `Result`. `P` is the tuple of its parameters.
+/// An async function that returns a `Result`. `P` is the tuple of its parameter types.
 #[diagnostic::on_unimplemented(
-    message = "this is not a factory",
-    note = "a factory is `async fn(..) -> Result<S, E>` with `E: Into<outpost::BoxError>`, and 12 parameters at the most"
+    message = "this is not a valid factory function",
+    note = "a factory must be an `async fn(..) -> Result<S, E>` with at most 12 parameters, where `E: \
+         Into<outpost::BoxError>`"
 )]
 pub trait AsyncFunction<P>: Send + Sync + 'static {
     type Built: Send + 'static;
@@ -191,8 +198,8 @@ pub trait AsyncFunction<P>: Send + Sync + 'static {
 
 /// A tuple of [`Parameter`]s.
 pub trait Parameters<S> {
-    fn declare(needs: &mut Needs);
-    fn take(supply: &mut S) -> Self;
+    fn declare(requirements: &mut Requirements);
+    fn take(inputs: &mut S) -> Self;
 }
 
 macro_rules! factory {
@@ -206,21 +213,21 @@ macro_rules! factory {
         {
             type Built = T;
 
-            #[allow(non_snake_case, reason = "each value has the name of its type")]
+            #[allow(non_snake_case, reason = "the bindings reuse the type parameter names")]
             fn call_with(&self, ($($parameter,)*): ($($parameter,)*)) -> BoxFuture<'static, Result<T, BoxError>> {
                 let built = self($($parameter),*);
                 Box::pin(async move { built.await.map_err(Into::into) })
             }
         }
 
-        #[allow(unused_variables, clippy::unused_unit, reason = "there may be no parameter")]
+        #[allow(unused_variables, clippy::unused_unit, reason = "the parameter list can be empty")]
         impl<S, $($parameter: Parameter<S>),*> Parameters<S> for ($($parameter,)*) {
-            fn declare(needs: &mut Needs) {
-                $($parameter::declare(needs);)*
+            fn declare(requirements: &mut Requirements) {
+                $($parameter::declare(requirements);)*
             }
 
-            fn take(supply: &mut S) -> Self {
-                ($($parameter::take(supply),)*)
+            fn take(inputs: &mut S) -> Self {
+                ($($parameter::take(inputs),)*)
             }
         }
     };
@@ -240,22 +247,23 @@ factory!(P1, P2, P3, P4, P5, P6, P7, P8, P9, P10);
 factory!(P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11);
 factory!(P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11, P12);
 
-/// A service that a factory built.
+/// A named service produced by a factory.
 #[derive(Debug)]
 pub struct BuiltService {
     pub(crate) service: String,
     pub(crate) local: Local,
 }
 
-/// The services that a factory builds: one tonic server, or several joined by [`services`].
+/// One or more tonic servers returned by a factory. Use [`services`] to combine several servers.
 ///
-/// A server is anything that tonic's own `Router` takes: a generated `FooServer`, one with an interceptor, one in layers
-/// (`tonic::service::LayerExt::named_layer` keeps its name), or one written by hand.
+/// This trait is implemented for any service that tonic's `Router` accepts, including generated servers such as
+/// `FooServer`, servers with an interceptor, and hand-written services. To wrap a server in layers, use
+/// `tonic::service::LayerExt::named_layer`, which preserves the service name.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a tonic server",
-    note = "a factory builds a `FooServer`, one in an interceptor or in layers with a name \
-            (`tonic::service::LayerExt::named_layer`), or several: `outpost::services(a).and(b)`",
-    note = "register a factory that returns a router with `Module::web`, and one that returns `()` with `Module::worker`"
+    note = "a factory must return a server such as `FooServer`, optionally wrapped in an interceptor or in \
+         `tonic::service::LayerExt::named_layer`; to return several, use `outpost::services(a).and(b)`",
+    note = "use `Module::web` for a factory that returns a router, or `Module::worker` for one that returns `()`"
 )]
 pub trait ServiceSet: Send + 'static {
     #[doc(hidden)]
@@ -279,19 +287,19 @@ where
 
     fn into_built(self) -> Vec<BuiltService> {
         let direct = direct_of(&self);
-        vec![BuiltService { service: S::NAME.to_owned(), local: Local::new(direct, Box::new(Tonic(self))) }]
+        vec![BuiltService { service: S::NAME.to_owned(), local: Local::new(direct, Box::new(TonicService(self))) }]
     }
 }
 
-/// Several services of one module, joined by [`services`]. They may share state.
+/// A list of services that belong to one module and can share state. Created by [`services`].
 #[derive(Debug, Clone)]
 pub struct Services<A, B>(A, B);
 
-/// The end of a list of services.
+/// An empty list of services.
 #[derive(Debug, Clone)]
-pub struct Nothing;
+pub struct NoServices;
 
-impl ServiceSet for Nothing {
+impl ServiceSet for NoServices {
     fn names() -> Vec<&'static str> {
         Vec::new()
     }
@@ -301,7 +309,7 @@ impl ServiceSet for Nothing {
     }
 }
 
-/// Begins a list of a module's services.
+/// Starts a list of services, for a factory that returns more than one.
 ///
 /// ```
 /// # use outpost::ServiceSet;
@@ -310,8 +318,8 @@ impl ServiceSet for Nothing {
 /// outpost::services(GreeterServer::new(greeter)).and(CounterServer::new(counter))
 /// # }
 /// ```
-pub fn services<S: ServiceSet>(first: S) -> Services<S, Nothing> {
-    Services(first, Nothing)
+pub fn services<S: ServiceSet>(first: S) -> Services<S, NoServices> {
+    Services(first, NoServices)
 }
 
 impl<A: ServiceSet, B: ServiceSet> Services<A, B> {
@@ -332,22 +340,22 @@ impl<A: ServiceSet, B: ServiceSet> ServiceSet for Services<A, B> {
     }
 }
 
-/// A [`Factory`] without its type. Cheap to clone.
+/// A type-erased [`Factory`]. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ErasedFactory {
-    pub(super) build: Arc<Build>,
+    pub(super) build: Arc<BuildFn>,
     pub(crate) config: Option<ModuleConfig>,
 }
 
-type Build = dyn Fn(Supply) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync;
+type BuildFn = dyn Fn(FactoryInputs) -> BoxFuture<'static, Result<Vec<BuiltService>, BoxError>> + Send + Sync;
 
 impl ErasedFactory {
-    /// Erases the type of a factory. `services` turns what it builds into services.
+    /// Erases the type of `factory`, using `services` to convert its output into a list of services.
     pub(super) fn new<F: Factory<P>, P>(
         factory: F,
         config: Option<ModuleConfig>,
         services: impl FnOnce(F::Output) -> Vec<BuiltService> + Clone + Send + Sync + 'static,
     ) -> Self {
-        Self { build: Arc::new(move |supply| factory.build(supply).map_ok(services.clone()).boxed()), config }
+        Self { build: Arc::new(move |inputs| factory.build(inputs).map_ok(services.clone()).boxed()), config }
     }
 }

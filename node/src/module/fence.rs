@@ -1,117 +1,123 @@
-//! Fences a module's own database, so that neither a replaced owner nor another cluster can write to it.
+//! Fencing tokens for a module's own database, which prevent writes from a stale owner or from another cluster.
 //!
 //! ```text
 //! epoch 4: BEGIN, check: mine ─ write ─ COMMIT              BEGIN, check: not mine ─ ROLLBACK
 //! epoch 5:                                  └─▶ raise ─ check ─ load ─ serve: BEGIN, check: mine ─ write ─ COMMIT
 //! ```
-//! A lease says who may serve. But a process that was paused, or whose clock was, may learn too late that its lease has
-//! expired. And a second cluster knows nothing of the first one's leases. So the database has the last word: it keeps a
-//! token for each shard, which names the cluster, the epoch and the process that may write.
 //!
-//! The rule, for a module that is [durable](crate::StateClass::Durable):
-//! 1. Once, execute [`Dialect::table`].
-//! 2. In [`Context::on_activate`](crate::Context::on_activate), execute [`Fence::raise`]. Then read and check the token as in
-//!    step 3. Only then load what the module keeps of the database in memory.
-//! 3. In each transaction that writes, before anything else: query [`Fence::read`], and [`Fence::check`] the result. Roll
-//!    back if the check fails.
+//! A lease determines which node may serve a module, but that alone cannot protect a database. A process that was
+//! paused, or whose clock stopped, may notice too late that its lease has expired, and a second cluster is unaware of
+//! the first cluster's leases. The database must therefore make the final decision. It stores a token for each shard,
+//! identifying the cluster, epoch and process that are allowed to write.
 //!
-//! **Invariant:** a transaction that has checked a token commits before the token is replaced, or not at all. So an owner
-//! that has raised the fence sees everything that was written before.
+//! To use fencing in a [durable](crate::StateClass::Durable) module:
 //!
-//! **Invariant:** all tokens of a module name one cluster. Only an operator's `outpost module adopt` changes that cluster.
+//! 1. Execute [`Dialect::table`] once to create the fence table.
+//! 2. In [`Context::on_activate`](crate::Context::on_activate), execute [`Fence::raise`], and then read and check the
+//!    token as in step 3. Do not load any data into memory until the check has passed.
+//! 3. At the start of every write transaction, run the [`Fence::read`] query and pass the result to [`Fence::check`].
+//!    Roll back if the check fails.
 //!
-//! The statements have no parameters, and work with any driver.
+//! **Invariant:** a transaction that has checked the token either commits before the token is replaced or does not
+//! commit at all. After raising the fence, an owner is therefore guaranteed to see all earlier writes.
+//!
+//! **Invariant:** all of a module's tokens belong to the same cluster. That cluster only changes when an operator runs
+//! `outpost module adopt`.
+//!
+//! The generated statements have no bind parameters, so they work with any database driver.
 
 mod sql;
 
-use outpost_placement::Claim;
+use outpost_placement::OwnershipClaim;
 use outpost_proto::id::ModuleName;
 
 use super::Tasks;
 pub use crate::store::dialect::Dialect;
 use crate::{
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
     supervision::Problem,
 };
 
-/// The right of one instance to write to its module's database. [`Context::fence`](crate::Context::fence) returns it.
+/// A fencing token that authorizes one instance to write to its module's database. Returned by
+/// [`Context::fence`](crate::Context::fence).
 ///
 /// ```
 /// use outpost::fence::{Fence, FenceError};
 ///
-/// let former = Fence::detached("ledger", "blue", 4)?;
+/// let old = Fence::detached("ledger", "blue", 4)?;
 /// let new = Fence::detached("ledger", "blue", 5)?;
-/// assert!(new.may_replace(&former.token()));
-/// assert!(matches!(former.check(Some(&new.token())), Err(FenceError::Replaced { .. })));
+/// assert!(new.may_replace(&old.token()));
+/// assert!(matches!(old.check(Some(&new.token())), Err(FenceError::Replaced { .. })));
 ///
-/// let stranger = Fence::detached("ledger", "green", 9)?;
-/// assert!(!stranger.may_replace(&new.token()));
+/// let other_cluster = Fence::detached("ledger", "green", 9)?;
+/// assert!(!other_cluster.may_replace(&new.token()));
 /// # Ok::<_, outpost::BoxError>(())
 /// ```
 #[derive(Debug, Clone)]
 pub struct Fence {
     pub(super) shard: ModuleName,
-    pub(super) claim: Claim,
+    pub(super) claim: OwnershipClaim,
     pub(super) epoch: u64,
-    /// The process. Two copies of one data directory have the same cluster and the same epochs.
+    /// Identifier of this process. The cluster and epoch are not enough, because they are identical for two copies of a
+    /// data directory.
     pub(super) holder: String,
-    /// The instance that hears of the checks.
+    /// The instance that is notified of the result of each check, or `None` if the fence is not attached to a node.
     pub(super) tasks: Option<Tasks>,
 }
 
-/// The reason why a module may not write.
+/// Error returned by [`Fence::check`] when the instance is not allowed to write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FenceError {
     /// The data belongs to another cluster.
     #[error(
-        "the database of `{module}` belongs to another cluster; if that cluster has ended for good, run `outpost module adopt \
-         {module} --from {cluster}`"
+        "the database for module `{module}` is owned by another cluster; if that cluster has been permanently shut \
+         down, run `outpost module adopt {module} --from {cluster}`"
     )]
     OtherCluster {
-        /// The module, without its shard.
+        /// The name of the module, without a shard suffix.
         module: String,
-        /// The name under which the other cluster owns the data.
+        /// The identifier of the cluster that owns the data.
         cluster: String,
     },
-    /// Another owner has raised the fence.
-    #[error("`{shard}` may not write at epoch {ours}: {holder} has taken its database over, at epoch {stored}")]
+    /// Another owner has replaced this instance's fencing token.
+    #[error("write by `{shard}` at epoch {ours} was fenced: {holder} took over the database at epoch {stored}")]
     Replaced {
-        /// The module, or its shard.
+        /// The name of the module or shard.
         shard: ModuleName,
-        /// The epoch of the owner that wants to write.
+        /// The epoch of the instance that attempted to write.
         ours: u64,
-        /// The epoch in the database.
+        /// The epoch stored in the database.
         stored: u64,
-        /// The node and the generation of the other owner.
+        /// The node ID and generation of the other owner.
         holder: String,
     },
-    /// The database does not know this owner.
+    /// The stored token is missing or older than this instance's token.
     #[error(
-        "the fence in the database of `{shard}` is behind epoch {ours}: the database was restored or replaced, and may \
-         have lost changes, or `Context::on_activate` does not raise the fence"
+        "the database fence for `{shard}` is behind epoch {ours}, so the database may have lost writes; if it was not \
+         restored or replaced, check that the module raises the fence in `Context::on_activate`"
     )]
     Behind {
-        /// The module, or its shard.
+        /// The name of the module or shard.
         shard: ModuleName,
-        /// The epoch of the owner that wants to write.
+        /// The epoch of the instance that attempted to write.
         ours: u64,
     },
-    /// The stored token has no valid epoch, so it may belong to a newer owner.
+    /// The stored token has an invalid epoch, so a newer owner cannot be ruled out.
     #[error(
-        "the fence in the database of `{shard}` has no valid epoch; store `Fence::token` unchanged, and delete the damaged \
-         fence while the module is stopped"
+        "the database fence for `{shard}` has an invalid epoch; delete the corrupt fence while the module is stopped, \
+         and make sure that `Fence::token` is stored unmodified"
     )]
     Corrupt {
-        /// The module, or its shard.
+        /// The name of the module or shard.
         shard: ModuleName,
     },
 }
 
-/// The parts of a token.
+/// A parsed fencing token.
 struct Token<'a> {
     owner: &'a str,
-    /// `None` if the token is damaged. No epoch counts as higher then.
+    /// The token's epoch, or `None` if it is corrupt. A corrupt token is never considered older than another.
     epoch: Option<u64>,
     holder: &'a str,
 }
@@ -126,56 +132,68 @@ impl<'a> Token<'a> {
 }
 
 impl Fence {
-    /// Creates a fence outside of any node, for a module's own tests. `shard` is `"cart"` or `"cart/17"`.
+    /// Creates a fence that is not attached to a node, for use in unit tests.
+    ///
+    /// `shard` is a module name such as `"cart"` or a shard name such as `"cart/17"`.
     ///
     /// # Errors
-    /// `shard` is no such name, or `cluster` is not 1 to 64 lowercase letters, digits, dots and hyphens.
+    /// Returns an error if `shard` is not a valid name, or if `cluster` does not consist of 1 to 64 lowercase letters,
+    /// digits, dots and hyphens.
     pub fn detached(shard: &str, cluster: &str, epoch: u64) -> Result<Self, crate::BoxError> {
-        if !Claim::is_owner(cluster) {
-            return Err(format!("`{cluster}` can't name a cluster; use lowercase letters and digits").into());
+        if !OwnershipClaim::is_owner(cluster) {
+            return Err(format!(
+                "invalid cluster name `{cluster}`: expected 1 to 64 lowercase letters, digits, dots or hyphens"
+            )
+            .into());
         }
         let shard = ModuleName::parse_shard(shard)?;
-        let claim = Claim { owner: cluster.to_owned(), replaces: Vec::new() };
+        let claim = OwnershipClaim { owner: cluster.to_owned(), replaces: Vec::new() };
         Ok(Self { shard, claim, epoch, holder: "detached".to_owned(), tasks: None })
     }
 
-    /// Returns the text that the database has while this owner may write.
+    /// Returns the token that must be stored in the database for this instance to be allowed to write.
     #[must_use]
     pub fn token(&self) -> String {
         format!("{} {} {}", self.claim.owner, self.epoch, self.holder)
     }
 
-    /// Returns whether a raise replaces a stored token by [`Fence::token`]. This is for a database without SQL, which must
-    /// compare and replace in one step.
+    /// Returns `true` if raising the fence should replace `stored` with [`Fence::token`].
+    ///
+    /// Use this to implement fencing for a non-SQL database. The comparison and the replacement must be performed
+    /// atomically.
     #[must_use]
     pub fn may_replace(&self, stored: &str) -> bool {
         let stored = Token::parse(stored);
-        if stored.owner == self.claim.owner || probes::is_broken(Rule::FenceKnowsItsCluster) {
+        if stored.owner == self.claim.owner || probes::is_broken(SafetyRule::FenceChecksCluster) {
             return stored.epoch.is_some_and(|epoch| epoch < self.epoch);
         }
         self.claim.replaces.iter().any(|replaced| replaced == stored.owner)
     }
 
-    /// Checks whether this owner may write. `stored` is the result of [`Fence::read`], in the same transaction.
+    /// Checks that this instance is allowed to write. `stored` must be the result of running [`Fence::read`] in the
+    /// same transaction.
     ///
-    /// `outpost status` shows a refusal. An instance that serves then restarts, and so raises the fence and loads anew.
+    /// A failed check is reported by `outpost status`. If the instance is serving, it is also restarted so that it
+    /// raises the fence again and reloads its data.
     ///
     /// # Errors
-    /// The owner may not write. Roll the transaction back, and let the call fail.
+    /// Returns an error if the instance is not allowed to write. In that case, roll back the transaction and fail the
+    /// call.
     pub fn check(&self, stored: Option<&str>) -> Result<(), FenceError> {
-        let checked = if probes::is_broken(Rule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
+        let checked = if probes::is_broken(SafetyRule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
         let Some(tasks) = &self.tasks else { return checked };
-        // An owner without a lease is refused as a matter of course. So is an instance that a restart has replaced.
+        // A failed check is expected, and not worth reporting, if the instance has lost its lease or was replaced by a
+        // restart.
         if tasks.gate().may_respond().is_err() || tasks.replacement().is_some() {
             return checked;
         }
         match &checked {
-            Ok(()) => tasks.supervisor().problem_ends(Problem::Fence, &self.shard),
+            Ok(()) => tasks.supervisor().resolve_problem(Problem::Fence, &self.shard),
             Err(fenced) => {
-                tasks.supervisor().problem_begins(Problem::Fence, &self.shard, &fenced.to_string());
+                tasks.supervisor().report_problem(Problem::Fence, &self.shard, &fenced.to_string());
                 if tasks.serves() {
                     if matches!(fenced, FenceError::Behind { .. }) {
-                        let text = format!("{fenced}; restart the nodes, so that all shards load anew");
+                        let text = format!("{fenced}; restart the nodes so that all shards reload their data");
                         tasks.supervisor().state_lost(&self.shard, &text);
                     }
                     tasks.fail(fenced.to_string());
@@ -213,12 +231,12 @@ mod tests {
         let fence = Fence::detached("cart/3", "blue", 5).unwrap();
         assert_eq!(fence.check(Some("blue 5 detached")), Ok(()));
         let cases = [
-            (Some("blue 6 n2@7"), "n2@7 has taken its database over, at epoch 6"),
-            (Some("blue 5 copy@1"), "copy@1 has taken its database over, at epoch 5"),
+            (Some("blue 6 n2@7"), "n2@7 took over the database at epoch 6"),
+            (Some("blue 5 copy@1"), "copy@1 took over the database at epoch 5"),
             (Some("blue 4 n2@7"), "is behind epoch 5"),
             (None, "is behind epoch 5"),
-            (Some("blue"), "has no valid epoch"),
-            (Some("blue 6x n2@7"), "has no valid epoch"),
+            (Some("blue"), "has an invalid epoch"),
+            (Some("blue 6x n2@7"), "has an invalid epoch"),
             (Some("green 5 detached"), "`outpost module adopt cart --from green`"),
             (Some("green 1 n1@1"), "`outpost module adopt cart --from green`"),
         ];

@@ -1,4 +1,4 @@
-//! Runs work at a fixed interval on each instance that serves.
+//! Periodic tasks, which run at a fixed interval on every serving instance.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,20 +10,25 @@ use super::{Context, RestartPolicy, context::callable};
 use crate::supervision::RunTimes;
 
 impl Context {
-    /// Returns the cluster's time, by which reminders fire and jobs run. The test kit can turn it ahead.
+    /// Returns the current cluster time, which is used to schedule reminders and jobs.
+    ///
+    /// Tests can advance this clock through the test kit.
     #[must_use]
     pub fn now(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.clock.now().0)
     }
 
-    /// Runs `work` again and again on the node that serves the module, once in each period.
+    /// Runs `work` once every `period` on the node that serves the module.
     ///
-    /// The runs keep their times through moves and restarts, so the first one may come at once. A time is skipped if the last
-    /// run still goes on, or if no node serves the module. For work that must not be skipped, use [`Context::cron`].
+    /// The schedule is preserved across moves and restarts, so the first run may happen immediately. A tick is skipped
+    /// if the previous run is still in progress or no node is serving the module. For work that must not be skipped,
+    /// use [`Context::cron`].
     ///
-    /// The work is like a call of the module: only the owner runs it, through moves and crashes. A move waits until the
-    /// work has ended, for `cluster.seal_timeout` at most, and then drops it. Each shard, and each host of a replicated module,
-    /// runs the work. A panic in the work is the failure of a [supervised](Context::supervise) task, which starts again.
+    /// Like a method call, the work only runs on the module's current owner. A move waits up to `cluster.seal_timeout`
+    /// for a run to finish, and then cancels it. Every shard, and every host of a replicated module, runs the work
+    /// independently.
+    ///
+    /// If `work` panics, it is restarted like any other [supervised](Context::supervise) task.
     ///
     /// ```
     /// # use std::{sync::{Arc, Mutex}, time::Duration};
@@ -41,7 +46,7 @@ impl Context {
     {
         let context = self.clone();
         let work = callable(work);
-        // The shards of a module must not all run at once.
+        // Derive an offset from the shard name, so that a module's shards do not all run at the same time.
         let phase = XxHash3_64::oneshot(format!("{} {name}", self.module()).as_bytes());
         self.supervise(name, RestartPolicy::Always, move || {
             let context = context.clone();
@@ -49,13 +54,14 @@ impl Context {
             async move {
                 let mut times = RunTimes::default();
                 loop {
+                    // Never start before the previous tick, so that a tick is not repeated if the clock goes backwards.
                     let after_ms = context.clock.now().0.max(times.next_ms);
-                    times.next_ms = next_beat(after_ms, period, phase);
-                    context.tasks.supervisor().task_timed(name, times);
+                    times.next_ms = next_tick(after_ms, period, phase);
+                    context.tasks.supervisor().set_task_times(name, times);
                     tokio::select! {
                         biased;
                         () = context.draining() => return Ok(()),
-                        // The limit is for a clock that goes back.
+                        // The timeout bounds the wait in case the clock jumps backwards.
                         _ = timeout(period, context.clock.reaches(Timestamp(times.next_ms))) => {}
                     }
                     times.last_ms = context.clock.now().0;
@@ -66,8 +72,9 @@ impl Context {
     }
 }
 
-/// Returns the first time after `after_ms` that is a whole number of periods from `phase`.
-fn next_beat(after_ms: u64, period: Duration, phase: u64) -> u64 {
+/// Returns the first tick after `after_ms`. Ticks are `period` apart and offset by `phase`.
+fn next_tick(after_ms: u64, period: Duration, phase: u64) -> u64 {
+    // Clamp the period to avoid a division by zero or an overflow below.
     let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).clamp(1, u64::MAX / 4);
     after_ms + period_ms - (after_ms + phase % period_ms) % period_ms
 }
@@ -77,10 +84,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beat_does_not_depend_on_when_an_instance_began() {
+    fn schedule_does_not_depend_on_instance_start_time() {
         let day = Duration::from_secs(86_400);
-        let beat_ms = next_beat(1_800_000_000_000, day, 12_345);
-        assert_eq!([beat_ms - 86_400_000, beat_ms - 1].map(|began_ms| next_beat(began_ms, day, 12_345)), [beat_ms; 2]);
-        assert_eq!(next_beat(beat_ms, day, 12_345), beat_ms + 86_400_000);
+        let tick_ms = next_tick(1_800_000_000_000, day, 12_345);
+        assert_eq!(
+            [tick_ms - 86_400_000, tick_ms - 1].map(|started_ms| next_tick(started_ms, day, 12_345)),
+            [tick_ms; 2]
+        );
+        assert_eq!(next_tick(tick_ms, day, 12_345), tick_ms + 86_400_000);
     }
 }

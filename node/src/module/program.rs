@@ -1,86 +1,91 @@
-//! Checks whether the modules of an application fit together. Pure: names in, a graph or errors out.
+//! Validates an application's modules and builds their dependency graph, without running any module code.
 
 use std::collections::{BTreeSet, HashMap};
 
-use outpost_placement::{Count, Kind, StateClass};
+use outpost_placement::{HostingKind, ReplicaCount, StateClass};
 use outpost_proto::{
     graph::path,
     id::{ModuleName, ParseModuleNameError},
 };
 
-use super::{Module, builder_call::Question};
-use crate::call::startup::Graph;
+use super::{Module, builder_call::ModuleOption};
+use crate::call::startup::DependencyGraph;
 
-/// A dependency that a module declares.
+/// A dependency declared by a module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Dependency {
-    /// A service, by its full name. The module has a handle of it.
+    /// A dependency on a service, identified by its fully qualified name. Declared by taking a handle as a factory
+    /// parameter.
     Service(&'static str),
-    /// A module, by its name.
+    /// A dependency on a module, identified by name.
     Module(String),
 }
 
 impl Module {
-    /// Returns the faults of the registration itself.
-    fn faults(&self, name: &ModuleName) -> Vec<ProgramError> {
+    /// Validates this module's registration in isolation and returns all errors found.
+    fn errors(&self, name: &ModuleName) -> Vec<ProgramError> {
         let class = self.class();
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         for builder_call in &self.builder_calls {
-            let first = self.first_builder_call(&builder_call.question);
+            let first = self.first_builder_call(&builder_call.option);
             if first != builder_call.code {
-                faults.push(ProgramError::ConflictingOptions {
+                errors.push(ProgramError::ConflictingOptions {
                     module: name.clone(),
                     first,
                     second: builder_call.code.clone(),
                 });
             }
         }
-        // The checks below would judge only the last answer.
-        if !faults.is_empty() {
-            return faults;
+        // Stop here, because the remaining checks only see the last value of a conflicting option and could be
+        // misleading.
+        if !errors.is_empty() {
+            return errors;
         }
-        if self.kind == Kind::External && class.is_some() {
-            let declaration = self.first_builder_call(&Question::State);
+        if self.kind == HostingKind::External && class.is_some() {
+            let declaration = self.first_builder_call(&ModuleOption::State);
             return vec![ProgramError::ExternalWithState { module: name.clone(), declaration }];
         }
-        if self.kind != Kind::Exclusive && (class.is_some() || !self.states.is_empty()) {
-            faults.push(ProgramError::ReplicatedWithState(name.clone()));
+        if self.kind != HostingKind::Exclusive && (class.is_some() || !self.states.is_empty()) {
+            errors.push(ProgramError::ReplicatedWithState(name.clone()));
         } else if !self.states.is_empty() && !class.travels() {
-            let declaration = self.first_builder_call(&Question::State);
-            faults.push(ProgramError::StateNotTransferred { module: name.clone(), declaration });
+            let declaration = self.first_builder_call(&ModuleOption::State);
+            errors.push(ProgramError::StateNotTransferred { module: name.clone(), declaration });
         }
         if self.states.len() > 1 {
-            faults.push(ProgramError::MultipleStates(name.clone()));
+            errors.push(ProgramError::MultipleStates(name.clone()));
         }
         if class == StateClass::Checkpointed && self.states.is_empty() {
-            faults.push(ProgramError::MissingState(name.clone()));
+            errors.push(ProgramError::MissingState(name.clone()));
         }
-        let mut values = self.budget.faults();
-        values.extend(self.misfits());
-        if let Kind::Replicated(Count::Exactly(hosts)) = self.kind
-            && !(1..=Count::MAX).contains(&hosts)
+        let mut values = self.budget.errors();
+        values.extend(self.option_errors());
+        if let HostingKind::Replicated(ReplicaCount::Exactly(hosts)) = self.kind
+            && !(1..=ReplicaCount::MAX).contains(&hosts)
         {
-            values.push(("replicated", format!("it asks for {hosts} hosts; ask for 1 to {}", Count::MAX)));
+            values.push((
+                "replicated",
+                format!("the number of hosts must be between 1 and {}, got {hosts}", ReplicaCount::MAX),
+            ));
         }
         if class == StateClass::Checkpointed && self.checkpoint_every().is_zero() {
             values.push((
                 "StateClass::Checkpointed",
-                "`every` is 0; choose a longer time between two checkpoints".to_owned(),
+                "the checkpoint interval `every` must be greater than zero".to_owned(),
             ));
         }
         for (key, problem) in values {
-            faults.push(ProgramError::InvalidValue { module: name.clone(), key, problem });
+            errors.push(ProgramError::InvalidValue { module: name.clone(), key, problem });
         }
-        faults
+        errors
     }
 
-    fn first_builder_call(&self, question: &Question) -> String {
-        let first = self.builder_calls.iter().find(|builder_call| builder_call.question == *question);
+    fn first_builder_call(&self, option: &ModuleOption) -> String {
+        let first = self.builder_calls.iter().find(|builder_call| builder_call.option == *option);
         first.map(|builder_call| builder_call.code.clone()).unwrap_or_default()
     }
 }
 
-/// A reason why modules do not fit together.
+/// An error in the way that an application's modules, resources or commands are registered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProgramError {
@@ -88,128 +93,132 @@ pub enum ProgramError {
     #[error("{0}")]
     InvalidName(#[from] ParseModuleNameError),
     /// Two modules have the same name.
-    #[error("two modules are named `{0}`; rename one of them")]
+    #[error("duplicate module name `{0}`; each module must have a unique name")]
     DuplicateName(ModuleName),
-    /// Two modules serve the same service, or one module serves it twice.
-    #[error("module `{second}` claims service `{service}`, which module `{first}` serves already")]
+    /// The same service is provided by two modules, or twice by one module.
+    #[error("module `{second}` provides service `{service}`, which is already provided by module `{first}`")]
     DuplicateService {
-        /// The full name of the service.
+        /// The fully qualified service name.
         service: String,
         /// The module that was registered first.
         first: ModuleName,
         /// The module that was registered later.
         second: ModuleName,
     },
-    /// A registration gives two answers to one question.
+    /// The same option was set twice with different values.
     #[error(
-        "module `{module}` is registered with both `{first}` and `{second}`, which answer the same question; \
-         say it in one call"
+        "module `{module}` has conflicting options `{first}` and `{second}`; remove one or merge them into a single \
+         call"
     )]
     ConflictingOptions {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The first declaration.
+        /// The builder call that first set the option.
         first: String,
-        /// The declaration that contradicts the first one.
+        /// The later builder call that conflicts with it.
         second: String,
     },
-    /// A module's factory takes a state, and its registration says that no state moves.
+    /// A module's factory has a state parameter, but the module's state class does not allow state to be transferred
+    /// during a move.
     #[error(
-        "the factory of module `{module}` takes a `State` or `Entities`, and with `{declaration}` a move would lose that \
-         state; remove `{declaration}`"
+        "module `{module}` takes `State` or `Entities`, but `{declaration}` would discard that state when the module \
+         moves; remove `{declaration}`"
     )]
     StateNotTransferred {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The declaration to remove.
+        /// The builder call that should be removed.
         declaration: String,
     },
-    /// An external module declares a state.
-    #[error("module `{module}` is external, so no node has its state; remove `{declaration}`")]
+    /// An external module declares a state class.
+    #[error("external module `{module}` cannot have state; remove `{declaration}`")]
     ExternalWithState {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The declaration to remove.
+        /// The builder call that should be removed.
         declaration: String,
     },
-    /// A module has both state and several hosts.
+    /// A stateful module is replicated.
     #[error(
-        "module `{0}` is replicated and has state, but each node would have a separate state; remove the state, or \
-         give it one host: without `.replicated(..)` and `.on_every_node()`, or for a web module with `.on_one_node()`"
+        "module `{0}` cannot be both replicated and stateful; register it with `.on_one_node()` instead of \
+         `.replicated(..)` or `.on_every_node()`"
     )]
     ReplicatedWithState(ModuleName),
-    /// A module's factory has several parameters for state.
+    /// A module's factory takes more than one state parameter.
     #[error(
-        "the factory of module `{0}` has several parameters for state (`State`, `Entities`, `Durable` and so on), and a \
-         module has one state; put them into one type, or into two modules"
+        "the factory for module `{0}` takes more than one state parameter (`State`, `Entities`, `Durable`, etc.); \
+         combine them into one type or split the module in two"
     )]
     MultipleStates(ModuleName),
-    /// A module declares checkpoints, but its factory has no `State` parameter.
-    #[error("module `{0}` is checkpointed, and its factory has no `State` parameter to write; add one")]
+    /// A module is checkpointed, but its factory has no `State` parameter.
+    #[error("module `{0}` is checkpointed but has no state to checkpoint; add a `State` parameter to its factory")]
     MissingState(ModuleName),
-    /// A value of a registration is out of its range.
-    #[error("module `{module}` has an invalid `{key}`: {problem}")]
+    /// A module option has an invalid value.
+    #[error("invalid `{key}` for module `{module}`: {problem}")]
     InvalidValue {
-        /// The module.
+        /// The name of the module.
         module: ModuleName,
-        /// The name of the value.
+        /// The name of the option.
         key: &'static str,
-        /// The value, and its range.
+        /// A description of why the value is invalid.
         problem: String,
     },
-    /// A module has a handle of a service that no module serves.
-    #[error("module `{module}` depends on service `{service}`, which no registered module serves; the modules are: {}",
+    /// A module takes a handle to a service that no registered module provides.
+    #[error(
+        "module `{module}` depends on service `{service}`, which is not provided by any module (registered modules: \
+         {})",
         .known.join(", "))]
     UnknownService {
-        /// The module that has the handle.
+        /// The module that takes the handle.
         module: ModuleName,
-        /// The full name of the service.
+        /// The fully qualified service name.
         service: String,
-        /// The names of the registered modules.
+        /// The names of all registered modules.
         known: Vec<String>,
     },
-    /// A factory or a command takes a resource that the program does not provide.
+    /// A factory or command requires a resource that has not been provided.
     #[error(
-        "{user} takes a `Resource<{resource}>`, and nothing provides one before it; add `App::provide`, or move that up"
+        "{user} requires a `Resource<{resource}>` that has not been provided; register it with `App::provide`, before \
+         any resources that depend on it"
     )]
     MissingResource {
-        /// The module, the resource or the command.
+        /// The module, resource or command that requires the resource.
         user: String,
-        /// The name of the type.
+        /// The type name of the missing resource.
         resource: &'static str,
     },
-    /// A resource or a command can't be registered as it is.
-    #[error("{function} can't be added: {problem}")]
+    /// A resource or command has an invalid registration.
+    #[error("cannot register {function}: {problem}")]
     InvalidFunction {
-        /// The resource or the command.
+        /// The resource or command that could not be registered.
         function: String,
-        /// The problem, and the remedy.
+        /// A description of the problem and how to fix it.
         problem: String,
     },
     /// A module depends on a module that is not registered.
-    #[error("module `{module}` depends on module `{dependency}`, which is not registered; the modules are: {}",
+    #[error("module `{module}` depends on module `{dependency}`, which is not registered (registered modules: {})",
         .known.join(", "))]
     UnknownModule {
-        /// The module with the dependency.
+        /// The module that declares the dependency.
         module: ModuleName,
-        /// The name that is not registered.
+        /// The name of the missing module.
         dependency: String,
-        /// The names of the registered modules.
+        /// The names of all registered modules.
         known: Vec<String>,
     },
 }
 
-/// Modules that fit together, and which of them call which.
+/// A validated set of modules and their dependency graph.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Program {
-    /// The names of the modules, in the order of registration.
+    /// Module names in registration order.
     pub(crate) names: Vec<ModuleName>,
-    /// The modules that each module declares as dependencies.
-    pub(crate) calls: Graph,
+    /// The declared dependencies of each module.
+    pub(crate) calls: DependencyGraph,
 }
 
 impl Program {
-    /// Checks the modules, and reports every fault at once.
+    /// Validates the modules, collecting all errors rather than stopping at the first one.
     pub(crate) fn check(modules: &[Module]) -> Result<Self, Vec<ProgramError>> {
         let mut errors = Vec::new();
         let mut names: Vec<ModuleName> = Vec::new();
@@ -226,7 +235,7 @@ impl Program {
                     continue;
                 }
             };
-            errors.extend(module.faults(&name));
+            errors.extend(module.errors(&name));
             for service in &module.services {
                 if let Some(first) = served.get(service.as_str()) {
                     errors.push(ProgramError::DuplicateService {
@@ -241,14 +250,15 @@ impl Program {
             names.push(name);
         }
 
+        // Resolve dependencies in a second pass, so that registration order does not matter.
         let known: Vec<String> = names.iter().map(ToString::to_string).collect();
-        let mut calls = Graph::new();
+        let mut calls = DependencyGraph::new();
         for module in modules {
             let Ok(name) = ModuleName::parse(&module.name) else { continue };
             let called = calls.entry(name.clone()).or_default();
             for dependency in &module.depends_on {
                 match resolve(dependency, &served, &names) {
-                    // A module may call itself by its own handle. That is no dependency.
+                    // A module can call itself through its own handle, which does not count as a dependency.
                     Some(dependency) if dependency == name => {}
                     Some(dependency) => {
                         called.insert(dependency);
@@ -260,8 +270,9 @@ impl Program {
         if errors.is_empty() { Ok(Self { names, calls }) } else { Err(errors) }
     }
 
-    /// Returns cycles among the declared dependencies. Each cycle ends with its first module again. A module that is in
-    /// several cycles may be in only one of those returned.
+    /// Returns cycles in the dependency graph. Each cycle starts and ends with the same module.
+    ///
+    /// The result is not exhaustive: if a module is part of several cycles, only one of them may be returned.
     pub(crate) fn cycles(&self) -> Vec<Vec<ModuleName>> {
         let mut reported = BTreeSet::new();
         let mut cycles = Vec::new();
@@ -323,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn every_registration_fault_names_the_modules_involved() {
+    fn registration_errors_name_the_modules_involved() {
         let calls = [Dependency::Service("shop.Nowhere"), Dependency::Module("nobody".into())];
         let errors = Program::check(&[
             module("cart", &["shop.Cart"], &calls),
@@ -333,17 +344,17 @@ mod tests {
         ])
         .unwrap_err();
         let text: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        assert_eq!(text[0], "module `basket` claims service `shop.Cart`, which module `cart` serves already");
-        assert!(text[1].starts_with("`Bad` can't name a module"), "{}", text[1]);
-        assert_eq!(text[2], "two modules are named `cart`; rename one of them");
+        assert_eq!(text[0], "module `basket` provides service `shop.Cart`, which is already provided by module `cart`");
+        assert!(text[1].starts_with("invalid module name `Bad`"), "{}", text[1]);
+        assert_eq!(text[2], "duplicate module name `cart`; each module must have a unique name");
         assert_eq!(
             text[3],
-            "module `cart` depends on service `shop.Nowhere`, which no registered module serves; \
-             the modules are: cart, basket"
+            "module `cart` depends on service `shop.Nowhere`, which is not provided by any module (registered \
+             modules: cart, basket)"
         );
         assert_eq!(
             text[4],
-            "module `cart` depends on module `nobody`, which is not registered; the modules are: cart, basket"
+            "module `cart` depends on module `nobody`, which is not registered (registered modules: cart, basket)"
         );
         assert_eq!(text.len(), 5);
     }
@@ -351,7 +362,7 @@ mod tests {
     #[test]
     fn call_cycle_is_found_once() {
         let edges = [("a", "b"), ("b", "c"), ("c", "a"), ("c", "d"), ("e", "a")];
-        let mut calls = Graph::new();
+        let mut calls = DependencyGraph::new();
         for (from, to) in edges {
             calls.entry(name(from)).or_default().insert(name(to));
         }
@@ -360,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn module_calling_itself_is_no_cycle() {
+    fn module_calling_itself_is_not_a_cycle() {
         let calls = [Dependency::Service("shop.Cart")];
         let program = Program::check(&[module("cart", &["shop.Cart"], &calls)]).unwrap();
         assert_eq!(program.cycles(), Vec::<Vec<ModuleName>>::new());

@@ -1,4 +1,4 @@
-//! Runs the functions of a program that belong to no module: those that build resources, and commands.
+//! Runs application functions that do not belong to a module, namely resource factories and custom commands.
 
 use std::{
     any::{Any, TypeId, type_name},
@@ -13,26 +13,30 @@ use outpost_proto::text::with_causes;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
-use super::{Config, Factory, Needs, Parameter, Resource, Resources, StartError, Supply, resource::AnyResource};
+use super::{
+    Config, Factory, FactoryInputs, Parameter, Requirements, Resource, Resources, StartError, resource::AnyResource,
+};
 use crate::{
     BoxError,
     config::{ModuleConfig, ModuleValues},
     context::panics::panic_text,
-    observe::own_metrics::Metrics,
+    observe::app_metrics::Metrics,
 };
 
-/// The source of the parameters for a function that belongs to no module.
+/// The inputs from which the parameters of a resource factory or command are extracted.
 #[derive(Debug, Default)]
-pub struct NodeSupply {
+pub struct NodeFactoryInputs {
     pub(crate) config: Option<Box<dyn Any + Send>>,
     pub(crate) resources: Resources,
     pub(crate) metrics: Metrics,
     pub(crate) arguments: Vec<String>,
 }
 
-/// The words behind a command's name. A parameter of a function of [`App::command`](crate::App::command).
+/// The command-line arguments that follow a custom command's name.
 ///
-/// Words that begin with a hyphen must follow `--`, since the others are the node's own flags.
+/// Functions registered with [`App::command`](crate::App::command) can take this type as a parameter.
+///
+/// Arguments that start with a hyphen must come after `--`, as they would otherwise be parsed as the node's own flags.
 ///
 /// ```
 /// async fn import(files: outpost::Arguments) -> Result<(), outpost::BoxError> {
@@ -55,92 +59,92 @@ impl Deref for Arguments {
     }
 }
 
-impl Parameter<NodeSupply> for Arguments {
-    fn declare(_: &mut Needs) {}
+impl Parameter<NodeFactoryInputs> for Arguments {
+    fn declare(_: &mut Requirements) {}
 
-    fn take(supply: &mut NodeSupply) -> Self {
-        Self(supply.arguments.clone())
+    fn take(inputs: &mut NodeFactoryInputs) -> Self {
+        Self(inputs.arguments.clone())
     }
 }
 
-impl Parameter<NodeSupply> for Metrics {
-    fn declare(_: &mut Needs) {}
+impl Parameter<NodeFactoryInputs> for Metrics {
+    fn declare(_: &mut Requirements) {}
 
-    fn take(supply: &mut NodeSupply) -> Self {
-        supply.metrics.clone()
+    fn take(inputs: &mut NodeFactoryInputs) -> Self {
+        inputs.metrics.clone()
     }
 }
 
-impl<T: Send + Sync + 'static> Parameter<NodeSupply> for Resource<T> {
-    fn declare(needs: &mut Needs) {
-        <Self as Parameter<Supply>>::declare(needs);
+impl<T: Send + Sync + 'static> Parameter<NodeFactoryInputs> for Resource<T> {
+    fn declare(requirements: &mut Requirements) {
+        <Self as Parameter<FactoryInputs>>::declare(requirements);
     }
 
-    fn take(supply: &mut NodeSupply) -> Self {
-        supply.resources.get()
-    }
-}
-
-impl<T: Serialize + DeserializeOwned + Clone + Send + 'static> Parameter<NodeSupply> for Config<T> {
-    fn declare(needs: &mut Needs) {
-        <Self as Parameter<Supply>>::declare(needs);
-    }
-
-    fn take(supply: &mut NodeSupply) -> Self {
-        let config = supply.config.as_ref().and_then(|config| config.downcast_ref::<T>().cloned());
-        Self::new(config.expect("the configuration was read as this type"))
+    fn take(inputs: &mut NodeFactoryInputs) -> Self {
+        inputs.resources.get()
     }
 }
 
-type BoxedFunction = Box<dyn Fn(NodeSupply) -> BoxFuture<'static, Result<AnyResource, BoxError>> + Send + Sync>;
+impl<T: Serialize + DeserializeOwned + Clone + Send + 'static> Parameter<NodeFactoryInputs> for Config<T> {
+    fn declare(requirements: &mut Requirements) {
+        <Self as Parameter<FactoryInputs>>::declare(requirements);
+    }
 
-/// The function of a resource or of a command, without its type.
+    fn take(inputs: &mut NodeFactoryInputs) -> Self {
+        let config = inputs.config.as_ref().and_then(|config| config.downcast_ref::<T>().cloned());
+        Self::new(config.expect("the config was deserialized as the type declared by this parameter"))
+    }
+}
+
+type BoxedFunction = Box<dyn Fn(NodeFactoryInputs) -> BoxFuture<'static, Result<AnyResource, BoxError>> + Send + Sync>;
+
+/// A type-erased resource factory or command function.
 pub(crate) struct NodeFunction {
     pub(crate) name: String,
-    /// The type that the function returns, with its name.
+    /// Type ID and type name of the function's output.
     pub(crate) output: (TypeId, &'static str),
-    pub(crate) needs: Needs,
+    pub(crate) requirements: Requirements,
     run: BoxedFunction,
 }
 
 debug_fields!(NodeFunction { name });
 
-/// A failure of a [`NodeFunction`].
+/// Error returned when running a [`NodeFunction`] fails.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FunctionError {
-    /// The function returned an error. The message includes its causes.
+    /// The function returned an error. The message includes the error's source chain.
     #[error("{message}")]
     Failed { message: String },
-    #[error("it panicked: {message}")]
+    #[error("function panicked: {message}")]
     Panicked { message: String },
-    #[error("it took longer than {limit:?} (`node.start_timeout`)")]
+    #[error("timed out after {limit:?} (`node.start_timeout`)")]
     TimedOut { limit: Duration },
 }
 
 impl NodeFunction {
-    pub(crate) fn new<F: Factory<P, NodeSupply, Output: Sync>, P>(name: &str, function: F) -> Self {
-        let mut needs = Needs::default();
-        F::declare(&mut needs);
+    pub(crate) fn new<F: Factory<P, NodeFactoryInputs, Output: Sync>, P>(name: &str, function: F) -> Self {
+        let mut requirements = Requirements::default();
+        F::declare(&mut requirements);
         Self {
             name: name.to_owned(),
             output: (TypeId::of::<F::Output>(), type_name::<F::Output>()),
-            needs,
-            run: Box::new(move |supply| function.build(supply).map_ok(|built| Arc::new(built) as AnyResource).boxed()),
+            requirements,
+            run: Box::new(move |inputs| function.build(inputs).map_ok(|built| Arc::new(built) as AnyResource).boxed()),
         }
     }
 
-    /// Lets the function return a value that exists. Its settings are then neither needed nor refused.
+    /// Replaces the function with one that returns `value`. Any configuration for the original function is ignored.
     pub(crate) fn replace(&mut self, value: AnyResource) {
-        self.needs.resources.clear();
-        self.needs.config = Some(ModuleConfig::ignored());
+        self.requirements.resources.clear();
+        self.requirements.config = Some(ModuleConfig::ignored());
         self.run = Box::new(move |_| std::future::ready(Ok(Arc::clone(&value))).boxed());
     }
 
-    /// Runs the function, and catches its panic.
-    pub(crate) async fn run(&self, supply: NodeSupply) -> Result<AnyResource, FunctionError> {
-        // Formatting the error runs the program's code too, so it happens inside `catch_unwind`.
+    /// Runs the function, converting a panic into an error.
+    pub(crate) async fn run(&self, inputs: NodeFactoryInputs) -> Result<AnyResource, FunctionError> {
+        // Format the error inside `catch_unwind`, because its `Display` impl is application code and may panic too.
         let run =
-            async { (self.run)(supply).await.map_err(|error| FunctionError::Failed { message: with_causes(&*error) }) };
+            async { (self.run)(inputs).await.map_err(|error| FunctionError::Failed { message: with_causes(&*error) }) };
         match AssertUnwindSafe(run).catch_unwind().await {
             Ok(result) => result,
             Err(panic) => Err(FunctionError::Panicked { message: panic_text(&*panic) }),
@@ -148,10 +152,10 @@ impl NodeFunction {
     }
 }
 
-/// Builds resources, one after the other. Each may take `limit`.
+/// Builds the resources sequentially, with a timeout of `limit` for each.
 ///
 /// # Errors
-/// The first failure.
+/// Returns an error as soon as one resource fails to build.
 pub(crate) async fn build_resources(
     providers: Vec<&NodeFunction>,
     mut configs: ModuleValues,
@@ -160,13 +164,13 @@ pub(crate) async fn build_resources(
 ) -> Result<Resources, StartError> {
     let mut resources = Resources::default();
     for provider in providers {
-        let supply = NodeSupply {
+        let inputs = NodeFactoryInputs {
             config: configs.remove(&provider.name),
             resources: resources.clone(),
             metrics: metrics.clone(),
             arguments: Vec::new(),
         };
-        match timeout(limit, provider.run(supply)).await.unwrap_or(Err(FunctionError::TimedOut { limit })) {
+        match timeout(limit, provider.run(inputs)).await.unwrap_or(Err(FunctionError::TimedOut { limit })) {
             Ok(resource) => resources.add(resource),
             Err(error) => return Err(StartError::Resource { name: provider.name.clone(), error: error.to_string() }),
         }

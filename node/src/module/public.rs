@@ -1,23 +1,24 @@
-//! Declares which methods of a module clients may call, and resolves that declaration against the module's descriptors.
+//! Controls which of a module's methods are exposed to clients, and validates that choice against the module's
+//! descriptors.
 
 use std::collections::HashMap;
 
 use outpost_proto::options::{MethodDelivery, deliveries, subscriptions};
 
-use super::{Module, builder_call::Question, state_maker::StateParameter};
+use super::{Module, builder_call::ModuleOption, state_factory::StateParameter};
 use crate::{context::descriptors, security::PublicMethods};
 
-/// The methods that a registration exposes to clients.
+/// The set of methods that a module exposes to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Exposure {
     Private,
     Public,
-    /// The methods with these names, as the registration spells them.
+    /// Only the listed methods, with names as passed to `public_methods`.
     Methods(Vec<String>),
 }
 
 impl Exposure {
-    /// Returns the name of the registration's method that declares public methods in this way.
+    /// Returns the name of the corresponding builder method, for use in error messages.
     pub(super) fn declaration(&self) -> &'static str {
         match self {
             Self::Private | Self::Public => "public",
@@ -26,35 +27,37 @@ impl Exposure {
     }
 }
 
-/// An invalid declaration of public methods.
+/// Error returned when a module's public methods are declared incorrectly.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ExposureError {
-    #[error("`{method}` subscribes to `{event}`; {LIST_METHODS}")]
+    #[error("method `{method}` subscribes to `{event}`, so clients could forge that event; {LIST_METHODS}")]
     HasSubscriber { method: String, event: String },
-    #[error("the module has entities, and clients could call the methods of their reminders; {LIST_METHODS}")]
+    #[error("the module has entities, so clients could call methods that are meant for reminders; {LIST_METHODS}")]
     HasEntities,
-    #[error("a web module is always public; restrict its routes with a layer in its router")]
+    #[error("web modules are always public; to restrict access to routes, add a layer to the router")]
     WebModule,
-    #[error("`{name}` is internal, retired or a subscriber, so it can't be public")]
+    #[error("method `{name}` cannot be public because it is internal, retired or an event subscriber")]
     InternalMethod { name: String },
-    #[error("the module has no method `{name}`; its methods are {}", list(.known))]
+    #[error("method `{name}` not found (available methods: {})", list(.known))]
     UnknownMethod { name: String, known: Vec<String> },
-    #[error("`{name}` is ambiguous; write one of {}", list(.matches))]
+    #[error("method name `{name}` is ambiguous; use one of {}", list(.matches))]
     AmbiguousMethod { name: String, matches: Vec<String> },
 }
 
 const LIST_METHODS: &str =
-    "replace `.public()` with `.public_methods([..])`, and list the methods that are meant for clients";
+    "replace `.public()` with `.public_methods([..])` and list the methods that clients may call";
 
 impl Module {
-    /// Lets clients call the module, over gRPC, gRPC-Web and JSON. Without this or [`public_methods`](Module::public_methods), only
-    /// other modules, the program itself and operators can call it.
+    /// Exposes the module's methods to clients over gRPC, gRPC-Web and JSON.
     ///
-    /// Methods with `option (outpost.v1.internal) = true;` stay private.
+    /// Modules are private by default, which means that only other modules, the application itself and operators can
+    /// call them. To expose only some methods, use [`public_methods`](Module::public_methods).
     ///
-    /// The start fails if the module subscribes to events or takes [`Entities`](crate::Entities). The node itself calls some
-    /// methods of such a module, and a client must not be able to forge an event or fire a reminder. List its public methods
-    /// instead.
+    /// Methods marked with `option (outpost.v1.internal) = true;` remain private.
+    ///
+    /// The application fails to start if a public module subscribes to events or takes [`Entities`](crate::Entities),
+    /// because clients could then forge an event or trigger a reminder by calling its method directly. Such modules
+    /// must list their public methods explicitly.
     ///
     /// ```
     /// # use outpost::{BoxError, Module};
@@ -64,18 +67,20 @@ impl Module {
     /// ```
     #[must_use]
     pub fn public(mut self) -> Self {
-        self.record_builder_call(Question::Clients, ".public()".to_owned());
+        self.record_builder_call(ModuleOption::Clients, ".public()".to_owned());
         self.exposure = Exposure::Public;
         self
     }
 
-    /// Lets clients call these methods, over gRPC, gRPC-Web and JSON. All other methods stay private, including those that you add
-    /// later.
+    /// Exposes the given methods to clients over gRPC, gRPC-Web and JSON.
     ///
-    /// A name is spelled as in the `.proto` file: `Get`. If several services of the module have that method, write `Counter/Get` or
-    /// `app.v1.Counter/Get`.
+    /// All other methods remain private, including any that are added later.
     ///
-    /// The start fails if a name matches no method or several, or if the method is internal, retired or a subscriber.
+    /// Use the method name from the `.proto` file, such as `Get`. If more than one of the module's services has a
+    /// method with that name, qualify it as `Counter/Get` or `app.v1.Counter/Get`.
+    ///
+    /// The application fails to start if a name does not match exactly one method, or if the method is internal,
+    /// retired or an event subscriber.
     ///
     /// ```
     /// # use outpost_docs::counter;
@@ -84,23 +89,24 @@ impl Module {
     #[must_use]
     pub fn public_methods<'a>(mut self, methods: impl IntoIterator<Item = &'a str>) -> Self {
         let methods: Vec<String> = methods.into_iter().map(str::to_owned).collect();
-        self.record_builder_call(Question::Clients, format!(".public_methods({methods:?})"));
+        self.record_builder_call(ModuleOption::Clients, format!(".public_methods({methods:?})"));
         self.exposure = Exposure::Methods(methods);
         self
     }
 
-    /// Returns the methods that clients may call. An invalid declaration exposes nothing, and fails the start.
+    /// Returns the methods that clients may call. The result is empty if the declaration is invalid, which is reported
+    /// separately during validation.
     pub(crate) fn exposed(&self) -> PublicMethods {
         self.resolve_exposure().unwrap_or_default()
     }
 
-    /// Returns the methods that clients may call.
+    /// Determines which methods clients may call, based on the module's declaration.
     pub(super) fn resolve_exposure(&self) -> Result<PublicMethods, ExposureError> {
         let mut public = PublicMethods::default();
         match &self.exposure {
             Exposure::Private => {}
             Exposure::Public => {
-                self.check_all_may_be_public()?;
+                self.check_can_expose_all()?;
                 for service in &self.services {
                     let Some(methods) = self.methods_of(service) else {
                         public.add_service(service);
@@ -122,11 +128,12 @@ impl Module {
         Ok(public)
     }
 
-    /// Fails if some methods of the module may be meant for the node alone.
+    /// Returns an error if the module could have methods that only the node itself should call.
     ///
-    /// Any method of an entity can become the target of a reminder, and a subscriber can lose its option in a later version.
-    /// Neither change touches the registration, so only a list keeps such a method private.
-    fn check_all_may_be_public(&self) -> Result<(), ExposureError> {
+    /// Any entity method can become the target of a reminder, and a later version of the `.proto` file can remove the
+    /// option that marks a method as a subscriber. Neither change affects the module's registration, so listing the
+    /// public methods explicitly is the only reliable way to keep such methods private.
+    fn check_can_expose_all(&self) -> Result<(), ExposureError> {
         // The routes of a web module are not methods, so no reminder or event can reach them.
         if self.mount.is_some() {
             return Ok(());
@@ -144,7 +151,7 @@ impl Module {
         Ok(())
     }
 
-    /// Returns the path of the one method that `name` refers to.
+    /// Resolves `name` to the full path of exactly one method.
     fn resolve_method(&self, name: &str) -> Result<String, ExposureError> {
         if self.mount.is_some() {
             return Err(ExposureError::WebModule);
@@ -153,16 +160,18 @@ impl Module {
         let mut matches = Vec::new();
         let mut known = Vec::new();
         for service in &self.services {
-            let is_named = qualifier.is_empty() || service == qualifier || service.ends_with(&format!(".{qualifier}"));
+            let matches_service =
+                qualifier.is_empty() || service == qualifier || service.ends_with(&format!(".{qualifier}"));
             let path = format!("/{service}/{method}");
             let Some(methods) = self.methods_of(service) else {
-                // Without descriptors the name can't be checked. A typo then exposes nothing.
-                if is_named {
+                // The name cannot be validated without descriptors. This is safe, because a misspelled name exposes
+                // nothing.
+                if matches_service {
                     matches.push(path);
                 }
                 continue;
             };
-            if is_named && let Some(found) = methods.get(&path) {
+            if matches_service && let Some(found) = methods.get(&path) {
                 if found.internal {
                     return Err(ExposureError::InternalMethod { name: name.to_owned() });
                 }
@@ -177,14 +186,14 @@ impl Module {
         }
     }
 
-    /// Returns the methods of a service by path, if its descriptors are known.
+    /// Returns a service's methods keyed by path, or `None` if its descriptors are unavailable.
     fn methods_of(&self, service: &str) -> Option<HashMap<String, MethodDelivery>> {
         deliveries(self.descriptors_of(service)?, service).ok()
     }
 
-    /// Returns the encoded descriptors of one of the module's services, if they are known.
+    /// Returns the encoded descriptors for one of the module's services, if available.
     pub(crate) fn descriptors_of(&self, service: &str) -> Option<&'static [u8]> {
-        descriptors::given_for(service, &self.descriptors).or_else(|| descriptors::of(service))
+        descriptors::find_registered(service, &self.descriptors).or_else(|| descriptors::of(service))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Defines [`Resource`]: a value that all modules of a node share.
+//! Values that are shared by all modules on a node.
 
 use std::{
     any::{Any, TypeId},
@@ -7,10 +7,13 @@ use std::{
     sync::Arc,
 };
 
-/// A value that a node builds once, such as a pool of connections: see [`App::provide`](crate::App::provide). A parameter
-/// of factories and commands. Cheap to clone.
+/// A value that is created once per node and shared by its modules, such as a connection pool.
 ///
-/// Each node has its own, so a resource is no place for state. It outlives the restarts of modules.
+/// Register a resource with [`App::provide`](crate::App::provide), and then take it as a parameter in a factory or
+/// command. `Resource` is cheap to clone.
+///
+/// Resources survive module restarts. Because every node has its own copy, they should not be used to hold application
+/// state.
 ///
 /// ```
 /// use outpost::{App, BoxError, Module, Resource};
@@ -30,7 +33,7 @@ use std::{
 pub struct Resource<T>(Arc<T>);
 
 impl<T> Resource<T> {
-    /// Wraps a value, for a module's own tests.
+    /// Creates a `Resource` from a value, for use in unit tests.
     pub fn new(value: T) -> Self {
         Self(Arc::new(value))
     }
@@ -50,20 +53,21 @@ impl<T> Deref for Resource<T> {
     }
 }
 
-/// A resource without its type.
+/// A type-erased resource.
 pub(crate) type AnyResource = Arc<dyn Any + Send + Sync>;
 
-/// The resources of a node, by their types. Cheap to clone.
+/// A node's resources, keyed by type. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Resources(Arc<BTreeMap<TypeId, AnyResource>>);
 
 impl Resources {
     pub(super) fn add(&mut self, resource: AnyResource) {
+        // Dereference first to get the `TypeId` of the value rather than that of the `Arc`.
         Arc::make_mut(&mut self.0).insert((*resource).type_id(), resource);
     }
 
     pub(super) fn get<T: Send + Sync + 'static>(&self) -> Resource<T> {
         let resource = self.0.get(&TypeId::of::<T>()).and_then(|resource| Arc::clone(resource).downcast().ok());
-        Resource(resource.expect("the program was checked to provide it"))
+        Resource(resource.expect("required resources are validated before factories run"))
     }
 }

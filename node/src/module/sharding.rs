@@ -1,31 +1,33 @@
-//! Defines [`Shards`], and combines it with the options of the `.proto` files into the routing of each method.
+//! Sharding configuration, which is merged with the `.proto` options to determine how each method is routed.
 
 use std::collections::BTreeMap;
 
-use outpost_placement::{KeyField, Keys, Sharding};
+use outpost_placement::{KeyField, MethodKeys, Sharding};
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
 use prost_reflect::MethodDescriptor;
 
-use super::builder_call::{BuilderCall, Question};
+use super::builder_call::{BuilderCall, ModuleOption};
 use crate::{
     BoxError,
-    call::shard::key_field::{KeyReader, Lookup, Router},
+    call::shard::key_field::{KeyReader, ShardLookup, ShardRouter},
 };
 
-/// The division of a module into shards, and the way in which a call finds its shard. The argument of
-/// [`Module::sharded`](crate::Module::sharded).
+/// Specifies how many shards a module has and how calls are routed to them.
 ///
-/// Usually the `.proto` file names the key: `option (outpost.v1.key) = "user_id";`. If that file can't change, name the key
-/// here. A method without a key fails the start of the application.
+/// Pass this to [`Module::sharded`](crate::Module::sharded).
+///
+/// The shard key is usually declared in the `.proto` file with `option (outpost.v1.key) = "user_id";`. If you cannot
+/// modify that file, set the key here instead. The application fails to start if a method has no key or other routing
+/// rule.
 ///
 /// ```
 /// use outpost::{Module, Shards};
 ///
-/// fn by_the_proto_file(cart: Module) -> Module {
+/// fn key_from_proto_file(cart: Module) -> Module {
 ///     cart.sharded(Shards::default())
 /// }
 ///
-/// fn by_the_registration(cart: Module) -> Module {
+/// fn key_from_builder(cart: Module) -> Module {
 ///     cart.sharded(Shards::new(64).key("user_id").each_shard("List"))
 /// }
 /// ```
@@ -33,109 +35,118 @@ use crate::{
 #[must_use]
 pub struct Shards {
     count: u16,
-    /// The key of the methods for which nothing else is declared.
+    /// Default key field, used for methods that have no other routing rule.
     key: Option<String>,
-    /// The routing of methods, by their names.
+    /// Routing rules for individual methods, keyed by method name.
     methods: BTreeMap<String, Routing>,
     pub(super) builder_calls: Vec<BuilderCall>,
 }
 
-/// A reason why the calls of a module can't be routed to its shards. Each message says what to write instead.
+/// Error returned when a module's sharding configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ShardingError {
-    #[error("it asks for {count} shards; choose from 1 to {MAX_SHARDS}")]
+    #[error("the shard count must be between 1 and {MAX_SHARDS}, got {count}")]
     InvalidCount { count: u16 },
-    #[error("`{service}` has no descriptors; build it with `outpost-build`, or add `Module::descriptors`")]
+    #[error(
+        "no descriptors found for service `{service}`; generate it with `outpost-build` or call `Module::descriptors`"
+    )]
     MissingDescriptors { service: String },
     #[error("{0}")]
     InvalidDescriptors(BoxError),
     /// The routing options in the `.proto` file are invalid.
     #[error("{0}")]
     InvalidOptions(BoxError),
-    #[error("the .proto file and the registration both route {path}")]
-    RoutedTwice { path: String },
+    #[error("routing for {path} is declared in both the .proto file and `Shards`; remove one of the declarations")]
+    DuplicateRouting { path: String },
     #[error(
-        "{path} has no key; write `option (outpost.v1.key) = \"FIELD\";` in the service, or `.key(\"FIELD\")` at its \
-         `Shards`; for this method alone, {}",
+        "method {path} has no shard key; add `option (outpost.v1.key) = \"FIELD\";` to the service or call \
+         `.key(\"FIELD\")` on `Shards`, or {}",
         routing_hint(.method)
     )]
     MissingKey { path: String, method: String },
-    /// The routing does not fit the method's request or response.
+    /// The routing rule is incompatible with the method's request or response type.
     #[error("{error}; {}", routing_hint(.method))]
     InvalidRouting { method: String, error: BoxError },
-    #[error("its services have no method `{method}`; write the name as the .proto file does")]
+    #[error("method `{method}` not found in the module's services; use the method name from the .proto file")]
     UnknownMethod { method: String },
-    #[error("no method uses `.key(\"{key}\")`, since the .proto file names other keys; remove it")]
+    #[error("`.key(\"{key}\")` is unused because every method already has a routing rule; remove it")]
     UnusedKey { key: String },
 }
 
 fn routing_hint(method: &str) -> String {
     format!(
-        "its `Shards` can say `.method_key(\"{method}\", \"FIELD\")`, `.any_shard(\"{method}\")` or \
+        "route this method individually with `.method_key(\"{method}\", \"FIELD\")`, `.any_shard(\"{method}\")` or \
          `.each_shard(\"{method}\")`"
     )
 }
 
 impl Default for Shards {
-    /// Returns 256 shards.
+    /// Creates a configuration with 256 shards.
     fn default() -> Self {
         Self::new(256)
     }
 }
 
 impl Shards {
-    /// Begins with 1 to 1,024 shards. From then on the cluster has the count, and only `outpost module split` changes it.
+    /// Creates a configuration with `count` shards, which must be between 1 and 1,024.
+    ///
+    /// The count only applies when the module is first deployed. After that, it is stored by the cluster and can only
+    /// be changed with `outpost module split`.
     pub fn new(count: u16) -> Self {
         Self { count, key: None, methods: BTreeMap::new(), builder_calls: Vec::new() }
     }
 
-    /// Names the field of the requests that is the key: `"user_id"`, or a path such as `"owner.id"`. Handles do not know
-    /// this field, so local calls are encoded.
+    /// Sets the request field to use as the shard key, either by name (`"user_id"`) or by path (`"owner.id"`).
+    ///
+    /// Generated handles are not aware of a key that is set this way, so local calls have to be encoded.
     pub fn key(mut self, field: &str) -> Self {
-        self.builder_calls.push(BuilderCall { question: Question::Key, code: format!(".key({field:?})") });
+        self.builder_calls.push(BuilderCall { option: ModuleOption::Key, code: format!(".key({field:?})") });
         self.key = Some(field.to_owned());
         self
     }
 
-    /// Gives one method another key than [`Shards::key`]. `method` is its name in the `.proto` file.
+    /// Sets the shard key for a single method, overriding [`Shards::key`]. `method` is the name used in the `.proto`
+    /// file.
     pub fn method_key(self, method: &str, field: &str) -> Self {
         self.route(method, Routing::Key(field.to_owned()), format!(".method_key({method:?}, {field:?})"))
     }
 
-    /// Lets any shard answer a method, as `option (outpost.v1.keyless) = ANY;` does.
+    /// Allows any shard to handle `method`. Equivalent to `option (outpost.v1.keyless) = ANY;`.
     pub fn any_shard(self, method: &str) -> Self {
         self.route(method, Routing::Any, format!(".any_shard({method:?})"))
     }
 
-    /// Lets all shards answer a method that returns a stream, as `option (outpost.v1.keyless) = EACH;` does.
+    /// Fans a server-streaming `method` out to every shard. Equivalent to `option (outpost.v1.keyless) = EACH;`.
     pub fn each_shard(self, method: &str) -> Self {
         self.route(method, Routing::Each, format!(".each_shard({method:?})"))
     }
 
     fn route(mut self, method: &str, routing: Routing, code: String) -> Self {
-        self.builder_calls.push(BuilderCall { question: Question::Routing(method.to_owned()), code });
+        self.builder_calls.push(BuilderCall { option: ModuleOption::Routing(method.to_owned()), code });
         self.methods.insert(method.to_owned(), routing);
         self
     }
 
-    /// Returns the code that has made this value, for an error.
+    /// Formats this configuration as the builder calls that created it, for use in error messages.
     pub(super) fn describe(&self) -> String {
         let calls: String = self.builder_calls.iter().map(|builder_call| builder_call.code.as_str()).collect();
         format!("Shards::new({}){calls}", self.count)
     }
 
-    /// Returns the routing for this node, and its description for the cluster. `sets` has the encoded descriptors of the
-    /// services.
+    /// Resolves the routing rule for every method. Returns the router for this node, along with a description of the
+    /// rules to record in the cluster.
+    ///
+    /// `sets` maps each service name to its encoded descriptors.
     pub(crate) fn resolve(
         &self,
         services: &[String],
         sets: &BTreeMap<&str, &[u8]>,
-    ) -> Result<(Router, Sharding), ShardingError> {
+    ) -> Result<(ShardRouter, Sharding), ShardingError> {
         if !(1..=MAX_SHARDS).contains(&self.count) {
             return Err(ShardingError::InvalidCount { count: self.count });
         }
-        let mut router = Router::default();
-        let mut keys = Keys::default();
+        let mut router = ShardRouter::default();
+        let mut keys = MethodKeys::default();
         let mut unused = self.methods.clone();
         for name in services {
             let set = sets.get(name.as_str()).copied().unwrap_or_default();
@@ -162,12 +173,12 @@ impl Shards {
         Ok((router, Sharding { count: self.count, keys }))
     }
 
-    /// Returns the routing that the `.proto` file or the registration declares for a method.
+    /// Returns the routing rule for a method, as declared in either the `.proto` file or the builder.
     fn routing_of(&self, method: &MethodDescriptor, path: &str) -> Result<Routing, ShardingError> {
         let declared = Routing::declared(method).map_err(|error| ShardingError::InvalidOptions(error.into()))?;
         let registered = self.methods.get(method.name()).cloned();
         match (declared, registered) {
-            (Some(_), Some(_)) => Err(ShardingError::RoutedTwice { path: path.to_owned() }),
+            (Some(_), Some(_)) => Err(ShardingError::DuplicateRouting { path: path.to_owned() }),
             (Some(routing), None) | (None, Some(routing)) => Ok(routing),
             (None, None) => match &self.key {
                 Some(key) => Ok(Routing::Key(key.clone())),
@@ -177,17 +188,18 @@ impl Shards {
     }
 }
 
-/// Returns a method's key as the cluster records it, and the lookup that this node routes its calls by.
-fn key_of(method: &MethodDescriptor, routing: Routing) -> Result<(KeyField, Lookup), ShardingError> {
+/// Returns a description of the method's shard key, which is recorded in the cluster, and a lookup that this node uses
+/// to route calls.
+fn key_of(method: &MethodDescriptor, routing: Routing) -> Result<(KeyField, ShardLookup), ShardingError> {
     let fields = routing
         .fields(method)
         .map_err(|error| ShardingError::InvalidRouting { method: method.name().to_owned(), error: error.into() })?;
     Ok(match routing {
-        Routing::Any => (keyless("ANY"), Lookup::Any),
-        Routing::Each => (keyless("EACH"), Lookup::Each),
+        Routing::Any => (keyless("ANY"), ShardLookup::Any),
+        Routing::Each => (keyless("EACH"), ShardLookup::Each),
         Routing::Key(name) => {
-            let reader = KeyReader::new(&name, &fields).expect("a key has a field");
-            (KeyField { name, wire: reader.signature() }, Lookup::Key(reader))
+            let reader = KeyReader::new(&name, &fields).expect("a key path always resolves to at least one field");
+            (KeyField { name, wire: reader.signature() }, ShardLookup::Key(reader))
         }
     })
 }

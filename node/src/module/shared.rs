@@ -1,15 +1,15 @@
-//! Defines [`Shared`], which lets the layers above this one keep values for each module.
+//! A type map in which higher layers can store per-module values.
 
 use std::sync::Arc;
 
 use http::Extensions;
 use parking_lot::Mutex;
 
-/// The values that all instances of a module share on one node, by their type. Cheap to clone.
+/// Values shared by all instances of a module on one node, keyed by type. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shared(Arc<Mutex<Extensions>>);
+pub(crate) struct SharedValues(Arc<Mutex<Extensions>>);
 
-impl Shared {
+impl SharedValues {
     pub(crate) fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.lock().get().cloned()
     }

@@ -1,4 +1,5 @@
-//! Starts the modules of a node: runs all factories at once, and lets them call modules that start with them.
+//! Starts modules by running their factories concurrently, which allows a factory to call other modules that are
+//! starting at the same time.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -13,32 +14,34 @@ use tokio::task::JoinSet;
 use super::{
     direct_access::{LIMITS, Limits},
     error::StartError,
-    factory::{BuiltService, ErasedFactory, Supply},
+    factory::{BuiltService, ErasedFactory, FactoryInputs},
 };
 use crate::{
     call::startup::StartupWaits,
     context::{CallContext, StartingModule},
 };
 
-/// Runs the factories, and gives `built` the services of each one as soon as it has finished. Each factory comes with the
-/// index of its module in the program. `built` gets the position in `factories`. The first failure ends the other factories.
+/// Runs the factories concurrently, passing each one's services to `built` as soon as it completes.
+///
+/// Each entry in `factories` includes the module's index in the program, whereas `built` receives the entry's position
+/// in `factories`. If a factory fails, the remaining ones are cancelled.
 ///
 /// # Cancel safety
-/// Dropping the future ends the factories.
+/// Dropping the future cancels the factories.
 pub(crate) async fn start(
     waits: &Arc<StartupWaits>,
-    factories: Vec<(usize, ErasedFactory, Supply)>,
+    factories: Vec<(usize, ErasedFactory, FactoryInputs)>,
     limits: Limits,
     limit: Duration,
     mut built: impl FnMut(usize, Vec<BuiltService>),
 ) -> Result<(), StartError> {
     let mut running = JoinSet::new();
     let mut unfinished = HashMap::new();
-    for (position, (index, factory, supply)) in factories.into_iter().enumerate() {
-        let context = CallContext::of_start(StartingModule { index: index as u32, node: waits.node });
-        let tasks = supply.context.tasks.clone();
-        let limited = LIMITS.scope(limits, async move { (factory.build)(supply).await });
-        // The error is the module's own code, too, and its text may panic. So the task reads it.
+    for (position, (index, factory, inputs)) in factories.into_iter().enumerate() {
+        let context = CallContext::for_factory(StartingModule { index: index as u32, node: waits.node });
+        let tasks = inputs.context.tasks.clone();
+        let limited = LIMITS.scope(limits, async move { (factory.build)(inputs).await });
+        // Format the error inside the task, because its `Display` impl is module code and may panic.
         let built = limited.map(move |built| (position, built.map_err(|error| with_causes(&*error))));
         let task = running.spawn(async move { tasks.execute(super::FACTORY, context, built).await });
         unfinished.insert(task.id(), index);
@@ -55,22 +58,24 @@ pub(crate) async fn start(
     };
     let started = tokio::select! {
         biased;
-        // Checked first: a cycle is the cause, even where a factory has failed because of it.
+        // Check for a cycle first, since it is the root cause if a factory also failed because of it.
         cycle = waits.cycle() => Err(StartError::FactoryCycle(cycle)),
         done = tokio::time::timeout(limit, all) => match done {
             Ok(done) => done,
-            Err(_) => Err(late(waits, &unfinished.into_values().collect(), limit)),
+            Err(_) => Err(timeout_error(waits, &unfinished.into_values().collect(), limit)),
         },
     };
     if let Err(StartError::FactoryCycle(_)) = started {
-        waits.forget_cycle();
+        waits.clear_cycle();
     }
     started
 }
 
-/// Returns the error of a start that took too long. It names a factory that waits for no other one, if there is one: the
-/// others may only wait for that factory.
-fn late(waits: &StartupWaits, unfinished: &BTreeSet<usize>, limit: Duration) -> StartError {
+/// Builds the error for a startup timeout.
+///
+/// If possible, the error names a factory that is not waiting on any other factory, since that one is most likely to be
+/// blocking the rest.
+fn timeout_error(waits: &StartupWaits, unfinished: &BTreeSet<usize>, limit: Duration) -> StartError {
     let graph = waits.graph();
     let names: Vec<&ModuleName> = unfinished.iter().map(|index| &waits.names[*index]).collect();
     let blamed = names.iter().find(|name| !graph.contains_key(**name)).or(names.first()).copied();
@@ -89,7 +94,7 @@ fn failed(waits: &StartupWaits, index: usize, error: String) -> StartError {
 fn panicked(module: &ModuleName, error: tokio::task::JoinError) -> StartError {
     let message = match error.try_into_panic() {
         Ok(panic) => crate::context::panics::panic_text(&*panic),
-        Err(_) => "it was cancelled".to_owned(),
+        Err(_) => "task was cancelled".to_owned(),
     };
     StartError::FactoryPanicked { module: module.clone(), message }
 }

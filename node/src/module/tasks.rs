@@ -1,14 +1,15 @@
-//! Runs the tasks of one instance of a module, and restarts them.
+//! Runs and supervises the background tasks of a module instance.
 //!
 //! ```text
-//!               the instance serves            ends, and its rule says so
-//! waiting ─────────────────────────▶ running ────────────────────────────▶ restarting ─▶ waiting
-//!    ▲    a move, a lost lease, or      │                                      └─▶ over the limit: the module fails
-//!    └─── an operator interrupts it ────┴─▶ ended, or failed
+//!           instance starts serving            exits; policy says to restart
+//! waiting ─────────────────────────▶ running ───────────────────────────────▶ restarting ─▶ waiting
+//!    ▲    interrupted by a move, a      │                                         └─▶ limit exceeded: module fails
+//!    └─── lost lease or an operator ────┴─▶ ended or failed
 //! ```
 //!
-//! **Invariant:** a supervised task is polled only inside the gate of an instance that may answer calls. So it runs on
-//! one node at a time, and a move carries all that it has written.
+//! **Invariant:** a supervised task is only polled after passing the module's admission gate, and only while the
+//! instance is allowed to respond to calls. This ensures that the task runs on one node at a time and that a move
+//! transfers all of its writes.
 
 use std::{
     future::{pending, poll_fn},
@@ -38,13 +39,15 @@ use tokio_util::{
 use crate::{
     context::{CallContext, call_path::CallPath, panics::panic_text},
     host::{
-        gate::{Gate, Pass},
-        inbox::{OrderError, OrderResult},
+        gate::{Gate, GateGuard},
+        inbox::{CommandError, CommandResult},
     },
     supervision::{Incident, Problem, Supervisor, TaskState},
 };
 
-/// The rule that says whether a task starts again after it has ended. An error and a panic are both failures.
+/// Determines whether a supervised task is restarted after it exits.
+///
+/// Returning an error and panicking both count as failures.
 ///
 /// ```
 /// # use outpost::{BoxError, Context, RestartPolicy};
@@ -55,11 +58,12 @@ use crate::{
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartPolicy {
-    /// The task starts again however it ends. OTP calls such a child permanent.
+    /// Always restart the task, even if it returned `Ok`. Corresponds to a permanent child in Erlang/OTP.
     Always,
-    /// The task starts again after a failure, and not after `Ok`. OTP calls such a child transient.
+    /// Restart the task only if it failed. Corresponds to a transient child in Erlang/OTP.
     OnFailure,
-    /// The task does not start again. Its failure is reported, and touches nothing else. OTP calls such a child temporary.
+    /// Never restart the task. A failure is reported but does not affect the module. Corresponds to a temporary child
+    /// in Erlang/OTP.
     Never,
 }
 
@@ -73,63 +77,64 @@ impl RestartPolicy {
     }
 }
 
-/// A run of a task.
-pub(crate) type Run = BoxFuture<'static, Result<(), TaskError>>;
+/// A boxed future for a single run of a task.
+pub(crate) type TaskFuture = BoxFuture<'static, Result<(), TaskError>>;
 
-/// A failure of one run of a task.
+/// Error returned when a task fails.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TaskError {
-    /// The task returned an error. Formatting that error runs the module's code, so the run itself does it.
+    /// The task returned an error. The error is formatted inside the task, because formatting runs module code.
     #[error("{message}")]
     Failed { message: String },
     #[error("panic: {message}")]
     Panicked { message: String },
 }
 
-/// A time in which an instance serves without a break.
+/// An uninterrupted period during which an instance is serving.
 #[derive(Debug, Clone)]
-struct Shift {
-    /// Asks the runs to end.
+struct ServingPeriod {
+    /// Signals running tasks to shut down gracefully.
     ending: CancellationToken,
-    /// Drops the runs.
-    over: CancellationToken,
+    /// Aborts running tasks.
+    abort: CancellationToken,
 }
 
-/// The tasks of one instance of a module. Cheap to clone.
+/// A handle to the background tasks of a module instance. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Tasks(Arc<TaskSet>);
 
 #[derive(Debug)]
 struct TaskSet {
-    /// The name of the module, or of its shard.
+    /// Name of the shard, or of the module if it is not sharded.
     shard: ModuleName,
     supervisor: Arc<Supervisor>,
     gate: Arc<Gate>,
     tracker: TaskTracker,
-    /// The runs of supervised tasks.
+    /// Tracks the supervised tasks that are currently running.
     runs: TaskTracker,
-    shift: watch::Sender<Option<Shift>>,
+    period: watch::Sender<Option<ServingPeriod>>,
     draining: watch::Sender<bool>,
     stopping: CancellationToken,
     end: CancellationToken,
-    /// Ends the supervised tasks that hooks and calls have started; `None` until the hooks first run.
-    late: Mutex<Option<CancellationToken>>,
+    /// Cancels the supervised tasks that were started by activation hooks or calls. `None` until the hooks run for the
+    /// first time.
+    activation_tasks: Mutex<Option<CancellationToken>>,
     replacement: OnceLock<Replacement>,
 }
 
-/// The reason why an instance must be replaced.
+/// The reason that an instance needs to be replaced.
 #[derive(Debug)]
 pub(crate) enum Replacement {
     Failure(String),
-    /// The instance works, and needs a new epoch. This counts against no limit of restarts.
+    /// The instance is healthy but needs a new epoch. This does not count toward the restart limit.
     Renewal(&'static str),
 }
 
 impl Tasks {
     pub(crate) fn new(shard: ModuleName, supervisor: Arc<Supervisor>, gate: Arc<Gate>) -> Self {
-        supervisor.instance_begins(&shard);
+        supervisor.instance_starting(&shard);
         let runs = TaskTracker::new();
-        // A closed tracker still takes runs, and `wait` returns whenever it has none.
+        // A closed tracker still accepts new tasks. Closing it up front makes `wait` return whenever it is empty.
         runs.close();
         Self(Arc::new(TaskSet {
             shard,
@@ -137,11 +142,11 @@ impl Tasks {
             gate,
             tracker: TaskTracker::new(),
             runs,
-            shift: watch::Sender::default(),
+            period: watch::Sender::default(),
             draining: watch::Sender::default(),
             stopping: CancellationToken::new(),
             end: CancellationToken::new(),
-            late: Mutex::default(),
+            activation_tasks: Mutex::default(),
             replacement: OnceLock::new(),
         }))
     }
@@ -154,64 +159,69 @@ impl Tasks {
         &self.0.supervisor
     }
 
-    /// Returns whether the instance serves, and has not begun to move, to restart or to stop.
+    /// Returns `true` if the instance is serving and has not started to move, restart or stop.
     pub(crate) fn serves(&self) -> bool {
-        self.0.shift.borrow().as_ref().is_some_and(|shift| !shift.ending.is_cancelled())
+        self.0.period.borrow().as_ref().is_some_and(|period| !period.ending.is_cancelled())
     }
 
-    /// Returns the context of work that the module begins by itself.
+    /// Returns the call context for work that the module initiates itself.
     pub(crate) fn own_context(&self) -> CallContext {
         CallContext::default().within(CallPath::of(self.0.supervisor.module().as_str()))
     }
 
-    /// Returns a guard. Dropping the guard drops all tasks at once, without asking them to end.
+    /// Returns a guard that aborts all tasks when dropped, without giving them a chance to shut down gracefully.
     pub(crate) fn end_on_drop(&self) -> DropGuard {
         self.0.end.clone().drop_guard()
     }
 
-    /// Lets supervised tasks run: the instance serves. Takes [`Tasks::drain`] back.
+    /// Marks the instance as serving, which allows supervised tasks to run. This undoes [`Tasks::drain`].
     pub(crate) fn serve(&self) {
         self.0.draining.send_replace(false);
-        self.0.shift.send_modify(|shift| {
-            if let Some(last) = shift.take_if(|shift| shift.ending.is_cancelled()) {
-                last.over.cancel();
+        self.0.period.send_modify(|period| {
+            // If the previous period was drained, abort its remaining tasks so that they start afresh in the new one.
+            if let Some(last) = period.take_if(|period| period.ending.is_cancelled()) {
+                last.abort.cancel();
             }
-            let over = self.0.end.child_token();
-            shift.get_or_insert(Shift { ending: over.child_token(), over });
+            let abort = self.0.end.child_token();
+            period.get_or_insert(ServingPeriod { ending: abort.child_token(), abort });
         });
     }
 
-    /// Asks supervised tasks to end their runs, and wakes all who wait in [`Context::draining`](super::Context::draining).
+    /// Signals supervised tasks to shut down, and wakes everything waiting on
+    /// [`Context::draining`](super::Context::draining).
     pub(crate) fn drain(&self) {
-        if let Some(shift) = &*self.0.shift.borrow() {
-            shift.ending.cancel();
+        if let Some(period) = &*self.0.period.borrow() {
+            period.ending.cancel();
         }
         self.0.draining.send_replace(true);
     }
 
-    /// Drops the runs of supervised tasks. No poll of them begins after this.
+    /// Aborts all running supervised tasks. They are not polled again after this returns.
     pub(crate) fn interrupt(&self) {
-        if let Some(shift) = &*self.0.shift.borrow() {
-            shift.over.cancel();
+        if let Some(period) = &*self.0.period.borrow() {
+            period.abort.cancel();
         }
     }
 
-    /// Ends the supervised tasks that were started since the last call, so that hooks which run again start no task twice.
-    pub(crate) fn end_late_tasks(&self) {
-        let last = self.0.late.lock().replace(self.0.end.child_token());
+    /// Cancels the supervised tasks started since the previous call, so that rerunning the activation hooks does not
+    /// start duplicates.
+    pub(crate) fn cancel_activation_tasks(&self) {
+        let last = self.0.activation_tasks.lock().replace(self.0.end.child_token());
         if let Some(last) = last {
             last.cancel();
         }
     }
 
-    /// Waits until no supervised task runs, for `limit` at most.
-    pub(crate) async fn runs_ended(&self, limit: Duration) {
+    /// Waits up to `limit` for all running supervised tasks to finish.
+    pub(crate) async fn wait_for_supervised(&self, limit: Duration) {
         if timeout(limit, self.0.runs.wait()).await.is_err() {
-            tracing::warn!(module = %self.0.supervisor.module(), "tasks did not end within cluster.seal_timeout");
+            tracing::warn!(module = %self.0.supervisor.module(), "timed out waiting for background tasks to finish (`cluster.seal_timeout`)");
         }
     }
 
-    /// Asks the tasks to end, waits for them for `grace`, and drops the rest. Returns how many were left.
+    /// Signals all tasks to stop, and aborts those that are still running after `grace`.
+    ///
+    /// Returns the number of tasks that were aborted.
     pub(crate) async fn stop(&self, grace: Duration) -> usize {
         let TaskSet { tracker, stopping, end, .. } = &*self.0;
         self.drain();
@@ -222,88 +232,91 @@ impl Tasks {
         }
         let left = tracker.len();
         end.cancel();
-        // A task that never yields can't be dropped. It ends with the process.
+        // A task that never yields cannot be aborted, so do not wait for it indefinitely.
         let _ = timeout(Duration::from_secs(1), tracker.wait()).await;
         left
     }
 
-    /// Reports that the module has failed. Returns whether the instance will be replaced.
+    /// Reports a module failure to the supervisor. Returns `true` if the instance will be replaced.
     pub(crate) fn fail(&self, reason: String) -> bool {
-        let restarts = self.0.supervisor.restarts_after(&reason);
+        let restarts = self.0.supervisor.should_restart_after(&reason);
         if restarts && self.0.replacement.set(Replacement::Failure(reason)).is_ok() {
             self.0.supervisor.driver.notify_one();
         }
         restarts
     }
 
-    /// Asks for a restart that is no failure.
+    /// Requests a restart that does not count as a failure.
     pub(crate) fn renew(&self, reason: &'static str) {
         if self.0.replacement.set(Replacement::Renewal(reason)).is_ok() {
             self.0.supervisor.driver.notify_one();
         }
     }
 
-    /// Reports that the module's health checks fail. If no restart follows, that is a problem until [`Tasks::healthy`].
+    /// Reports that the module's health check is failing. If this does not trigger a restart, it is shown as a problem
+    /// until [`Tasks::healthy`] is called.
     pub(crate) fn unhealthy(&self, reason: String) {
         if !self.fail(reason.clone()) {
-            self.0.supervisor.problem_begins(Problem::Health, &self.0.shard, &reason);
+            self.0.supervisor.report_problem(Problem::Health, &self.0.shard, &reason);
         }
     }
 
     pub(crate) fn healthy(&self) {
-        self.0.supervisor.problem_ends(Problem::Health, &self.0.shard);
+        self.0.supervisor.resolve_problem(Problem::Health, &self.0.shard);
     }
 
-    /// Returns the reason why the instance must be replaced, if it must.
+    /// Returns the reason for replacing the instance, if a replacement has been requested.
     pub(crate) fn replacement(&self) -> Option<&Replacement> {
         self.0.replacement.get()
     }
 
     pub(crate) async fn draining(&self) {
-        want_time();
-        // This can't fail: `self` holds the sender.
+        enable_graceful_shutdown();
+        // This cannot fail, because `self` owns the sender.
         let _ = self.0.draining.subscribe().wait_for(|draining| *draining).await;
     }
 
     pub(crate) fn stopping(&self) -> WaitForCancellationFuture<'_> {
-        want_time();
+        enable_graceful_shutdown();
         self.0.stopping.cancelled()
     }
 
-    /// Starts a task that runs once, whether or not the instance serves.
-    pub(crate) fn spawn(&self, name: &'static str, run: Run) {
+    /// Spawns a task that runs once, regardless of whether the instance is serving.
+    pub(crate) fn spawn(&self, name: &'static str, run: TaskFuture) {
         let this = self.clone();
-        let mut listed = Listing::new(self, name, "");
-        listed.set(TaskState::Running);
+        let mut entry = TaskEntry::new(self, name, "");
+        entry.set(TaskState::Running);
         self.0.tracker.spawn(async move {
-            let run = until_asked(run, this.0.stopping.clone(), this.0.end.clone());
+            let run = run_until_shutdown(run, this.0.stopping.clone(), this.0.end.clone());
             if let Some(Err(error)) = this.execute(name, CallContext::default(), run).await {
                 this.0.supervisor.task_failed(name, &error.to_string());
-                listed.finish(Err(error));
+                entry.finish(Err(error));
             }
         });
     }
 
-    /// Runs work that is inside the gate to its end, even if the result is dropped. A move and a stop wait for the work as
-    /// for a call. The result is `None` if they have cut the work off, or if it has panicked.
+    /// Spawns work that has already been admitted. The work runs to completion even if the returned handle is dropped.
+    ///
+    /// Moves and shutdown wait for the work in the same way as for an in-flight call. The task resolves to `None` if
+    /// the work is cancelled or panics.
     pub(crate) fn finish<T: Send + 'static>(
         &self,
         name: &'static str,
-        mut pass: Pass,
+        mut pass: GateGuard,
         context: CallContext,
         work: BoxFuture<'static, T>,
     ) -> JoinHandle<Option<T>> {
         let this = self.clone();
         let inside = async move {
-            // The work is dropped before its pass.
+            // `work` must be dropped before `pass`, so that its destructors still run inside the gate.
             let mut work = AssertUnwindSafe(work).catch_unwind();
             let ended = poll_fn(|cx| {
-                if pass.is_cut() {
+                if pass.is_cancelled() {
                     return Poll::Ready(None);
                 }
                 match work.poll_unpin(cx) {
                     Poll::Ready(ended) => Poll::Ready(Some(ended)),
-                    Poll::Pending => pass.poll_cut(cx).map(|()| None),
+                    Poll::Pending => pass.poll_cancelled(cx).map(|()| None),
                 }
             });
             ended.await
@@ -312,15 +325,16 @@ impl Tasks {
             match this.0.end.run_until_cancelled(this.execute(name, context, inside)).await?? {
                 Ok(ended) => Some(ended),
                 Err(panic) => {
-                    this.0.supervisor.facts.observer.metrics.panics.fetch_add(1, Ordering::Relaxed);
-                    tracing::error!(module = %this.0.shard, work = name, panic = panic_text(&*panic), "the module panicked");
+                    this.0.supervisor.info.observer.metrics.panics.fetch_add(1, Ordering::Relaxed);
+                    tracing::error!(module = %this.0.shard, work = name, panic = panic_text(&*panic), "module panicked");
                     None
                 }
             }
         })
     }
 
-    /// Runs work of the module's own like [`Tasks::finish`]. The caller must be inside the gate.
+    /// Like [`Tasks::finish`], but for work that the module initiates itself. The caller must already have passed the
+    /// admission gate.
     pub(crate) fn finish_inside<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -329,56 +343,68 @@ impl Tasks {
         self.finish(name, self.gate().part(), self.own_context(), work).map(|ended| ended.ok()?).boxed()
     }
 
-    /// Runs a part of an operator's order like [`Tasks::finish_inside`].
-    pub(crate) fn finish_order(&self, part: BoxFuture<'static, OrderResult>) -> BoxFuture<'static, OrderResult> {
-        self.finish_inside("an order", part)
-            .map(|ended| ended.unwrap_or_else(|| Err(OrderError::interrupted())))
+    /// Like [`Tasks::finish_inside`], but for one step of an operator command.
+    pub(crate) fn finish_command(&self, part: BoxFuture<'static, CommandResult>) -> BoxFuture<'static, CommandResult> {
+        self.finish_inside("operator command", part)
+            .map(|ended| ended.unwrap_or_else(|| Err(CommandError::interrupted())))
             .boxed()
     }
 
-    /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
+    /// Spawns a supervised task, which only runs while the instance is serving.
+    ///
+    /// `start` must not run any module code itself. Module code may only run when the returned future is polled.
     pub(crate) fn supervise(
         &self,
         name: &'static str,
         restart: RestartPolicy,
-        start: impl FnMut() -> Run + Send + 'static,
+        start: impl FnMut() -> TaskFuture + Send + 'static,
     ) {
         let this = self.clone();
-        let listed = Listing::new(self, name, restart.as_str());
-        let end = self.0.late.lock().as_ref().unwrap_or(&self.0.end).clone();
-        self.0.tracker.spawn(async move { end.run_until_cancelled(this.keep(listed, restart, start)).await });
+        let entry = TaskEntry::new(self, name, restart.as_str());
+        let end = self.0.activation_tasks.lock().as_ref().unwrap_or(&self.0.end).clone();
+        self.0.tracker.spawn(async move { end.run_until_cancelled(this.supervise_loop(entry, restart, start)).await });
     }
 
-    async fn keep(&self, mut listed: Listing, restart: RestartPolicy, mut start: impl FnMut() -> Run) {
+    async fn supervise_loop(
+        &self,
+        mut entry: TaskEntry,
+        restart: RestartPolicy,
+        mut start: impl FnMut() -> TaskFuture,
+    ) {
         let TaskSet { supervisor, stopping, .. } = &*self.0;
-        let name = listed.name;
-        let mut pause = Duration::ZERO;
-        while let Some(shift) = stopping.run_until_cancelled(self.turn(&mut listed, std::mem::take(&mut pause))).await {
-            listed.set(TaskState::Running);
-            let Some(ended) = self.run(name, shift, start()).await else { continue };
+        let name = entry.name;
+        let mut delay = Duration::ZERO;
+        while let Some(period) =
+            stopping.run_until_cancelled(self.wait_until_runnable(&mut entry, std::mem::take(&mut delay))).await
+        {
+            entry.set(TaskState::Running);
+            // An interruption is not a failure, so it does not count toward the restart limit.
+            let Some(ended) = self.run(name, period, start()).await else { continue };
             if let Err(error) = &ended {
                 supervisor.task_failed(name, &error.to_string());
             }
             if let (RestartPolicy::Never, _) | (RestartPolicy::OnFailure, Ok(())) = (restart, &ended) {
-                return listed.finish(ended);
+                return entry.finish(ended);
             }
             let reason = match ended {
-                Ok(()) => "the task has returned".to_owned(),
+                Ok(()) => "task exited".to_owned(),
                 Err(error) => error.to_string(),
             };
             let limit = supervisor.limit();
-            listed.set(TaskState::Restarting);
-            pause = match supervisor.may_restart_task(&self.0.shard) {
-                Some(pause) => pause,
+            entry.set(TaskState::Restarting);
+            delay = match supervisor.may_restart_task(&self.0.shard) {
+                Some(delay) => delay,
                 None => {
                     let failure = format!(
-                        "task `{name}` is over the limit of {} restarts in {:?}: {reason}",
+                        "task `{name}` exceeded the limit of {} restarts in {:?}: {reason}",
                         limit.max, limit.within
                     );
                     let is_replaced = self.fail(failure);
                     if is_replaced {
+                        // The replacement instance starts its own copy of the task.
                         return stopping.cancelled().await;
                     }
+                    // The module is not allowed to restart, so try again once the restart window has passed.
                     limit.within
                 }
             };
@@ -386,78 +412,82 @@ impl Tasks {
         }
     }
 
-    /// Waits for `pause`, and then until the task may run.
-    async fn turn(&self, listed: &mut Listing, pause: Duration) -> Shift {
-        if !pause.is_zero() {
-            sleep(pause).await;
+    /// Sleeps for `delay`, and then waits until the task is allowed to run.
+    async fn wait_until_runnable(&self, entry: &mut TaskEntry, delay: Duration) -> ServingPeriod {
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
-        let mut shifts = self.0.shift.subscribe();
-        let mut terms = self.0.supervisor.terms();
+        let mut periods = self.0.period.subscribe();
+        let mut active_budget = self.0.supervisor.active_budget();
         loop {
-            let stopped = terms.borrow_and_update().budget.stops(listed.name);
-            match shifts.borrow_and_update().clone() {
-                _ if stopped => listed.set(TaskState::Stopped),
-                Some(shift) if !shift.ending.is_cancelled() && self.0.gate.may_respond().is_ok() => return shift,
-                _ => listed.set(TaskState::Waiting),
+            let stopped = active_budget.borrow_and_update().budget.stops(entry.name);
+            match periods.borrow_and_update().clone() {
+                _ if stopped => entry.set(TaskState::Stopped),
+                Some(period) if !period.ending.is_cancelled() && self.0.gate.may_respond().is_ok() => return period,
+                _ => entry.set(TaskState::Waiting),
             }
-            // `self` holds both senders.
+            // These cannot fail, because `self` keeps both senders alive.
             tokio::select! {
-                _ = shifts.changed() => {}
-                _ = terms.changed() => {}
+                _ = periods.changed() => {}
+                _ = active_budget.changed() => {}
             }
         }
     }
 
-    /// Runs a supervised task once. Returns `None` if the run was interrupted.
-    async fn run(&self, name: &'static str, shift: Shift, run: Run) -> Option<Result<(), TaskError>> {
+    /// Runs a supervised task once. Returns `None` if the task was interrupted.
+    async fn run(&self, name: &'static str, period: ServingPeriod, run: TaskFuture) -> Option<Result<(), TaskError>> {
         let gate = Arc::clone(&self.0.gate);
         let counted = self.0.runs.token();
-        let mut terms = self.0.supervisor.terms();
+        let mut active_budget = self.0.supervisor.active_budget();
         let inside = async move {
             let _counted = counted;
-            // A run that is counted too late for a move must not begin.
-            if shift.ending.is_cancelled() {
+            // If a move started draining before this run was tracked, the move will not wait for it, so it must not
+            // start.
+            if period.ending.is_cancelled() {
                 return None;
             }
-            let mut run = pin!(until_asked(run, shift.ending.clone(), shift.over));
+            let mut run = pin!(run_until_shutdown(run, period.ending.clone(), period.abort));
             let ended = tokio::select! {
                 biased;
-                _ = terms.wait_for(|terms| terms.budget.stops(name)) => None,
-                ended = poll_fn(|cx| gate.visit(|| run.as_mut().poll(cx)).unwrap_or(Poll::Ready(None))) => ended,
+                _ = active_budget.wait_for(|active_budget| active_budget.budget.stops(name)) => None,
+                ended = poll_fn(|cx| gate.run_guarded(|| run.as_mut().poll(cx)).unwrap_or(Poll::Ready(None))) => ended,
             };
-            // A task that returns because it was asked to has not done its work.
-            ended.filter(|ended| ended.is_err() || !shift.ending.is_cancelled())
+            // A task that returned `Ok` because it was asked to stop has not completed its work. Treat it as
+            // interrupted so that it runs again.
+            ended.filter(|ended| ended.is_err() || !period.ending.is_cancelled())
         };
-        // The destructors of an interrupted run are the module's code too.
+        // Catch panics here as well, because dropping an interrupted task runs the module's destructors.
         let ended = AssertUnwindSafe(self.execute(name, self.own_context(), inside)).catch_unwind().await;
         ended.unwrap_or_else(|panic| Some(Err(panicked(&*panic))))
     }
 
-    /// Runs code of the module on the module's threads, and follows them when the budget changes. A panic of the code
-    /// continues in the caller.
+    /// Runs `work` on the module's threads, migrating it to the new threads if the budget changes.
+    ///
+    /// If `work` panics, the panic is resumed in the caller.
     pub(crate) async fn execute<T: Send + 'static>(
         &self,
         name: &str,
         context: CallContext,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let site = self.0.supervisor.facts.host.site.at(name);
+        let site = self.0.supervisor.info.host.site.at(name);
         let mut work = work.boxed();
         loop {
-            let mut terms = self.0.supervisor.terms();
-            let executor = terms.borrow_and_update().executor.clone();
-            let stretch = async move {
+            let mut active_budget = self.0.supervisor.active_budget();
+            let executor = active_budget.borrow_and_update().executor.clone();
+            let segment = async move {
                 tokio::select! {
                     biased;
                     done = &mut work => Ok(done),
-                    Ok(()) = terms.changed() => Err(work),
+                    // Hand the unfinished future back, so that it resumes on the new threads instead of starting over.
+                    Ok(()) = active_budget.changed() => Err(work),
                 }
             };
             let ended = match executor {
-                Some(executor) => executor.run(site, context, stretch).await,
+                Some(executor) => executor.run(site, context, segment).await,
                 None => {
-                    let mut stretch = pin!(context.around(stretch));
-                    poll_fn(|cx| site.enter(|| stretch.as_mut().poll(cx))).await
+                    let mut segment = pin!(context.around(segment));
+                    poll_fn(|cx| site.enter(|| segment.as_mut().poll(cx))).await
                 }
             };
             match ended {
@@ -468,19 +498,25 @@ impl Tasks {
     }
 }
 
-/// Runs a task until it ends or is `asked` to. A task that wants time may go on until `over`. A panic becomes an error.
-async fn until_asked(run: Run, asked: CancellationToken, over: CancellationToken) -> Option<Result<(), TaskError>> {
-    let wants_time = Arc::new(AtomicBool::new(false));
-    let run = WANTS_TIME.scope(Arc::clone(&wants_time), AssertUnwindSafe(run).catch_unwind());
+/// Runs a task until it completes or `shutdown` is cancelled, converting a panic into an error.
+///
+/// A task that has opted into graceful shutdown keeps running until `abort` is cancelled.
+async fn run_until_shutdown(
+    run: TaskFuture,
+    shutdown: CancellationToken,
+    abort: CancellationToken,
+) -> Option<Result<(), TaskError>> {
+    let graceful = Arc::new(AtomicBool::new(false));
+    let run = GRACEFUL_SHUTDOWN.scope(Arc::clone(&graceful), AssertUnwindSafe(run).catch_unwind());
     let dropped = async {
-        asked.cancelled().await;
-        if wants_time.load(Ordering::Relaxed) {
+        shutdown.cancelled().await;
+        if graceful.load(Ordering::Relaxed) {
             pending::<()>().await;
         }
     };
     tokio::select! {
-        biased; // polls the task before `dropped`, so that it can react
-        () = over.cancelled() => None,
+        biased; // Poll the task before `dropped` to give it a chance to react.
+        () = abort.cancelled() => None,
         ended = run => Some(ended.unwrap_or_else(|panic| Err(panicked(&*panic)))),
         () = dropped => None,
     }
@@ -491,45 +527,47 @@ fn panicked(panic: &(dyn std::any::Any + Send)) -> TaskError {
 }
 
 tokio::task_local! {
-    /// Whether the task wants to finish its work when it is asked to end.
-    static WANTS_TIME: Arc<AtomicBool>;
+    /// Whether the current task has opted into graceful shutdown by waiting on a shutdown signal.
+    static GRACEFUL_SHUTDOWN: Arc<AtomicBool>;
 }
 
-fn want_time() {
-    // Callers that are no task of a module lack the value.
-    let _ = WANTS_TIME.try_with(|wants_time| wants_time.store(true, Ordering::Relaxed));
+fn enable_graceful_shutdown() {
+    // The task-local is not set outside of a module's tasks, in which case there is nothing to do.
+    let _ = GRACEFUL_SHUTDOWN.try_with(|graceful| graceful.store(true, Ordering::Relaxed));
 }
 
-/// A task in its supervisor's list. Dropping this takes the task off the list.
-struct Listing {
+/// A task's entry in its supervisor's task list. The entry is removed on drop.
+struct TaskEntry {
     supervisor: Arc<Supervisor>,
     name: &'static str,
-    rule: &'static str,
+    policy: &'static str,
     state: Option<TaskState>,
 }
 
-impl Listing {
-    fn new(tasks: &Tasks, name: &'static str, rule: &'static str) -> Self {
-        Self { supervisor: Arc::clone(&tasks.0.supervisor), name, rule, state: None }
+impl TaskEntry {
+    fn new(tasks: &Tasks, name: &'static str, policy: &'static str) -> Self {
+        Self { supervisor: Arc::clone(&tasks.0.supervisor), name, policy, state: None }
     }
 
     fn set(&mut self, state: TaskState) {
-        self.supervisor.task_changes(self.name, self.rule, self.state.replace(state), Some(state));
+        self.supervisor.task_state_changed(self.name, self.policy, self.state.replace(state), Some(state));
     }
 
-    /// Reports that the task has ended for good.
+    /// Reports that the task has exited and will not be restarted.
     fn finish(mut self, ended: Result<(), TaskError>) {
         let (state, incident, text) = match ended {
-            Ok(()) => (TaskState::Ended, Incident::TaskEnded, "has ended without an error".to_owned()),
-            Err(error) => (TaskState::Failed, Incident::TaskFailed, format!("has failed for good: {error}")),
+            Ok(()) => (TaskState::Ended, Incident::TaskExited, "completed successfully".to_owned()),
+            Err(error) => {
+                (TaskState::Failed, Incident::TaskFailed, format!("failed and will not be restarted: {error}"))
+            }
         };
-        self.supervisor.task_changes(self.name, self.rule, self.state.take(), Some(state));
+        self.supervisor.task_state_changed(self.name, self.policy, self.state.take(), Some(state));
         self.supervisor.note(incident, self.name, &format!("task `{}` {text}", self.name));
     }
 }
 
-impl Drop for Listing {
+impl Drop for TaskEntry {
     fn drop(&mut self) {
-        self.supervisor.task_changes(self.name, self.rule, self.state, None);
+        self.supervisor.task_state_changed(self.name, self.policy, self.state, None);
     }
 }

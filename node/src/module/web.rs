@@ -1,19 +1,21 @@
-//! Registers web modules.
+//! Builder methods for web modules.
 
-use outpost_placement::{Count, Kind};
+use outpost_placement::{HostingKind, ReplicaCount};
 
-use super::{BuiltService, Factory, Module, StateClass, builder_call::Question, public::Exposure};
+use super::{BuiltService, Factory, Module, StateClass, builder_call::ModuleOption, public::Exposure};
 use crate::{
     context::web::{self, mount::Mount},
     host::web::{WebService, local},
 };
 
 impl Module {
-    /// Creates a web module. Its factory returns a tower service of HTTP, such as an `axum::Router`.
+    /// Creates a web module, whose factory returns an HTTP service such as an `axum::Router`.
     ///
-    /// The ingress of each node serves it, on the port of gRPC. It gets each request that is for no service and no HTTP
-    /// rule, unless [`at`](Module::at) and [`host`](Module::host) narrow that. Every node hosts it, unless its factory takes
-    /// a state.
+    /// The module is served by every node's ingress, on the same port as gRPC. By default, it receives all requests
+    /// that do not match a gRPC service or an HTTP rule. Use [`at`](Module::at) and [`host`](Module::host) to restrict
+    /// it to a path prefix or hostname.
+    ///
+    /// A web module runs on every node, unless its factory takes a state parameter.
     ///
     /// ```
     /// use outpost::{BoxError, Module, web::WebService};
@@ -30,7 +32,11 @@ impl Module {
         let module =
             Self::of(name, factory, services, move |router| vec![BuiltService { service, local: local(router) }]);
         Self {
-            kind: if module.state.is_some() { Kind::Exclusive } else { Kind::Replicated(Count::Every) },
+            kind: if module.state.is_some() {
+                HostingKind::Exclusive
+            } else {
+                HostingKind::Replicated(ReplicaCount::Every)
+            },
             state: module.state.or(Some(StateClass::None)),
             exposure: Exposure::Public,
             mount: Some(Mount::default()),
@@ -38,33 +44,37 @@ impl Module {
         }
     }
 
-    /// Gives a web module only the paths that begin with these segments: `/admin` has `/admin/users`, and not
-    /// `/administrator`. The longest prefix wins. The router sees the whole path.
+    /// Mounts a web module at a path prefix.
+    ///
+    /// The prefix matches whole path segments, so `/admin` matches `/admin/users` but not `/administrator`. If several
+    /// modules match, the longest prefix wins. The prefix is not stripped before the request reaches the router.
     #[must_use]
     pub fn at(mut self, prefix: &str) -> Self {
-        self.record_builder_call(Question::Prefix, format!(".at({prefix:?})"));
+        self.record_builder_call(ModuleOption::Prefix, format!(".at({prefix:?})"));
         if let Some(mount) = &mut self.mount {
             prefix.trim_end_matches('/').clone_into(&mut mount.prefix);
         }
         self
     }
 
-    /// Gives a web module only the requests for a host, on any port: `shop.example`, or `*.shop.example`. A module with a
-    /// host comes before those without one.
+    /// Restricts a web module to requests for a hostname, such as `shop.example` or `*.shop.example`.
+    ///
+    /// The port is ignored. Modules with a matching hostname take precedence over modules without one.
     #[must_use]
     pub fn host(mut self, host: &str) -> Self {
-        self.record_builder_call(Question::Host, format!(".host({host:?})"));
+        self.record_builder_call(ModuleOption::Host, format!(".host({host:?})"));
         if let Some(mount) = &mut self.mount {
             mount.host = host.to_ascii_lowercase();
         }
         self
     }
 
-    /// Passes the requests of all origins to a web module, whose router must then defend against cross-site request forgery.
+    /// Allows cross-origin requests to a web module, making its router responsible for preventing cross-site request
+    /// forgery (CSRF).
     ///
-    /// By default, the node responds with 403 if a page of another origin opens a WebSocket, or sends a request with an
-    /// unsafe method such as POST. Prefer to list the origins that you trust in `ingress.allowed_origins`. Webhooks and other
-    /// clients that are not browsers need neither.
+    /// By default, the node responds with `403 Forbidden` to cross-origin WebSocket handshakes and to cross-origin
+    /// requests with an unsafe method such as `POST`. Where possible, list trusted origins in `ingress.allowed_origins`
+    /// instead of calling this method. Neither is needed for webhooks or other non-browser clients.
     ///
     /// ```
     /// use outpost::{BoxError, Module, web::WebService};
@@ -72,12 +82,12 @@ impl Module {
     /// #     Ok(tower::service_fn(async |_| Ok::<_, BoxError>(http::Response::new(String::new()))))
     /// # }
     ///
-    /// // Any site may embed this form, and it uses no cookies.
+    /// // This form can be embedded in any site and does not use cookies.
     /// let module = Module::web("feedback", new).at("/feedback").allow_cross_origin();
     /// ```
     #[must_use]
     pub fn allow_cross_origin(mut self) -> Self {
-        self.record_builder_call(Question::Origins, ".allow_cross_origin()".to_owned());
+        self.record_builder_call(ModuleOption::Origins, ".allow_cross_origin()".to_owned());
         if let Some(mount) = &mut self.mount {
             mount.allows_cross_origin = true;
         }

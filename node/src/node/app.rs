@@ -1,4 +1,4 @@
-//! Defines `App`, which makes a program out of modules.
+//! The [`App`] builder.
 
 use std::sync::{Arc, atomic::AtomicI64};
 
@@ -6,17 +6,20 @@ use parking_lot::Mutex;
 
 use super::{
     Node,
-    functions::{self, Command},
+    functions::{self, CustomCommand},
 };
 use crate::{
     config::{ConfigSources, Configuration, Setting},
-    machine::Switch,
-    module::{Factory, Module, NodeFunction, NodeSupply, Program, ServiceSet, StartError},
+    machine::NetworkSwitch,
+    module::{Factory, Module, NodeFactoryInputs, NodeFunction, Program, ServiceSet, StartError},
     observe::interceptor::{Interceptor, Interceptors},
     store::database::StoreFaults,
 };
 
-/// A program made of modules.
+/// An application composed of modules.
+///
+/// Register modules and resources with the builder methods, then call [`App::main`] to run the application as a
+/// process, or [`App::start`] to start a node on an existing runtime.
 ///
 /// ```no_run
 /// # use outpost_docs::{counter, site};
@@ -35,18 +38,20 @@ pub struct App {
     pub(crate) version: String,
     pub(crate) modules: Vec<Module>,
     pub(crate) providers: Vec<NodeFunction>,
-    pub(crate) commands: Vec<Command>,
+    pub(crate) commands: Vec<CustomCommand>,
     pub(crate) interceptors: Interceptors,
-    pub(crate) switch: Option<Arc<dyn Switch>>,
-    /// The milliseconds by which a test sets the node's clock ahead.
+    pub(crate) switch: Option<Arc<dyn NetworkSwitch>>,
+    /// Test hook: skew of this node's clock, in milliseconds.
     pub(crate) clock_error: Arc<AtomicI64>,
-    /// The milliseconds by which a test has turned the time of the cluster ahead.
-    pub(crate) clock_turned: tokio::sync::watch::Sender<u64>,
+    /// Test hook: how far cluster time has been advanced, in milliseconds.
+    pub(crate) clock_offset: tokio::sync::watch::Sender<u64>,
     pub(crate) store_faults: Arc<Mutex<StoreFaults>>,
 }
 
 impl App {
-    /// Makes an application without modules. Operators see the version, which is usually `env!("CARGO_PKG_VERSION")`.
+    /// Creates an application with no modules.
+    ///
+    /// `version` is shown to operators and is typically `env!("CARGO_PKG_VERSION")`.
     #[must_use]
     pub fn new(name: &str, version: &str) -> Self {
         Self {
@@ -58,12 +63,14 @@ impl App {
             interceptors: Vec::new(),
             switch: None,
             clock_error: Arc::default(),
-            clock_turned: tokio::sync::watch::Sender::default(),
+            clock_offset: tokio::sync::watch::Sender::default(),
             store_faults: Arc::default(),
         }
     }
 
-    /// Adds a module: see [`Module::new`].
+    /// Adds a module with default options.
+    ///
+    /// This is shorthand for calling [`App::add`] with [`Module::new`].
     #[must_use]
     pub fn module<F, P>(self, name: &str, factory: F) -> Self
     where
@@ -72,9 +79,11 @@ impl App {
         self.add(Module::new(name, factory))
     }
 
-    /// Adds a module that needs more than a name and a factory.
+    /// Adds a module.
+    ///
+    /// Use this instead of [`App::module`] to set options on the [`Module`] first.
     #[must_use]
-    #[expect(clippy::should_implement_trait, reason = "`app + module` would not chain")]
+    #[expect(clippy::should_implement_trait, reason = "this is a builder method, and `app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {
         let dispatcher = module.dispatcher();
         self.modules.push(module);
@@ -82,12 +91,14 @@ impl App {
         self
     }
 
-    /// Adds a resource: a value that each node builds once, before any module starts. Factories take it as a
-    /// [`Resource`](crate::Resource) of its type.
+    /// Adds a shared resource, such as a connection pool.
     ///
-    /// `build` is an async function. It may take a [`Config`](crate::Config), which is the table `[resources.NAME]` of the
-    /// settings, [`Metrics`](crate::Metrics), and resources that were added before. If it fails, or takes longer than
-    /// `node.start_timeout`, the node does not start.
+    /// Each node builds the resource once, before starting any modules. To use it, a factory declares a
+    /// [`Resource`](crate::Resource) parameter of the resource's type.
+    ///
+    /// `build` is an async function whose parameters can be [`Metrics`](crate::Metrics), resources that were added
+    /// earlier, and a [`Config`](crate::Config) deserialized from the `[resources.NAME]` table. If it returns an error
+    /// or takes longer than `node.start_timeout`, the node fails to start.
     ///
     /// ```
     /// use outpost::{App, BoxError, Config, Module, Resource, Secret};
@@ -112,15 +123,17 @@ impl App {
     /// let app = App::new("shop", "1.0.0").provide("database", connect).add(Module::worker("reports", reports));
     /// ```
     #[must_use]
-    pub fn provide<F: Factory<P, NodeSupply, Output: Sync>, P>(mut self, name: &str, build: F) -> Self {
+    pub fn provide<F: Factory<P, NodeFactoryInputs, Output: Sync>, P>(mut self, name: &str, build: F) -> Self {
         self.providers.push(NodeFunction::new(name, build));
         self
     }
 
-    /// Adds a subcommand to the program's command line. It runs no node, and builds only the resources that it takes.
+    /// Adds a custom subcommand to the application's command line.
     ///
-    /// `run` is an async function. It may take [`Resource`](crate::Resource)s and [`Arguments`](crate::Arguments). If it
-    /// fails, the program prints the error and exits with 1.
+    /// Running the subcommand does not start a node, and only the resources that it depends on are built.
+    ///
+    /// `run` is an async function whose parameters can be [`Resource`](crate::Resource)s and
+    /// [`Arguments`](crate::Arguments). If it returns an error, the application prints the error and exits with code 1.
     ///
     /// ```
     /// use outpost::{App, BoxError, Resource};
@@ -134,52 +147,68 @@ impl App {
     ///
     /// let app = App::new("shop", "1.0.0")
     ///     .provide("database", connect)
-    ///     .command("migrate", "Brings the tables up to date", migrate);
+    ///     .command("migrate", "Run database migrations", migrate);
     /// ```
     #[must_use]
-    pub fn command<F: Factory<P, NodeSupply, Output = ()>, P>(mut self, name: &str, about: &str, run: F) -> Self {
-        self.commands.push(Command { about: about.to_owned(), function: NodeFunction::new(name, run) });
+    pub fn command<F: Factory<P, NodeFactoryInputs, Output = ()>, P>(
+        mut self,
+        name: &str,
+        about: &str,
+        run: F,
+    ) -> Self {
+        self.commands.push(CustomCommand { about: about.to_owned(), function: NodeFunction::new(name, run) });
         self
     }
 
-    /// Runs an interceptor around each call of each module, on the node that serves the call. The first one is the
-    /// outermost. A tower layer needs encoded messages, and so belongs in the factory of one module.
+    /// Adds an interceptor that wraps every call to every module.
+    ///
+    /// Interceptors run on the node that serves the call, and the first one added is the outermost. Tower layers
+    /// operate on encoded messages, so apply those in an individual module's factory instead.
+    ///
+    /// Interceptors run after the call has been admitted by the module's gate and budget, and before a `DEDUPE` method
+    /// looks up its cached response. For an `EACH` method, they run once per shard.
     #[must_use]
     pub fn interceptor(mut self, interceptor: impl Interceptor) -> Self {
         self.interceptors.push(Arc::new(interceptor));
         self
     }
 
-    /// Checks that the modules fit together. Runs none of their code.
+    /// Validates the registered modules, resources and commands without running any of their code.
     pub(crate) fn program(&self) -> Result<Program, StartError> {
-        let faults = functions::faults(self);
+        let errors = functions::validate(self);
         match Program::check(&self.modules) {
-            Ok(program) if faults.is_empty() => Ok(program),
-            checked => Err(StartError::Program([checked.err().unwrap_or_default(), faults].concat())),
+            Ok(program) if errors.is_empty() => Ok(program),
+            checked => Err(StartError::Program([checked.err().unwrap_or_default(), errors].concat())),
         }
     }
 
-    /// Returns each setting that a node would have with these sources, as `APP config` prints it. Starts nothing.
+    /// Returns the effective settings for the given sources, without starting a node.
+    ///
+    /// This is the same information that `APP config` prints.
     ///
     /// # Errors
-    /// [`StartError::Config`] with every fault.
+    /// Returns [`StartError::Config`], listing all errors found, if the configuration is invalid.
     pub fn settings(&self, sources: &ConfigSources) -> Result<Vec<Setting>, StartError> {
         Ok(self.load(sources)?.entries)
     }
 
-    /// Reads the settings, and the configuration of each module and resource.
+    /// Loads the node settings and the configuration of every module and resource.
     pub(crate) fn load(&self, sources: &ConfigSources) -> Result<Configuration, StartError> {
         let modules: Vec<_> = self.modules.iter().map(|module| (module.name.as_str(), module.factory.config)).collect();
-        let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.needs.config)).collect();
+        let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.requirements.config)).collect();
         Configuration::load(sources, &modules, &resources).map_err(StartError::Config)
     }
 
-    /// Starts a node in the current tokio runtime. [`App::main`] does so for a whole process.
+    /// Starts a node on the current tokio runtime.
+    ///
+    /// Unlike [`App::main`], this method does not parse the command line, set up logging or handle signals.
     ///
     /// # Errors
-    /// A fault in the modules or the settings, an address that is in use, or a factory that fails.
+    /// Returns an error if the module registrations or settings are invalid, a listener cannot be bound, or a factory
+    /// fails.
+    ///
     /// # Cancel safety
-    /// Dropping the future ends what has started.
+    /// Dropping the future aborts everything that has been started so far.
     pub async fn start(self, sources: &ConfigSources) -> Result<Node, StartError> {
         let program = self.program()?;
         let configuration = self.load(sources)?;

@@ -1,4 +1,4 @@
-//! Follows the live topics of each other node of the cluster.
+//! Subscribes to broadcasts from every other node in the cluster.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -8,21 +8,25 @@ use tokio::time::sleep;
 use tokio_util::task::JoinMap;
 
 use crate::{
-    broadcast::{follower, hub::Hub},
+    broadcast::{follower, hub::BroadcastHub},
     link::Links,
-    server::View,
+    server::ClusterHandle,
 };
 
-/// The pause before a node is asked again.
+/// Delay before reconnecting to a peer.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// Exchanges messages and gaps with the other nodes. Never returns.
-pub(super) async fn run(hub: Arc<Hub>, view: View, links: Arc<Links>) {
+/// Exchanges broadcast messages and gap notifications with other nodes. Never returns.
+pub(super) async fn run(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>) {
     tokio::join!(hub.announce_invalidations(), follow_all(Arc::clone(&hub), view, links));
 }
 
-/// Keeps a follower for each node that has not left. The log names a node before it can host a sender. Never returns.
-async fn follow_all(hub: Arc<Hub>, view: View, links: Arc<Links>) {
+/// Runs a task for each peer in the cluster to receive its broadcasts. Never returns.
+///
+/// Peers are taken from the placement log, because a node is always registered there before its modules can send
+/// broadcasts.
+async fn follow_all(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>) {
+    // Don't open any streams until the program uses broadcasts, which is signaled by cancelling this token.
     hub.used.cancelled().await;
     let mut states = view.log.state();
     let mut followers = JoinMap::new();
@@ -37,47 +41,49 @@ async fn follow_all(hub: Arc<Hub>, view: View, links: Arc<Links>) {
         }
         for node in followed.difference(&others) {
             followers.abort(node);
-            // Its last calls may have ended after its stream.
-            hub.tell_gap();
+            // The peer's last calls may have broadcast messages after its stream was closed.
+            hub.notify_gap();
         }
         followed = others;
-        // A module can lose its state while its node stays connected, for example when that node's lease runs out.
+        // A module can lose state while its node stays connected, for example when the node's lease expires.
         let loss = last_loss(&state);
         if loss > known_loss {
             known_loss = loss;
-            hub.tell_gap();
+            hub.notify_gap();
         }
         tokio::select! {
             Ok(()) = states.changed() => {}
+            // Followers never return, so this branch only reaps the tasks that were aborted above.
             Some(_) = followers.join_next() => {}
             else => return,
         }
     }
 }
 
-/// Returns the index of the latest log entry that reports a loss of state.
+/// Returns the index of the most recent log entry that recorded a state loss.
 fn last_loss(state: &State) -> Option<u64> {
     state.assignments.values().filter_map(|assignment| Some(assignment.lost.as_ref()?.index)).max()
 }
 
-/// Follows one node, again and again. Never returns.
-async fn follow(hub: Arc<Hub>, view: View, links: Arc<Links>, node: NodeId) {
+/// Receives broadcasts from a single peer, reconnecting whenever the stream ends. Never returns.
+async fn follow(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>, node: NodeId) {
     let mut may_send = hosts_modules(&view, &node);
     loop {
         let address = view.members.borrow().get(&node).map(|member| member.address);
         if let Some(address) = address
             && let Err(status) = follower::follow(&hub, links.to(&node, address)).await
         {
-            tracing::debug!(peer_node_id = %node, error = status.message(), "can't follow the node's live topics");
+            tracing::debug!(peer_node_id = %node, error = status.message(), "failed to subscribe to peer's broadcasts");
         }
-        // A node that can't be reached may send until it has lost its modules, and may never come back to tell so.
+        // An unreachable peer can keep broadcasting until it loses its modules, and it may never reconnect to report
+        // what we missed. Report the gap ourselves at that point.
         if std::mem::replace(&mut may_send, hosts_modules(&view, &node)) && !may_send {
-            hub.tell_gap();
+            hub.notify_gap();
         }
         sleep(RETRY_AFTER).await;
     }
 }
 
-fn hosts_modules(view: &View, node: &NodeId) -> bool {
+fn hosts_modules(view: &ClusterHandle, node: &NodeId) -> bool {
     view.log.state().borrow().assignments.values().any(|assignment| assignment.hosts().contains(&node))
 }

@@ -1,4 +1,6 @@
-//! Keeps a node in its cluster, and takes it out again. `join` brings it in.
+//! A node's cluster membership, from the time it has joined until it leaves.
+//!
+//! Joining is handled by the `join` module.
 
 pub(super) mod join;
 
@@ -12,7 +14,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Command, Kind, State, StateClass};
+use outpost_placement::{Command, HostingKind, State, StateClass};
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
@@ -21,151 +23,156 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::credentials::Credentials;
+use super::credentials::NodeCredentials;
 use crate::{
     consensus::{
         Departure, Leadership, Log, LogLoss, ProposeError,
         log::autopilot::{odd, usual_voters},
     },
-    machine::LeaseEnd,
-    membership::{Lifecycle, Load, Member, Membership, own_address},
-    migration::Offers,
-    server::{Front, Server, View},
+    machine::LeaseExpiry,
+    membership::{Lifecycle, Member, Membership, NodeLoad, own_address},
+    migration::MoveOffers,
+    server::{ClusterHandle, Frontend, IngressServer},
     util::first_value,
 };
 
-/// The time after which gossip knows which of the other nodes run.
-const GOSSIP_TIME: Duration = Duration::from_secs(5);
-/// How long a node that stops waits for another one to come back, if no other node runs.
-const RETURN_TIME: Duration = Duration::from_secs(3);
-/// Time limit for each step in which a node leaves its cluster.
+/// Time it takes gossip to establish which other nodes are alive.
+const GOSSIP_SETTLE_TIME: Duration = Duration::from_secs(5);
+/// How long a stopping node waits for a peer to come back when none is available.
+const PEER_RETURN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for each step of leaving the cluster.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a node reports its load.
+/// Interval between load reports.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The reason why a node can't be part of its cluster any more.
+/// A failure that prevents a node from remaining in the cluster, returned by [`Node::failed`](crate::Node::failed).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeFailure {
-    /// Another process has this node's name, and is newer.
+    /// A newer process has started under the same node name.
     #[error(
-        "another process has started as node `{node}` (generation {generation}), and takes its place; if that was a \
-             mistake, give each node a `node.name` of its own"
+        "another process has started as node `{node}` (generation {generation}) and is replacing this one; if this \
+         was not intended, give each node a unique `node.name`"
     )]
     Superseded {
-        /// The name of both processes.
+        /// The node name used by both processes.
         node: NodeId,
-        /// The generation of the newer process.
+        /// Generation number of the newer process.
         generation: u64,
     },
-    /// The node runs on a copy of a data directory, beside the node with the original.
+    /// The node's data directory is a copy of one that another running node is using.
     #[error(
-        "the data directory of node `{node}` is a copy of the one that the node at {address} uses; delete the copy, and give \
-             each node a `node.name` of its own"
+        "data directory of node `{node}` is a copy of the one in use at {address}; delete the copy and give each node \
+         a unique `node.name`"
     )]
     DataDirCopied {
-        /// The name of both nodes.
+        /// The node name used by both processes.
         node: NodeId,
-        /// The address of the node that uses the original.
+        /// Address of the node that is using the original directory.
         address: SocketAddr,
     },
-    /// The placement log is lost for good. A new start of this node would lose no state in memory.
+    /// The placement log was permanently lost.
+    ///
+    /// This is only reported if the node can be restarted without losing in-memory state.
     #[error("{reason}")]
     LogLost {
-        /// The text says what has happened to the log, and what to do.
+        /// Description of what happened to the log and how to recover.
         reason: String,
-        /// The highest epoch of the cluster. Epochs of the next cluster must begin above it: `cluster.epoch_offset`.
+        /// Highest epoch used by the cluster. Set `cluster.epoch_offset` to this value so that the next cluster's
+        /// epochs start above it.
         epoch: u64,
     },
-    /// The name in `cluster.advertise` has another address now.
-    #[error("`cluster.advertise` stood for {before} at the start, and stands for {now} now: restart the node")]
+    /// The host name in `cluster.advertise` now resolves to a different address.
+    #[error("the address of `cluster.advertise` changed from {before} to {now}; restart the node")]
     AddressChanged {
-        /// The address at the start.
+        /// Address that the name resolved to at startup.
         before: SocketAddr,
-        /// The present address.
+        /// Address that the name resolves to now.
         now: SocketAddr,
     },
-    /// Gossip has ended.
-    #[error("gossip has ended: {0}")]
+    /// The gossip task terminated.
+    #[error("gossip terminated unexpectedly: {0}")]
     Gossip(String),
-    /// The placement log has ended.
-    #[error("the placement log has ended: {0}")]
+    /// The placement log terminated.
+    #[error("placement log terminated unexpectedly: {0}")]
     Log(String),
-    /// The task that runs the node's modules has ended.
-    #[error("the driver of this node's modules has panicked; the panic was printed before this message")]
+    /// The task that drives the node's modules panicked.
+    #[error("the module driver panicked; see the panic message above for details")]
     Modules,
-    /// A module does not give its thread back. Other nodes have all modules of this node by now.
-    #[error("module `{0}` is stuck, and only the end of the process frees its thread; restart the node")]
+    /// A module is blocking its thread indefinitely. All of the node's modules have already been moved to other nodes.
+    #[error("module `{0}` is stuck and its thread cannot be reclaimed; restart the node")]
     Stuck(ModuleName),
 }
 
-/// The reasons why the log may not know that this node has left.
+/// Error returned when this node's departure cannot be recorded in the placement log.
 #[derive(Debug, thiserror::Error)]
 enum LeaveError {
-    #[error("no majority has confirmed it in time")]
+    #[error("timed out waiting for a quorum")]
     Timeout,
     #[error(transparent)]
     Propose(ProposeError),
 }
 
-/// The membership of a node in its cluster.
+/// A node's membership in its cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) me: Incarnation,
-    /// The name of this node's address, if the settings have one.
+    /// The configured `cluster.advertise` address, which may be a DNS name.
     advertise: Option<String>,
-    /// The address for other nodes.
+    /// Address that other nodes connect to.
     pub(super) address: SocketAddr,
     pub(super) membership: Membership,
     pub(crate) log: Log,
-    pub(crate) view: View,
+    pub(crate) view: ClusterHandle,
     pub(crate) lease: Lease,
-    /// The modules that move away from here. Their targets ask for them.
-    pub(super) offers: Arc<Offers>,
+    /// Modules that are moving off this node, waiting for their targets to fetch them.
+    pub(super) offers: Arc<MoveOffers>,
     settled: watch::Receiver<Option<u64>>,
-    server: Server,
-    credentials: Credentials,
-    /// The front of the listener for other nodes.
-    front: Front,
-    /// The index of the entry with which this node has registered.
+    server: IngressServer,
+    credentials: NodeCredentials,
+    /// Request handler for the cluster listener.
+    front: Frontend,
+    /// Index of the log entry that registered this node.
     pub(super) joined_at: u64,
-    /// Cancelled when the node is about to end.
-    going: CancellationToken,
+    /// Cancelled when the node starts shutting down.
+    shutting_down: CancellationToken,
+    /// Cancelled when the node leaves the cluster, after which failures are no longer reported.
     ended: CancellationToken,
     _tasks: JoinSet<()>,
 }
 
-/// The lease under which a node may serve exclusive modules, as its renewals report it.
+/// The lease that allows a node to serve exclusive modules, kept up to date by the renewal task.
 #[derive(Debug)]
 pub(crate) struct Lease {
-    /// The term of the lease, while the node holds one.
+    /// Term of the current lease, or `None` if the node does not hold one.
     pub(super) term: watch::Receiver<Option<u64>>,
-    /// The end of the lease, which gates check.
-    pub(crate) end: Arc<LeaseEnd>,
-    /// The generation of the process that has taken this node's place, if there is one.
+    /// The lease expiry time. Each module's admission gate checks it on every call.
+    pub(crate) end: Arc<LeaseExpiry>,
+    /// Generation of the process that replaced this node, if any.
     superseded: watch::Receiver<Option<u64>>,
 }
 
-/// The facts that a serving node announces to other nodes.
-pub(crate) struct Announcement {
-    /// The address for clients.
+/// Information that a node publishes over gossip once it is serving.
+pub(crate) struct NodeAnnouncement {
+    /// Address of the ingress listener.
     pub(crate) ingress: SocketAddr,
     pub(crate) has_tls: bool,
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) calls: TaskTracker,
     pub(crate) connections: Arc<AtomicUsize>,
-    /// Cancelled when the node drains itself.
+    /// Cancelled when the node decides to drain itself.
     pub(crate) drain: CancellationToken,
 }
 
 impl Cluster {
-    /// Whether this node is the only one in its cluster.
+    /// Returns `true` if this is the only node in the cluster.
     pub(crate) fn is_alone(&self) -> bool {
         is_alone(&self.log.state().borrow())
     }
 
-    /// Waits until the leader has nothing left to place, or until this node is not alone. A lone node is its own
-    /// leader.
+    /// Waits until the leader has placed every module, or until another node joins.
+    ///
+    /// This is meant for single-node clusters, where the leader is this node.
     pub(crate) async fn settled(&self) {
         let mut settled = self.settled.clone();
         let mut state = self.log.state();
@@ -175,17 +182,17 @@ impl Cluster {
         }
     }
 
-    /// Waits until this node can't be part of the cluster any more, and returns the reason.
+    /// Waits for a failure that prevents this node from remaining in the cluster.
     pub(crate) async fn failed(&self) -> NodeFailure {
         let node = self.me.node.clone();
-        // With certificates, gossip alone ends no node, since everybody with a gossip key could send this news. The log
-        // confirms it a moment later by refusing the lease.
+        // With certificates, gossip alone must not be able to shut a node down, because anyone with a gossip key could
+        // forge the message. If it is genuine, the log will confirm it shortly by rejecting our lease renewal.
         let by_gossip = async {
             let generation = self.membership.superseded().await;
             if self.credentials.for_nodes.identity().is_some() {
                 tracing::warn!(
                     generation,
-                    "gossip says that a newer process has this node's name; the log has not confirmed it"
+                    "gossip reports a newer process with this node's name; waiting for the placement log to confirm"
                 );
                 std::future::pending::<()>().await;
             }
@@ -195,30 +202,33 @@ impl Cluster {
             generation = by_gossip => NodeFailure::Superseded { node, generation },
             generation = first_value(self.lease.superseded.clone()) => NodeFailure::Superseded { node, generation },
             address = self.membership.copied() => NodeFailure::DataDirCopied { node, address },
-            now = self.moved() => NodeFailure::AddressChanged { before: self.address, now },
+            now = self.address_changed() => NodeFailure::AddressChanged { before: self.address, now },
             reason = self.membership.ended() => NodeFailure::Gossip(reason),
             reason = self.log.ended() => NodeFailure::Log(reason),
             failure = self.log_lost() => failure,
         };
+        // Gossip and the log are expected to terminate once we have left.
         if self.ended.is_cancelled() {
             std::future::pending::<()>().await;
         }
         failure
     }
 
-    /// Waits until the name of this node's address stands for another address, which is returned.
-    async fn moved(&self) -> SocketAddr {
+    /// Waits until the advertised name resolves to a different address, and returns that address.
+    async fn address_changed(&self) -> SocketAddr {
         match &self.advertise {
             Some(name) => own_address::moved(name, self.address).await,
             None => std::future::pending().await,
         }
     }
 
-    /// Waits until the log is lost for good and a restart would help. If a module here has state in memory, which a
-    /// restart would lose, the function never returns.
+    /// Waits until the placement log is permanently lost in a way that restarting the node can help recover from.
+    ///
+    /// If a restart would lose in-memory state, this logs an error and never returns, leaving the decision to the
+    /// operator.
     async fn log_lost(&self) -> NodeFailure {
         let mut lost = self.log.lost();
-        // The log ends with the node.
+        // The channel only closes when the node is shutting down.
         let Ok(Some(LogLoss { reason, .. })) =
             lost.wait_for(|lost| lost.as_ref().is_some_and(|lost| lost.restart_helps)).await.map(|lost| lost.clone())
         else {
@@ -227,25 +237,25 @@ impl Cluster {
         let state = self.log.current_state();
         let epoch = highest_epoch(&state);
         let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
-        let keeps: Vec<ModuleName> = mine
+        let stateful: Vec<ModuleName> = mine
             .map(|(module, _)| module.clone())
             .filter(|module| !matches!(state.class(module), StateClass::None | StateClass::Durable))
             .collect();
-        if !keeps.is_empty() {
-            let modules = outpost_proto::text::names(&keeps);
+        if !stateful.is_empty() {
+            let modules = outpost_proto::text::names(&stateful);
             tracing::error!(
                 modules,
                 epoch,
-                "restart this node with cluster.epoch_offset set to this epoch; the restart loses the in-memory state \
-                 of these modules"
+                "placement log was lost; restart this node with `cluster.epoch_offset` set to this epoch, which will \
+                 discard the in-memory state of these modules"
             );
             std::future::pending::<()>().await;
         }
         NodeFailure::LogLost { reason, epoch }
     }
 
-    /// Announces to other nodes what this node serves, until the node is about to end.
-    pub(crate) fn announce(&self, serving: Announcement) -> impl Future<Output = ()> + Send + use<> {
+    /// Returns a future that publishes this node's addresses, lifecycle and load over gossip until shutdown starts.
+    pub(crate) fn announce(&self, serving: NodeAnnouncement) -> impl Future<Output = ()> + Send + use<> {
         let membership = self.membership.clone();
         let mut state = self.log.state();
         let node = self.me.node.clone();
@@ -254,19 +264,19 @@ impl Cluster {
         let announce = async move {
             let ingress = serving.ingress;
             let admin = serving.admin.map(|admin| admin.to_string()).unwrap_or_default();
-            // A client can't connect to an unspecified address.
+            // Clients cannot connect to a wildcard address, so substitute the IP that we advertise to peers.
             let ip = if ingress.ip().is_unspecified() { own } else { ingress.ip() };
-            let told = membership.update(|own| {
+            let announced = membership.update(|own| {
                 own.ingress = SocketAddr::new(ip, ingress.port()).to_string();
                 own.ingress_tls = serving.has_tls;
             });
-            if let Err(error) = told.and_then(|()| membership.update(|own| own.admin = admin)) {
-                tracing::warn!(%error, "can't publish this node's ingress address by gossip");
+            if let Err(error) = announced.and_then(|()| membership.update(|own| own.admin = admin)) {
+                tracing::warn!(%error, "failed to gossip ingress address");
             }
             membership.set_lifecycle(Lifecycle::Ready);
             let mut every = interval(LOAD_INTERVAL);
             let mut drained = false;
-            let mut shown = credentials.summary();
+            let mut published = credentials.summary();
             loop {
                 tokio::select! {
                     _ = every.tick() => {}
@@ -275,67 +285,72 @@ impl Cluster {
                 let drains = state.borrow_and_update().nodes.get(&node).is_some_and(|record| record.draining)
                     || serving.drain.is_cancelled();
                 if drains != std::mem::replace(&mut drained, drains) {
-                    // Other nodes treat a drained node like one that is about to end.
+                    // To its peers, a draining node looks the same as one that is shutting down.
                     membership.set_lifecycle(if drains { Lifecycle::Draining } else { Lifecycle::Ready });
                 }
-                let shows = credentials.summary();
-                if shown != shows {
-                    if let Err(error) = membership.update(|own| own.trust = shows.clone()) {
-                        tracing::warn!(%error, "can't publish new certificates or keys by gossip");
+                let summary = credentials.summary();
+                if published != summary {
+                    if let Err(error) = membership.update(|own| own.trust = summary.clone()) {
+                        tracing::warn!(%error, "failed to gossip updated certificate and key info");
                     }
-                    shown = shows;
+                    published = summary;
                 }
-                membership.set_load(Load {
+                membership.set_load(NodeLoad {
                     calls_in_flight: serving.calls.len() as u64,
                     connections: serving.connections.load(Ordering::Relaxed) as u64,
                 });
             }
         };
-        self.going.clone().run_until_cancelled_owned(announce).map(drop)
+        self.shutting_down.clone().run_until_cancelled_owned(announce).map(drop)
     }
 
-    /// Announces that this node is about to end, so that its modules move to other nodes.
-    pub(crate) fn go(&self) -> Departure {
-        self.going.cancel();
-        self.membership.set_ends();
+    /// Announces that this node is shutting down, which causes its modules to be moved to other nodes.
+    pub(crate) fn begin_shutdown(&self) -> Departure {
+        self.shutting_down.cancel();
+        self.membership.set_shutting_down();
         Departure::begin(self.me.node.clone(), &self.membership.members().borrow())
     }
 
-    /// Waits until as many nodes vote as should in a cluster of this size. An orchestrator takes the next node down then.
+    /// Waits until the cluster has the desired number of voters for its size.
+    ///
+    /// Readiness depends on this, because an orchestrator takes down the next node as soon as this one is ready.
     pub(crate) fn enough_voters(&self, max: u32) -> impl Future<Output = ()> + Send + 'static {
         let mut members = self.membership.members();
         let mut leadership = self.log.leadership();
         let state = self.log.state();
         let me = self.me.node.clone();
-        let known_at = Instant::now() + GOSSIP_TIME;
+        let known_at = Instant::now() + GOSSIP_SETTLE_TIME;
         async move {
             loop {
                 let is_known = Instant::now() >= known_at;
-                let there = Arc::clone(&members.borrow_and_update());
+                let peers = Arc::clone(&members.borrow_and_update());
                 let state = Arc::clone(&state.borrow());
-                // The log knows at once who has joined. Gossip needs a moment to know who has crashed.
+                // Joins show up in the log immediately, but gossip takes a while to detect crashes. Until then, assume
+                // that every registered node is alive.
                 let mut nodes = 0;
                 for (node, record) in &*state.nodes {
-                    let runs =
-                        !is_known || *node == me || there.get(node).is_some_and(|member| member.alive && !member.ends);
+                    let runs = !is_known
+                        || *node == me
+                        || peers.get(node).is_some_and(|member| member.alive && !member.shutting_down);
                     if runs && record.persistent && !record.left && !record.draining {
                         nodes += 1;
                     }
                 }
-                let wanted = match state.voters_set {
+                // A value of 0 means that no operator has set the number of voters.
+                let wanted = match state.desired_voters {
                     0 => usual_voters(nodes).min(max as usize),
                     set => odd((set as usize).min(nodes)),
                 };
-                let Leadership { voters, is_in_change, .. } = leadership.borrow_and_update().clone();
-                // After a wipe, this node's old id still counts as a voter, and never votes again.
-                let has_former_self = state
+                let Leadership { voters, is_reconfiguring, .. } = leadership.borrow_and_update().clone();
+                // If our data directory was wiped, our old Raft ID still counts as a voter but will never vote again.
+                let has_stale_raft_id = state
                     .nodes
                     .get(&me)
                     .is_some_and(|own| voters.iter().any(|(raft_id, node)| *node == me && *raft_id != own.raft_id));
-                if voters.len() >= wanted && !is_in_change && !has_former_self {
+                if voters.len() >= wanted && !is_reconfiguring && !has_stale_raft_id {
                     return;
                 }
-                // Both channels end with the node.
+                // The channels only close when the node is shutting down.
                 tokio::select! {
                     () = sleep_until(known_at), if !is_known => {}
                     Ok(()) = members.changed() => {}
@@ -346,30 +361,31 @@ impl Cluster {
         }
     }
 
-    /// Waits until this node hosts nothing that another one could host. Returns at once if all other nodes end too, or if
-    /// the log is lost.
+    /// Waits until this node has handed over every module that another node could host.
+    ///
+    /// Returns immediately if all other nodes are also shutting down or if the log is lost.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     pub(crate) async fn handed_over(&self) {
         let mut state = self.log.state();
         let mut members = self.membership.members();
         let mut alone_since = None;
         while self.log.lost().borrow().is_none() {
             let state_now = Arc::clone(&state.borrow_and_update());
-            let there = Arc::clone(&members.borrow_and_update());
+            let peers = Arc::clone(&members.borrow_and_update());
             let others = state_now.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
-            let others: Vec<Option<&Arc<Member>>> = others.map(|(node, _)| there.get(node)).collect();
-            if others.iter().all(|member| member.is_some_and(|member| member.ends))
-                || self.kept(&state_now).next().is_none()
+            let others: Vec<Option<&Arc<Member>>> = others.map(|(node, _)| peers.get(node)).collect();
+            if others.iter().all(|member| member.is_some_and(|member| member.shutting_down))
+                || self.pending_handovers(&state_now).next().is_none()
             {
                 return;
             }
-            // A node that has crashed may be back soon.
+            // Don't give up right away if no peer is available, since a crashed node may be restarting.
             let alone = !others.iter().flatten().any(|member| member.is_available());
             alone_since = alone.then(|| alone_since.unwrap_or_else(Instant::now));
-            let give_up_at = alone_since.map(|since: Instant| since + RETURN_TIME);
-            // All channels end with the node.
+            let give_up_at = alone_since.map(|since: Instant| since + PEER_RETURN_TIMEOUT);
+            // The channels only close when the node is shutting down.
             tokio::select! {
                 () = sleep_until(give_up_at.unwrap_or_else(Instant::now)), if give_up_at.is_some() => return,
                 Ok(()) = state.changed() => {}
@@ -379,36 +395,38 @@ impl Cluster {
         }
     }
 
-    /// Returns the modules that this node still has to hand over: those that another node could host, and those whose
-    /// move from or to this node must end first.
-    fn kept<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ModuleName> {
+    /// Returns the modules whose handover is still pending.
+    ///
+    /// This includes local modules that another node could host, and modules with an unfinished move to or from this
+    /// node.
+    fn pending_handovers<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ModuleName> {
         let (_, spec) = state.spec();
-        let kept = state.assignments.iter().filter(move |(module, assignment)| {
+        let pending_handovers = state.assignments.iter().filter(move |(module, assignment)| {
             let pinned = spec.modules.get(module.module()).and_then(|rules| rules.pin.as_ref());
-            let stays = !self.has_heir(state, module) || pinned.is_some_and(|pin| pin.node == self.me.node);
-            let on_its_way = assignment.source().is_some() && assignment.names(&self.me.node);
-            on_its_way || (assignment.hosts().contains(&&self.me.node) && !stays)
+            let stays = !self.has_other_candidate(state, module) || pinned.is_some_and(|pin| pin.node == self.me.node);
+            let is_moving = assignment.source().is_some() && assignment.names(&self.me.node);
+            is_moving || (assignment.hosts().contains(&&self.me.node) && !stays)
         });
-        kept.map(|(module, _)| module)
+        pending_handovers.map(|(module, _)| module)
     }
 
-    /// Returns whether the program of another node has the code of a module.
-    fn has_heir(&self, state: &State, module: &ModuleName) -> bool {
+    /// Returns `true` if another node's program contains the code for `module`.
+    fn has_other_candidate(&self, state: &State, module: &ModuleName) -> bool {
         let others = state.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
-        others.filter_map(|(_, record)| record.modules.get(module.module())).any(|it| it.kind != Kind::External)
+        others.filter_map(|(_, record)| record.modules.get(module.module())).any(|it| it.kind != HostingKind::External)
     }
 
-    /// Returns the modules that this node has not handed over.
+    /// Returns the modules that have not been handed over yet.
     pub(crate) fn not_handed_over(&self) -> Vec<ModuleName> {
-        self.kept(&self.log.state().borrow()).cloned().collect()
+        self.pending_handovers(&self.log.state().borrow()).cloned().collect()
     }
 
-    /// Admits no more calls of other nodes. Calls that are already here may go on, and make calls of their own.
-    pub(crate) fn refuse_calls(&self) {
+    /// Stops accepting calls from other nodes. In-flight calls continue and can still make outgoing calls.
+    pub(crate) fn reject_calls(&self) {
         self.front.refuse();
     }
 
-    /// Lets calls of other nodes finish until the deadline. Returns the number of calls that did not.
+    /// Waits until `deadline` for in-flight calls from other nodes to finish, and returns how many are still running.
     pub(crate) async fn finish_calls(&self, deadline: Instant) -> usize {
         let calls = self.front.calls();
         calls.close();
@@ -416,41 +434,46 @@ impl Cluster {
         calls.len()
     }
 
-    /// Returns the signal of [`Server::passing_streams`], for the calls of other nodes.
-    pub(crate) fn passing_streams(&self) -> CancellationToken {
-        self.server.passing_streams()
+    /// Returns the [`IngressServer::proxied_streams`] token of the cluster listener.
+    pub(crate) fn proxied_streams(&self) -> CancellationToken {
+        self.server.proxied_streams()
     }
 
-    /// Leaves the cluster: reports the end to the log and to other nodes. A voter that the others need stays until the
-    /// deadline. Stops the listener once all answers have been sent, or at the deadline.
+    /// Leaves the cluster, notifying the placement log and the other nodes.
+    ///
+    /// If the remaining nodes need this node's vote for a quorum, it keeps running until its vote is no longer needed
+    /// or `deadline` passes. The listener is closed once all responses have been sent, or at the deadline.
     pub(crate) async fn leave(self, mut departure: Departure, deadline: Instant) {
         self.ended.cancel();
-        let mut told = self.tell_leave().await;
-        // The first look after the leave counts: it shows each voter that has left before.
+        let mut announced = self.propose_leave().await;
+        // Check only after our own leave has been committed, so that we see every voter that left before us.
         let mut released = departure.released(&self.log, self.membership.members()).boxed();
         if (&mut released).now_or_never().is_none() {
-            tracing::info!("waiting until the other nodes can decide without this one");
+            tracing::info!("waiting for the remaining nodes to form a quorum");
             match tokio::time::timeout_at(deadline, released).await {
-                Ok(()) if told.is_err() => told = self.tell_leave().await,
+                // The first proposal may have failed for lack of a quorum, so try again now.
+                Ok(()) if announced.is_err() => announced = self.propose_leave().await,
                 Ok(()) => {}
                 Err(_) => tracing::error!(
                     status = self.log.status(),
-                    "node.stop_timeout has passed, and the other nodes may need this one for a majority; if `outpost \
-                     status` shows no leader, start this node again with its data directory"
+                    "`node.stop_timeout` elapsed while the cluster may still need this node for a quorum; if `outpost \
+                     status` shows no leader, restart this node with the same data directory"
                 ),
             }
         }
-        if let Err(error) = told {
-            tracing::warn!(error = error.to_string(), "can't tell the cluster that this node stops; it will notice");
+        if let Err(error) = announced {
+            tracing::info!(error = error.to_string(), "failed to announce shutdown; peers will detect it on their own");
         }
+        // These steps are best effort, because the node is about to exit either way.
         let _ = timeout(LEAVE_TIMEOUT, self.membership.leave()).await;
         let _ = timeout(LEAVE_TIMEOUT, self.log.shutdown()).await;
-        // A large answer is still being sent after its call has ended: most of it may have to wait for the network.
+        // A large response can still be in transit after its call has completed, so give the listener until the
+        // deadline.
         self.server.stop(deadline).await;
     }
 
-    /// Writes to the log that this node serves nothing any more.
-    async fn tell_leave(&self) -> Result<(), LeaveError> {
+    /// Records in the placement log that this node has left.
+    async fn propose_leave(&self) -> Result<(), LeaveError> {
         if self.is_alone() {
             return Ok(());
         }
@@ -459,7 +482,7 @@ impl Cluster {
     }
 }
 
-/// Returns the highest epoch that any module has had, in this cluster or in an earlier one.
+/// Returns the highest epoch assigned to any module, including those of a previous cluster.
 fn highest_epoch(state: &State) -> u64 {
     state
         .assignments

@@ -1,4 +1,4 @@
-//! Loads the certificates, keys and policies of a node.
+//! Loads a node's certificates, keys and access policies.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,33 +6,33 @@ use outpost_proto::id::ModuleName;
 
 use crate::{
     config::Settings,
-    machine::Switch,
+    machine::NetworkSwitch,
     module::StartError,
-    security::{Acceptor, CallPolicy, FileFollower, GossipKeys, NodeTls, OperatorAdmission, TrustSummary},
+    security::{Acceptor, CallPolicy, GossipKeys, NodeTls, OperatorAdmission, Reloadable, TrustSummary},
 };
 
-/// All that decides whom a node believes, and what it shows of itself.
+/// The certificates, keys and policies that a node uses to authenticate itself and others.
 #[derive(Clone)]
-pub(crate) struct Credentials {
-    /// The TLS of the ingress.
+pub(crate) struct NodeCredentials {
+    /// TLS acceptor for the ingress, if TLS is enabled.
     pub(super) for_clients: Option<Acceptor>,
     pub(super) for_nodes: NodeTls,
     pub(super) for_gossip: Option<GossipKeys>,
     pub(super) operators: OperatorAdmission,
     pub(super) callers: CallPolicy,
-    /// All objects that reload files, of this and of other parts of the node.
-    pub(super) followed: Vec<Arc<dyn FileFollower>>,
+    /// Reloaders for all watched files, including those that belong to other parts of the node.
+    pub(super) watched_files: Vec<Arc<dyn Reloadable>>,
 }
 
-debug_fields!(Credentials { for_nodes });
+debug_fields!(NodeCredentials { for_nodes });
 
-impl Credentials {
-    /// Reads the files that the settings name. `switch` is a test's way to cut the network.
+impl NodeCredentials {
+    /// Loads the files referenced by `settings`. Tests pass a `switch` to simulate network partitions.
     pub(super) fn load(
         settings: &Settings,
         cluster: &str,
         services: BTreeMap<ModuleName, Vec<String>>,
-        switch: Option<Arc<dyn Switch>>,
+        switch: Option<Arc<dyn NetworkSwitch>>,
     ) -> Result<Self, StartError> {
         let ingress = &settings.ingress;
         let for_clients = ingress.tls.as_ref().map(Acceptor::for_clients).transpose()?;
@@ -42,16 +42,16 @@ impl Credentials {
         let has_certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         let callers = CallPolicy::load(&settings.auth, services, has_certificates)?;
 
-        let mut followed: Vec<_> = for_nodes.follows().into_iter().collect();
-        followed.extend(for_clients.as_ref().and_then(Acceptor::follows));
-        followed.extend(for_gossip.as_ref().map(GossipKeys::follows));
-        followed.extend(operators.follows());
-        followed.extend(callers.follows());
-        Ok(Self { for_clients, for_nodes, for_gossip, operators, callers, followed })
+        let mut watched_files: Vec<_> = for_nodes.watched_files().into_iter().collect();
+        watched_files.extend(for_clients.as_ref().and_then(Acceptor::watched_files));
+        watched_files.extend(for_gossip.as_ref().map(GossipKeys::watched_files));
+        watched_files.extend(operators.watched_files());
+        watched_files.extend(callers.watched_files());
+        Ok(Self { for_clients, for_nodes, for_gossip, operators, callers, watched_files })
     }
 
-    /// Returns what this node tells other nodes of its certificates and keys.
+    /// Returns a summary of this node's certificates and keys, to be published over gossip.
     pub(super) fn summary(&self) -> TrustSummary {
-        TrustSummary::of(&self.for_nodes, self.for_gossip.as_ref(), &self.followed)
+        TrustSummary::of(&self.for_nodes, self.for_gossip.as_ref(), &self.watched_files)
     }
 }

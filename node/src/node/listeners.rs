@@ -1,15 +1,17 @@
-//! Binds the addresses of a node.
+//! Binds a node's listening sockets.
 
 use std::io;
 
 use crate::{
-    config::{Configuration, Listen, Settings},
+    config::{Configuration, ListenAddr, Settings},
     machine::{TcpListener, TcpSocket, net},
     module::StartError,
 };
 
-/// The sockets of a node. Those for clients and operators listen only once the node has something to say.
-pub(super) struct Listeners {
+/// A node's bound sockets.
+///
+/// The ingress and admin sockets are bound up front but do not listen until the node is able to respond.
+pub(super) struct NodeListeners {
     pub(super) ingress: ReservedPort,
     pub(super) admin: Option<ReservedPort>,
     pub(super) cluster: TcpListener,
@@ -17,7 +19,7 @@ pub(super) struct Listeners {
     pub(super) metrics: Option<TcpListener>,
 }
 
-impl Listeners {
+impl NodeListeners {
     pub(super) async fn bind(configuration: &Configuration) -> Result<Self, StartError> {
         let Settings { ingress, admin, cluster, health, metrics, .. } = &configuration.settings;
         let ingress = AddressSetting::new(configuration, "ingress.listen", ingress.listen);
@@ -35,33 +37,33 @@ impl Listeners {
     }
 }
 
-/// An address, with the setting that an error has to name.
+/// A listen address, along with the setting it came from for use in error messages.
 #[derive(Clone)]
 struct AddressSetting {
-    address: Listen,
+    address: ListenAddr,
     key: &'static str,
-    /// The place where the key was set.
+    /// Where the setting was set.
     origin: String,
 }
 
 impl AddressSetting {
-    fn new(configuration: &Configuration, key: &'static str, address: Listen) -> Self {
+    fn new(configuration: &Configuration, key: &'static str, address: ListenAddr) -> Self {
         Self { address, key, origin: configuration.origin(key) }
     }
 
     fn bind(&self) -> io::Result<TcpSocket> {
         let address = self.address.address();
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        // With this flag, connections of a process that has just ended do not block the port. A free port that the
-        // system chose has no such connections. Without the flag, nobody else can take it before this socket
-        // listens.
+        // SO_REUSEADDR lets us rebind a fixed port while connections from a previous process are still in TIME_WAIT. An
+        // ephemeral port doesn't need it, and leaving it off prevents another process from taking the port before we
+        // start listening.
         socket.set_reuseaddr(address.port() != 0)?;
         socket.bind(address)?;
         Ok(socket)
     }
 
     fn reserve(&self) -> Result<ReservedPort, StartError> {
-        let socket = self.bind().map_err(|error| self.refusal(error))?;
+        let socket = self.bind().map_err(|error| self.listen_error(error))?;
         Ok(ReservedPort { socket, setting: self.clone() })
     }
 
@@ -69,25 +71,31 @@ impl AddressSetting {
         self.reserve()?.listen()
     }
 
-    /// Listens for other nodes. Gossip uses the same port for datagrams. So if the system chooses the port, it must be free
-    /// for both.
+    /// Opens the cluster listener.
+    ///
+    /// Gossip uses the same port number over UDP. If the port is ephemeral, binding is retried until it finds one that
+    /// is free for both TCP and UDP.
     async fn listen_for_nodes(&self) -> Result<TcpListener, StartError> {
-        const TRIES: usize = 16;
-        for _ in 1..TRIES {
+        const MAX_ATTEMPTS: usize = 16;
+        for _ in 1..MAX_ATTEMPTS {
             let listener = self.listen()?;
             match listener.local_addr() {
-                Ok(chosen) if self.address.address().port() == 0 && !net::takes_datagrams(chosen).await => {}
+                Ok(chosen) if self.address.address().port() == 0 && !net::can_bind_udp(chosen).await => {}
                 _ => return Ok(listener),
             }
         }
         self.listen()
     }
 
-    fn refusal(&self, error: io::Error) -> StartError {
+    fn listen_error(&self, error: io::Error) -> StartError {
         let remedy = match error.kind() {
-            io::ErrorKind::AddrInUse => "end the program that uses it, or choose another port (0 is any free one)",
-            io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
-            io::ErrorKind::PermissionDenied => "choose a port from 1024 up, or run with the right to use this one",
+            io::ErrorKind::AddrInUse => {
+                "stop the process that is using it, or choose another port (0 picks a free port)"
+            }
+            io::ErrorKind::AddrNotAvailable => "choose an address that is assigned to this machine",
+            io::ErrorKind::PermissionDenied => {
+                "choose port 1024 or higher, or run with permission to bind privileged ports"
+            }
             _ => "choose another address",
         };
         let address = self.address.to_string();
@@ -95,7 +103,7 @@ impl AddressSetting {
     }
 }
 
-/// An address that is bound but does not listen yet, so that nobody can connect before the node serves.
+/// A socket that is bound but not listening yet, so that clients cannot connect before the node is serving.
 pub(super) struct ReservedPort {
     socket: TcpSocket,
     setting: AddressSetting,
@@ -103,7 +111,7 @@ pub(super) struct ReservedPort {
 
 impl ReservedPort {
     pub(super) fn listen(self) -> Result<TcpListener, StartError> {
-        self.socket.listen(1024).map_err(|error| self.setting.refusal(error))
+        self.socket.listen(1024).map_err(|error| self.setting.listen_error(error))
     }
 }
 
@@ -112,15 +120,15 @@ mod tests {
     use super::*;
 
     fn bind(port: u16) -> Result<ReservedPort, StartError> {
-        AddressSetting { address: Listen::loopback(port), key: "admin.listen", origin: String::new() }.reserve()
+        AddressSetting { address: ListenAddr::loopback(port), key: "admin.listen", origin: String::new() }.reserve()
     }
 
-    /// Binding reserves a free port. Otherwise another process could listen on it first.
+    /// Without the reservation, another process could start listening on the port first.
     #[tokio::test]
     async fn binding_reserves_a_port_before_listening() {
         let first = bind(0).unwrap();
         let port = first.socket.local_addr().unwrap().port();
-        assert!(bind(port).is_err(), "two have port {port}");
+        assert!(bind(port).is_err(), "port {port} should already be reserved");
         first.listen().unwrap();
     }
 }

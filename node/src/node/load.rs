@@ -1,38 +1,40 @@
-//! Measures the load of this node's shards, for the leader's balance.
+//! Measures the load on local shards, which the leader uses for rebalancing.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use outpost_proto::id::ModuleName;
 use tokio::time::{Instant, sleep};
 
-use crate::{membership::Membership, server::Facts};
+use crate::{membership::Membership, server::NodeInfo};
 
-/// The time between two measurements.
+/// Interval between samples.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The weight of the newest measurement in the moving average. A short burst should move no shard.
-const NEWEST: f64 = 0.25;
+/// Weight of the latest sample in the moving average. This is kept low so that a short burst of calls does not cause a
+/// shard to be moved.
+const SMOOTHING_FACTOR: f64 = 0.25;
 
 #[derive(Default)]
-struct Average {
+struct ShardLoadAverage {
+    /// Cumulative call count as of the previous sample.
     counted: u64,
     calls: f64,
     kibibytes: f64,
 }
 
-/// Gossips moving averages until the future is dropped.
-pub(super) async fn report(facts: Arc<Facts>, membership: Membership) {
-    let mut averages: BTreeMap<ModuleName, Average> = BTreeMap::new();
+/// Publishes each shard's average call rate and memory usage over gossip. Never returns.
+pub(super) async fn report(info: Arc<NodeInfo>, membership: Membership) {
+    let mut averages: BTreeMap<ModuleName, ShardLoadAverage> = BTreeMap::new();
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         sleep(INTERVAL).await;
         let mut loads = BTreeMap::new();
-        for shard in facts.modules().flat_map(|module| module.whole.leaves()).filter(|shard| shard.name.is_shard()) {
+        for shard in info.modules().flat_map(|module| module.whole.leaves()).filter(|shard| shard.name.is_shard()) {
             let usage = shard.usage();
             let average = averages.entry(shard.name.clone()).or_default();
             let calls = usage.calls().saturating_sub(average.counted);
             average.counted += calls;
-            average.calls += NEWEST * (calls as f64 / began.elapsed().as_secs_f64() - average.calls);
-            average.kibibytes += NEWEST * ((usage.bytes >> 10) as f64 - average.kibibytes);
+            average.calls += SMOOTHING_FACTOR * (calls as f64 / started.elapsed().as_secs_f64() - average.calls);
+            average.kibibytes += SMOOTHING_FACTOR * ((usage.bytes >> 10) as f64 - average.kibibytes);
             let load = (average.calls.round() as u32, average.kibibytes.round() as u32);
             if load != (0, 0) {
                 loads.insert(shard.name.clone(), load);

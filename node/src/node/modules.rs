@@ -1,4 +1,4 @@
-//! Turns the modules of a program into the parts of a node: slots, supervisors, and what the cluster is told.
+//! Builds the runtime structures for a program's modules: slots, supervisors and the declaration sent to the cluster.
 
 use std::{
     collections::BTreeMap,
@@ -8,67 +8,67 @@ use std::{
     },
 };
 
-use outpost_placement::{Interface, Kind, ModuleDeclaration, Notice};
+use outpost_placement::{HostingKind, Interface, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tonic_health::server::HealthReporter;
 
-use super::{app::App, cluster::join::Declaration, subscribers};
+use super::{app::App, cluster::join::ProgramDeclaration, subscribers};
 use crate::{
     call::{
         channel::DeclaredCalls,
-        module::{ModuleFacts, ModuleTerms},
-        shard::key_field::Router,
+        module::{ModuleCallOptions, ModuleInfo},
+        shard::key_field::ShardRouter,
         slot::Slot,
         startup::StartupWaits,
-        table::Table,
+        table::ServiceTable,
     },
     config::{ModuleValues, Settings},
     context::web::mount::Mount,
-    delivery::attempt::Policy,
+    delivery::attempt::DeliveryPolicy,
     entity::StoreCatalog,
-    host::{lag::Lag, local::Tonic, queue::QueueLimits},
-    link::external::{Contract, Externals},
+    host::{lag::SchedulerLag, local::TonicService, queue::QueueLimits},
+    link::external::{ExternalModuleSpec, ExternalModules},
     machine::Threads,
-    migration::Runnable,
-    module::{Program, Shared, StartError, StateMaker},
-    security::{CallPolicy, ExternalTrust, FileFollower},
-    server::{Facts, GrpcHealth, ModuleEntry, Reflection, Site},
+    migration::ModuleRuntime,
+    module::{Program, SharedValues, StartError, StateFactory},
+    security::{CallPolicy, ExternalTrust, Reloadable},
+    server::{GrpcHealth, ModuleEntry, NodeInfo, Reflection, WebRoute},
     store::node_store::NodeStore,
     supervision::Supervisor,
 };
 
 const HEALTH: &str = "grpc.health.v1.Health";
-/// The most events of supervision that wait for the placement log.
-const NOTICES: usize = 64;
+/// Maximum number of supervision events that can be queued for the placement log.
+const NOTICE_QUEUE_CAPACITY: usize = 64;
 
-/// The number of the next node, which tells the nodes of one process apart.
-static NODES: AtomicU32 = AtomicU32::new(0);
+/// Counter that assigns each node a unique number, since tests run several nodes in one process.
+static NEXT_NODE_NUMBER: AtomicU32 = AtomicU32::new(0);
 
-/// The modules of a program, before any of them runs.
-pub(super) struct Modules {
-    pub(super) facts: Arc<Facts>,
-    pub(super) table: Arc<Table>,
+/// The shared state for a program's modules, assembled before any of them start.
+pub(super) struct AssembledModules {
+    pub(super) info: Arc<NodeInfo>,
+    pub(super) table: Arc<ServiceTable>,
     pub(super) reflection: Arc<Reflection>,
     pub(super) health: HealthReporter,
-    pub(super) externals: Arc<Externals>,
-    /// The objects that reload the credentials for external modules.
-    pub(super) followed: Vec<Arc<dyn FileFollower>>,
-    pub(super) declaration: Declaration,
+    pub(super) externals: Arc<ExternalModules>,
+    /// Reloaders for the credentials of external modules.
+    pub(super) watched_files: Vec<Arc<dyn Reloadable>>,
+    pub(super) declaration: ProgramDeclaration,
     pub(super) waits: Arc<StartupWaits>,
-    /// Wakes the driver.
+    /// Wakes the module driver.
     pub(super) wake: Arc<Notify>,
-    pub(super) lag: Arc<Lag>,
-    /// The largest message of a call, in bytes.
+    pub(super) lag: Arc<SchedulerLag>,
+    /// Maximum message size, in bytes.
     pub(super) max_message: usize,
 }
 
-/// The parts of the modules that only one task may have.
-pub(super) struct Workload {
-    /// The modules, for the driver.
-    pub(super) runnables: BTreeMap<ModuleName, Runnable>,
-    /// The events of supervision, for the placement log.
+/// The parts of the module setup that are each consumed by a single task and therefore cannot be shared.
+pub(super) struct ModuleWorkload {
+    /// The modules for the driver to run.
+    pub(super) runnables: BTreeMap<ModuleName, ModuleRuntime>,
+    /// Supervision events to be recorded in the placement log.
     pub(super) notices: mpsc::Receiver<Notice>,
 }
 
@@ -80,62 +80,75 @@ pub(super) fn assemble(
     callers: &CallPolicy,
     workers: &Threads,
     store: Option<&Arc<NodeStore>>,
-) -> Result<(Modules, Workload), StartError> {
-    let waits = Arc::new(StartupWaits::new(NODES.fetch_add(1, Ordering::Relaxed), program.names.clone()));
+) -> Result<(AssembledModules, ModuleWorkload), StartError> {
+    let waits = Arc::new(StartupWaits::new(NEXT_NODE_NUMBER.fetch_add(1, Ordering::Relaxed), program.names.clone()));
     let wake = Arc::new(Notify::new());
-    let lag = Arc::new(Lag::default());
-    let (notifier, notices) = mpsc::channel(NOTICES);
-    let mut facts = facts(app, program, callers, settings, &wake, &lag, &notifier);
-    for (entry, _) in facts.modules.iter_mut().zip(&app.modules).filter(|(_, module)| module.uses_store()) {
+    let lag = Arc::new(SchedulerLag::default());
+    let (notifier, notices) = mpsc::channel(NOTICE_QUEUE_CAPACITY);
+    let mut info = node_info(app, program, callers, settings, &wake, &lag, &notifier);
+    for (entry, _) in info.modules.iter_mut().zip(&app.modules).filter(|(_, module)| module.uses_store()) {
         let module = entry.supervisor.module().clone();
         entry.catalog = store.map(|store| Arc::new(StoreCatalog { store: Arc::clone(store), module }) as _);
     }
-    let facts = Arc::new(facts);
-    let runnables = runnables(app, program, configs, &facts, &waits, settings, store);
+    let info = Arc::new(info);
+    let runnables = runnables(app, program, configs, &info, &waits, settings, store);
 
     let health = HealthReporter::new();
-    let own = [Arc::new(Slot::built_in(HEALTH, Box::new(Tonic(GrpcHealth::server(&health)))))];
-    // The application's slots come last, so that a module can bring its own health service.
+    let own = [Arc::new(Slot::built_in(HEALTH, Box::new(TonicService(GrpcHealth::server(&health)))))];
+    // The application's slots go last so that a module can override the built-in health service.
     let slots = runnables.values().flat_map(|module| module.slots.iter().cloned());
-    let table = Arc::new(Table::new(own.into_iter().chain(slots)));
+    let table = Arc::new(ServiceTable::new(own.into_iter().chain(slots)));
     let reflection = Arc::new(reflection(app, &table, callers.clone()));
 
-    let max_message = settings.ingress.max_message_size.in_memory();
-    let declaration = declared(app, &facts, &reflection, max_message)?;
-    let contracts = contracts(app, &facts, &reflection, settings)?;
-    let followed = contracts.values().filter_map(|contract| contract.trust.follows()).collect();
-    let externals = Externals::new(contracts, workers.clone(), Arc::clone(&wake));
-    let modules =
-        Modules { facts, table, reflection, health, externals, followed, declaration, waits, wake, lag, max_message };
-    Ok((modules, Workload { runnables, notices }))
+    let max_message = settings.ingress.max_message_size.as_usize();
+    let declaration = declared(app, &info, &reflection, max_message)?;
+    let contracts = contracts(app, &info, &reflection, settings)?;
+    let watched_files = contracts.values().filter_map(|contract| contract.trust.watched_files()).collect();
+    let externals = ExternalModules::new(contracts, workers.clone(), Arc::clone(&wake));
+    let modules = AssembledModules {
+        info,
+        table,
+        reflection,
+        health,
+        externals,
+        watched_files,
+        declaration,
+        waits,
+        wake,
+        lag,
+        max_message,
+    };
+    Ok((modules, ModuleWorkload { runnables, notices }))
 }
 
-/// Returns each module, as the driver runs it.
+/// Builds the driver's representation of each module.
 fn runnables(
     app: &App,
     program: &Program,
     mut configs: ModuleValues,
-    facts: &Facts,
+    info: &NodeInfo,
     waits: &Arc<StartupWaits>,
     settings: &Settings,
     store: Option<&Arc<NodeStore>>,
-) -> BTreeMap<ModuleName, Runnable> {
-    for text in subscribers::loose_ends(app) {
-        tracing::warn!("{text}");
+) -> BTreeMap<ModuleName, ModuleRuntime> {
+    // An event without a publisher or subscriber is allowed, so mention these in a single line rather than warning.
+    let unmatched = subscribers::unmatched_events(app);
+    if !unmatched.is_empty() {
+        tracing::info!(details = unmatched.join("; "), "some events have no publisher or no subscriber");
     }
     let dialect = store.map(|store| store.database.dialect());
-    let modules = app.modules.iter().zip(&program.names).zip(&facts.modules).enumerate();
+    let modules = app.modules.iter().zip(&program.names).zip(&info.modules).enumerate();
     let runnable = modules.map(|(index, ((module, name), entry))| {
         let slots = module.services.iter().map(|service| {
-            Arc::new(Slot::starting(service.clone(), Arc::clone(&entry.supervisor.facts), Arc::clone(waits)))
+            Arc::new(Slot::starting(service.clone(), Arc::clone(&entry.supervisor.info), Arc::clone(waits)))
         });
-        let shared = Shared::default();
-        shared.get_or_insert_with(|| Policy::new(settings));
+        let shared = SharedValues::default();
+        shared.get_or_insert_with(|| DeliveryPolicy::new(settings));
         if let Some(routes) = subscribers::routes(module, app, program, dialect) {
             shared.get_or_insert_with(|| routes);
         }
-        let runnable = Runnable {
-            shard: Arc::clone(&entry.supervisor.facts.whole),
+        let runnable = ModuleRuntime {
+            shard: Arc::clone(&entry.supervisor.info.whole),
             shared,
             activations: Arc::new(Semaphore::new(settings.node.max_concurrent_activations.into())),
             index,
@@ -154,21 +167,28 @@ fn runnables(
     runnable.collect()
 }
 
-/// Returns the services of each module.
+/// Returns the service names of each module.
 pub(crate) fn services(app: &App, program: &Program) -> BTreeMap<ModuleName, Vec<String>> {
     let services = app.modules.iter().map(|module| module.services.clone());
     program.names.iter().cloned().zip(services).collect()
 }
 
-/// The most bytes that all interfaces of a program may take in the log, compressed. They are in one entry, in base64.
-const INTERFACES: usize = 512 << 10;
+/// Maximum total size of a program's compressed interfaces, in bytes.
+///
+/// The limit exists because all of them are stored, base64-encoded, in a single log entry.
+const MAX_INTERFACES_SIZE: usize = 512 << 10;
 
-/// Describes the modules for the cluster, and gives each sharded one its routing.
-fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usize) -> Result<Declaration, StartError> {
+/// Builds the module declarations to register with the cluster, and installs the router of each sharded module.
+fn declared(
+    app: &App,
+    info: &NodeInfo,
+    reflection: &Reflection,
+    max_message: usize,
+) -> Result<ProgramDeclaration, StartError> {
     let mut all = BTreeMap::new();
     let mut interfaces = BTreeMap::new();
-    let mut left = INTERFACES;
-    for (entry, module) in facts.modules.iter().zip(&app.modules) {
+    let mut left = MAX_INTERFACES_SIZE;
+    for (entry, module) in info.modules.iter().zip(&app.modules) {
         let name = entry.supervisor.module();
         let mut declared = ModuleDeclaration {
             uses_store: module.uses_store(),
@@ -176,25 +196,26 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             ..ModuleDeclaration::new(module.kind, module.class())
         };
         if declared.state.travels() {
-            declared.schema = module.states.first().and_then(StateMaker::schema).map(Arc::new);
+            declared.schema = module.states.first().and_then(StateFactory::schema).map(Arc::new);
         }
         let descriptors = reflection.descriptors_of(&declared.services);
         for (service, set) in &descriptors {
-            // Descriptors that can't be read fail the start below.
+            // Errors can be ignored here because invalid descriptors are reported below.
             declared.retired_methods.extend(options::retired(set, service).unwrap_or_default());
             for (_event, path) in options::subscriptions(set, service).unwrap_or_default() {
                 declared.subscribers.push(path);
             }
         }
         if let Some(registration) = &module.sharding {
-            if module.kind != Kind::Exclusive {
-                let problem = "it is replicated or external too; remove one of the two declarations".to_owned();
+            if module.kind != HostingKind::Exclusive {
+                let problem =
+                    "the module is also registered as replicated or external; remove one of the two options".to_owned();
                 return Err(StartError::Sharding { module: name.clone(), problem });
             }
             let resolved = registration.resolve(&declared.services, &descriptors);
             let (router, sharding) =
                 resolved.map_err(|error| StartError::Sharding { module: name.clone(), problem: error.to_string() })?;
-            entry.supervisor.facts.router.set(Router { max_message, ..router }).ok();
+            entry.supervisor.info.router.set(ShardRouter { max_message, ..router }).ok();
             declared.sharding = Some(sharding);
         }
         if !descriptors.is_empty() {
@@ -211,25 +232,26 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
                         module = %name,
                         bytes = interface.packed_size(),
                         left,
-                        "can't check the compatibility of this module's versions, because the program's compressed \
-                         descriptors are larger than 512 KiB; import fewer files"
+                        "skipping compatibility checks for module because the program's compressed descriptors exceed \
+                         512 KiB; reduce the number of imported `.proto` files"
                     );
                 }
             }
         }
         all.insert(name.clone(), declared);
     }
-    Ok(Declaration { modules: all, interfaces })
+    Ok(ProgramDeclaration { modules: all, interfaces })
 }
 
-/// Returns what the node needs to call each module outside the program.
+/// Builds the contract for calling each module as an external service. Every module needs one, because any of them can
+/// be moved out of the program at runtime.
 fn contracts(
     app: &App,
-    facts: &Facts,
+    info: &NodeInfo,
     reflection: &Reflection,
     settings: &Settings,
-) -> Result<BTreeMap<ModuleName, Contract>, StartError> {
-    let contracts = facts.modules.iter().zip(&app.modules).map(|(entry, module)| {
+) -> Result<BTreeMap<ModuleName, ExternalModuleSpec>, StartError> {
+    let contracts = info.modules.iter().zip(&app.modules).map(|(entry, module)| {
         let own = settings.external.get(&module.name);
         let mut described = reflection.descriptors_of(&entry.services);
         let undescribed = entry.services.iter().find(|service| !described.contains_key(service.as_str())).cloned();
@@ -237,42 +259,44 @@ fn contracts(
         if own.is_some_and(|own| own.skip_reflection) {
             described.clear();
         }
-        let contract = Contract {
+        let contract = ExternalModuleSpec {
             services: entry.services.clone(),
             descriptors: described.into_iter().map(|(service, set)| (service.to_owned(), set)).collect(),
             trust: own.map(ExternalTrust::load).transpose()?.unwrap_or_default(),
             address: own.and_then(|own| own.address.clone()),
-            lacks_code: module.kind == Kind::External,
+            lacks_code: module.kind == HostingKind::External,
             undescribed,
-            max_message: max_message.in_memory(),
+            max_message: max_message.as_usize(),
         };
         Ok((entry.supervisor.module().clone(), contract))
     });
     contracts.collect()
 }
 
-fn reflection(app: &App, table: &Table, callers: CallPolicy) -> Reflection {
+fn reflection(app: &App, table: &ServiceTable, callers: CallPolicy) -> Reflection {
     let services = table.slots().filter(|slot| !slot.service.is_web).cloned().collect();
     let given = app.modules.iter().flat_map(|module| module.descriptors.iter().copied());
     Reflection::new(services, callers, given.chain([tonic_health::pb::FILE_DESCRIPTOR_SET]).collect())
 }
 
-/// Returns the web modules. `is_api` says whether a service or an HTTP rule has a path.
+/// Returns the route for each web module. `is_api` reports whether a path belongs to a gRPC service or an HTTP rule.
 ///
 /// # Errors
-/// Another module, a service or a rule has the first path of one.
-pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool) -> Result<Vec<Site>, StartError> {
+/// Returns an error if a module's mount point conflicts with another web module, a service or an HTTP rule.
+pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool) -> Result<Vec<WebRoute>, StartError> {
     let modules = app.modules.iter().zip(&program.names);
     let mounts: Vec<(&ModuleName, &Mount)> =
         modules.filter_map(|(module, name)| Some((name, module.mount.as_ref()?))).collect();
     let mut sites = Vec::new();
     for &(module, mount) in &mounts {
-        let twin = mounts.iter().find(|(other, its_mount)| *other != module && its_mount.has_same_place(mount));
-        let problem = match twin {
-            Some((other, _)) => format!("module `{other}` is there too"),
-            None if is_api(mount.path()) => "a gRPC service or a `google.api.http` rule has that path".to_owned(),
+        let duplicate = mounts.iter().find(|(other, its_mount)| *other != module && its_mount.has_same_location(mount));
+        let problem = match duplicate {
+            Some((other, _)) => format!("module `{other}` is already mounted there"),
+            None if is_api(mount.path()) => {
+                "the path is already used by a gRPC service or a `google.api.http` rule".to_owned()
+            }
             None => {
-                sites.push(Site::new(module, mount.clone()));
+                sites.push(WebRoute::new(module, mount.clone()));
                 continue;
             }
         };
@@ -281,40 +305,40 @@ pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool)
     Ok(sites)
 }
 
-/// Returns the table for gRPC at the ingress: the node's slots, and server reflection on them if it is enabled.
+/// Builds the ingress's gRPC routing table from the node's slots, adding server reflection if it is enabled.
 pub(super) fn with_reflection(
-    table: &Table,
+    table: &ServiceTable,
     reflection: &Reflection,
     settings: &Settings,
-) -> Result<Table, StartError> {
+) -> Result<ServiceTable, StartError> {
     let slots: Vec<Arc<Slot>> = table.slots().filter(|slot| !slot.service.is_web).cloned().collect();
     if !settings.ingress.reflection {
-        return Ok(Table::new(slots));
+        return Ok(ServiceTable::new(slots));
     }
     let reflection = reflection.for_clients().map_err(|error| StartError::Descriptors(error.to_string()))?;
-    Ok(Table::new(reflection.into_iter().chain(slots)))
+    Ok(ServiceTable::new(reflection.into_iter().chain(slots)))
 }
 
-/// Returns the facts about a program that operators see.
-fn facts(
+/// Builds the program information that is exposed to operators, including a supervisor for each module.
+fn node_info(
     app: &App,
     program: &Program,
     callers: &CallPolicy,
     settings: &Settings,
     wake: &Arc<Notify>,
-    lag: &Arc<Lag>,
+    lag: &Arc<SchedulerLag>,
     notices: &mpsc::Sender<Notice>,
-) -> Facts {
+) -> NodeInfo {
     let queue_limits = QueueLimits {
         wait: settings.cluster.max_call_wait.get(),
         max: settings.cluster.max_waiting_calls,
-        max_bytes: settings.cluster.max_waiting_bytes.in_memory(),
+        max_bytes: settings.cluster.max_waiting_bytes.as_usize(),
     };
     let mut modules = Vec::new();
     for (module, name) in app.modules.iter().zip(&program.names) {
         let class = module.class();
         let lag = settings.supervision.load_shedding.then(|| Arc::clone(lag));
-        let terms = ModuleTerms {
+        let terms = ModuleCallOptions {
             dedupe_cache_moves: class.travels(),
             public: module.exposed(),
             callers: callers.clone(),
@@ -325,7 +349,7 @@ fn facts(
             layers: app.interceptors.clone(),
         };
         let supervisor = Supervisor::new(
-            ModuleFacts::new(name.clone(), terms),
+            ModuleInfo::new(name.clone(), terms),
             class,
             module.budget.clone(),
             notices.clone(),
@@ -341,13 +365,14 @@ fn facts(
             catalog: None,
         });
     }
-    Facts::new(app.name.clone(), app.version.clone(), modules, program.cycles())
+    NodeInfo::new(app.name.clone(), app.version.clone(), modules, program.cycles())
 }
 
-/// Describes a program that does not run.
+/// Describes a program without starting it.
 pub(crate) fn describe(app: &App, program: &Program) -> DescribeResponse {
     let callers = CallPolicy::default();
     let settings = Settings::default();
+    // No module runs, so no notices are sent and the receiver can be dropped.
     let notices = mpsc::channel(1).0;
-    facts(app, program, &callers, &settings, &Arc::default(), &Arc::default(), &notices).describe_as(|_| "declared")
+    node_info(app, program, &callers, &settings, &Arc::default(), &Arc::default(), &notices).describe_as(|_| "declared")
 }

@@ -1,4 +1,7 @@
-//! Watches the modules from the control threads: samples who holds a thread, and reports troubles to the cluster.
+//! Module health monitoring.
+//!
+//! The monitor runs on the control threads, so it keeps working when the workers are blocked. It samples which module
+//! is running on each thread and reports problems to the cluster.
 
 use std::{
     collections::BTreeMap,
@@ -17,48 +20,51 @@ use tokio::{
 
 use super::stuck::{self, Evacuation};
 use crate::{
-    call::table::Table,
+    call::table::ServiceTable,
     config::SupervisionSettings,
-    context::marks::{self, Site},
+    context::marks::{self, PollSite},
     executor::Standby,
-    host::lag::Lag,
-    machine::{LeaseEnd, Threads},
-    membership::{Membership, Symptom, Trouble, is_failing},
+    host::lag::SchedulerLag,
+    machine::{LeaseExpiry, Threads},
+    membership::{Membership, ModuleHealth, Symptom, is_failing},
     module::{ACTIVATION, FACTORY},
-    server::{Facts, Phase, View},
-    supervision::{Incident, LeaseWatch, RefusalWatch, SAMPLE_INTERVAL, Stall, Stalls, Supervisor},
+    server::{ClusterHandle, NodeInfo, NodePhase},
+    supervision::{Incident, LeaseWatch, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
 };
 
-/// Troubles are published with every so many samples.
+/// Problems are published to the cluster once every this many samples.
 const PUBLISH_EVERY: u64 = 5;
-/// A module is ejected once its stalls of one minute add up to this many times `supervision.stall_threshold`.
-const EJECT_AFTER: u32 = 4;
+/// A module is evicted if its total stall time within one minute reaches this multiple of
+/// `supervision.stall_threshold`.
+const EVICTION_STALL_FACTOR: u32 = 4;
 
-/// How long `outpost status` shows a call that has lost two hosts. Its event stays.
-const SUSPECTED_FOR: Duration = Duration::from_secs(60);
+/// How long `outpost status` shows a suspected poison call. The corresponding event remains in the cluster log.
+const POISON_CALL_REPORT_TTL: Duration = Duration::from_secs(60);
 
-/// The calls that have lost two hosts lately, by module: the time of the report, and its text.
-type Suspects = BTreeMap<ModuleName, (Instant, String)>;
+/// The time and text of each module's latest poison call report. A call is suspected of being a poison call if two
+/// hosts were lost while running it.
+type PoisonCallReports = BTreeMap<ModuleName, (Instant, String)>;
 
-/// The calls that one module has refused on this node.
+/// Tracks a module's rejected calls on this node.
 #[derive(Default)]
-struct Refusals {
-    over_budget: RefusalWatch,
-    overloaded: RefusalWatch,
+struct RejectionTrackers {
+    over_budget: RejectionWatch,
+    overloaded: RejectionWatch,
 }
 
-impl Refusals {
-    /// Samples the module's counters, and describes the refusals that last.
+impl RejectionTrackers {
+    /// Samples the module's rejection counters and returns a symptom for each one that keeps rising.
     fn symptoms(&mut self, now: Duration, supervisor: &Supervisor) -> Vec<Symptom> {
-        let metrics = &supervisor.facts.observer.metrics;
+        let metrics = &supervisor.info.observer.metrics;
         let mut symptoms = Vec::new();
         if self.over_budget.sample(now, metrics.over_budget.load(Ordering::Relaxed)) {
-            let text = "the module's budget keeps refusing calls; raise `concurrency` or `queue` in the placement, or add hosts";
+            let text = "calls are being rejected because the module is over its budget; increase `concurrency` or `queue` in \
+                 the placement, or add hosts";
             symptoms.push(text.to_owned().into());
         }
         if self.overloaded.sample(now, metrics.shed.load(Ordering::Relaxed)) {
-            let text =
-                "the threads are overloaded and keep shedding calls; add CPU or nodes, and see `outpost module top`";
+            let text = "calls are being shed because the worker threads are overloaded; add CPUs or nodes, and check \
+                 `outpost module top`";
             symptoms.push(text.to_owned().into());
         }
         symptoms
@@ -66,107 +72,118 @@ impl Refusals {
 }
 
 pub(super) struct Monitor {
-    pub(super) facts: Arc<Facts>,
-    pub(super) table: Arc<Table>,
-    pub(super) view: View,
+    pub(super) info: Arc<NodeInfo>,
+    pub(super) table: Arc<ServiceTable>,
+    pub(super) view: ClusterHandle,
     pub(super) membership: Membership,
-    pub(super) phase: watch::Sender<Phase>,
+    pub(super) phase: watch::Sender<NodePhase>,
     pub(super) workers: Threads,
-    pub(super) lag: Arc<Lag>,
-    pub(super) lease: Arc<LeaseEnd>,
+    pub(super) lag: Arc<SchedulerLag>,
+    pub(super) lease: Arc<LeaseExpiry>,
     pub(super) standby: Arc<Standby>,
     pub(super) settings: SupervisionSettings,
-    /// The means to end a node with a stuck module; `None` if the node only reports such a module.
+    /// Evacuates the node when a module is stuck. If `None`, stuck modules are only reported.
     pub(super) evacuation: Option<Evacuation>,
 }
 
 impl Monitor {
-    /// Watches until the future is dropped.
+    /// Runs the sampling loop. Never returns.
     pub(super) async fn run(self) {
-        let modules: BTreeMap<Site, &Arc<Supervisor>> =
-            self.facts.supervisors().map(|it| (it.facts.host.site, it)).collect();
-        let mut stalls = Stalls::new(self.settings.stall_threshold.get());
+        let modules: BTreeMap<PollSite, &Arc<Supervisor>> =
+            self.info.supervisors().map(|it| (it.info.host.site, it)).collect();
+        let mut stalls = StallDetector::new(self.settings.stall_threshold.get());
         let mut jobs = JoinSet::new();
         let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stuck_after = self.settings.stuck_threshold.get();
         let mut reported = false;
         let mut have_run = BTreeMap::new();
-        let mut suspects = Suspects::new();
+        let mut suspects = PoisonCallReports::new();
         let mut lease = LeaseWatch::default();
-        let mut refusals: Vec<Refusals> = self.facts.supervisors().map(|_| Refusals::default()).collect();
+        let mut rejections: Vec<RejectionTrackers> =
+            self.info.supervisors().map(|_| RejectionTrackers::default()).collect();
         let started = Instant::now();
         for sample in 0.. {
             ticks.tick().await;
+            // A `JoinSet` retains finished tasks until they are joined, so reap them to keep it from growing.
             while jobs.try_join_next().is_some() {}
-            // The probe also wakes an idle worker, which takes over the sockets and timers from a blocked one.
+            // Spawning the probe also wakes an idle worker, which then takes over polling I/O and timers from a blocked
+            // one.
             let probed = self.lag.begin();
             if probed {
                 let lag = Arc::clone(&self.lag);
                 jobs.spawn_on(async move { lag.probe().await }.boxed(), self.workers.handle());
             }
-            self.standby.relieve(self.workers.handle());
+            self.standby.hand_off_stalled(self.workers.handle());
             let mut holds = marks::sample(sample, |site| modules.contains_key(&site));
-            let horizon = stalls.horizon(sample, self.workers.worked());
+            // Ignore polls that have been moved off the shared workers, for example by `block_in_place`.
+            let horizon = stalls.horizon(sample, self.workers.busy_times());
             holds.retain(|hold| hold.since >= horizon || !uses_shared_threads(&modules, hold.site));
-            let began = holds.iter().any(|hold| hold.since + 1 == sample && uses_shared_threads(&modules, hold.site));
-            let mut by_module: BTreeMap<Site, Vec<Stall>> = BTreeMap::new();
-            for stall in stalls.look(sample, holds) {
+            let started_at =
+                holds.iter().any(|hold| hold.since + 1 == sample && uses_shared_threads(&modules, hold.site));
+            let mut by_module: BTreeMap<PollSite, Vec<Stall>> = BTreeMap::new();
+            for stall in stalls.detect(sample, holds) {
                 by_module.entry(stall.site.module()).or_default().push(stall);
             }
             for (module, stalls) in &by_module {
-                self.judge(modules[module], stalls, &mut jobs);
+                self.handle_stalls(modules[module], stalls, &mut jobs);
             }
-            let stands = stalls.standstill(sample, probed || began) >= stuck_after;
-            if stands {
+            // The workers are making progress if the previous probe has completed or a new poll has started.
+            let all_stuck = stalls.time_without_progress(sample, probed || started_at) >= stuck_after;
+            if all_stuck {
                 let shared = by_module.keys().filter(|site| uses_shared_threads(&modules, **site));
                 let blamed = names(shared.map(|site| modules[site].module()));
-                stuck::all_workers(&self.view, &blamed, self.evacuation.is_some(), reported);
+                stuck::handle_blocked_workers(&self.view, &blamed, self.evacuation.is_some(), reported);
             }
-            reported = stands;
+            reported = all_stuck;
             if sample % PUBLISH_EVERY == 0 {
-                self.membership.set_lease(lease.sample(started.elapsed(), self.lease.held_term()));
-                self.note_suspects(&mut suspects);
-                self.publish(&mut have_run, &suspects, &mut refusals, started.elapsed());
+                self.membership.set_lease(lease.sample(started.elapsed(), self.lease.valid_term()));
+                self.report_poison_calls(&mut suspects);
+                self.publish(&mut have_run, &suspects, &mut rejections, started.elapsed());
             }
         }
     }
 
-    /// Acts on the polls of one module that hold their threads now.
-    fn judge(&self, supervisor: &Arc<Supervisor>, stalls: &[Stall], jobs: &mut JoinSet<()>) {
+    /// Handles the ongoing stalls of one module, escalating if the module is stuck.
+    fn handle_stalls(&self, supervisor: &Arc<Supervisor>, stalls: &[Stall], jobs: &mut JoinSet<()>) {
         let threads = supervisor.threads();
+        // Only stalls on the shared workers are reported, because dedicated threads don't hold up other modules.
         if threads == 0 {
-            // A module that is alone on its node disturbs nobody.
-            let ejects = self.settings.evict_on_stall && self.facts.hosted_modules().len() > 1;
+            // There is no point in evicting a module that has the node to itself.
+            let evicts = self.settings.evict_on_stall && self.info.hosted_modules().len() > 1;
             for stall in stalls {
-                let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.facts.host.site.at(name) == stall.site);
-                let eject_after = (ejects && !starts).then(|| self.settings.stall_threshold.get() * EJECT_AFTER);
-                supervisor.stalled(&self.name(supervisor, stall.site), *stall, eject_after);
+                let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.info.host.site.at(name) == stall.site);
+                let evict_after =
+                    (evicts && !starts).then(|| self.settings.stall_threshold.get() * EVICTION_STALL_FACTOR);
+                supervisor.stalled(&self.name(supervisor, stall.site), *stall, evict_after);
             }
         }
-        // A module may hold its own threads, as long as one of them moves on.
+        // A module with dedicated threads is only stuck if all of them are blocked.
         let stuck: Vec<&Stall> =
             stalls.iter().filter(|stall| stall.held >= self.settings.stuck_threshold.get()).collect();
+        // Report the stall once per second, rather than on every sample.
         if stuck.len() as u64 >= threads
             && let Some(stall) = stuck.iter().find(|stall| stall.held.as_secs() > stall.reported.as_secs())
         {
             let by = self.name(supervisor, stall.site);
             let held = Duration::from_secs(stall.held.as_secs());
             let consequence = match &self.evacuation {
-                None => "the node stays up (cluster.abort_when_stuck = false)",
+                None => "the node will keep running because `cluster.abort_when_stuck` is disabled",
                 Some(evacuation) if evacuation.begin(supervisor, jobs) => {
-                    "another node takes the module over, and this node ends once its other modules have left"
+                    "the module is failing over, and this node will exit once its other modules have moved"
                 }
-                Some(_) => "the node stays up, since no other node could take over",
+                Some(_) => "the node will keep running because no other node can take over",
             };
-            let text = format!("the module is stuck: {by} has held its thread for {held:?}; {consequence}");
+            let text = format!("module is stuck: {by} has blocked its thread for {held:?}; {consequence}");
             supervisor.report(Incident::ModuleStuck, consequence, &text);
         }
     }
 
-    /// Returns the name of the method or task at a site. The name comes from the program, and never from a caller.
-    fn name(&self, supervisor: &Supervisor, site: Site) -> String {
-        let slots = self.table.slots().filter(|slot| slot.facts().host.site == site.module());
+    /// Returns the name of the method or task identified by `site`.
+    ///
+    /// The name is looked up in the program's own definitions, so it never contains caller-controlled input.
+    fn name(&self, supervisor: &Supervisor, site: PollSite) -> String {
+        let slots = self.table.slots().filter(|slot| slot.module_info().host.site == site.module());
         let known =
             slots.flat_map(|slot| slot.service.deliveries.paths()).chain([FACTORY, ACTIVATION].map(str::to_owned));
         let mut names: Vec<String> = known.filter(|name| site.module().at(name) == site).collect();
@@ -175,11 +192,13 @@ impl Monitor {
         if names.is_empty() { "a call".to_owned() } else { names.join(" or ") }
     }
 
-    /// Reports the calls that have lost two hosts. Only the node where such a call began is left to know of it.
-    fn note_suspects(&self, suspects: &mut Suspects) {
-        suspects.retain(|_, (since, _)| since.elapsed() < SUSPECTED_FOR);
-        for supervisor in self.facts.supervisors() {
-            let Some(suspicion) = supervisor.facts.suspect.take() else { continue };
+    /// Reports suspected poison calls.
+    ///
+    /// This has to happen on the node where the call originated, because the hosts that ran it are gone.
+    fn report_poison_calls(&self, suspects: &mut PoisonCallReports) {
+        suspects.retain(|_, (since, _)| since.elapsed() < POISON_CALL_REPORT_TTL);
+        for supervisor in self.info.supervisors() {
+            let Some(suspicion) = supervisor.info.suspect.take() else { continue };
             if supervisor.note(Incident::ModuleHostsLost, &suspicion.method, &suspicion.text) {
                 tracing::error!(module = %supervisor.module(), "{}", suspicion.text);
             }
@@ -187,59 +206,64 @@ impl Monitor {
         }
     }
 
-    /// Tells other nodes the troubles of the modules here, and sets whether this node is ready. Only modules that
-    /// `have_run` here, or whose state was tried here, can have troubles, apart from `suspects`, refusals and ejected hosts.
+    /// Publishes the problems of local modules over gossip and updates the node's readiness.
+    ///
+    /// Supervisors are only queried for modules that have run on this node (tracked in `have_run`), failed to start or
+    /// failed a state check. Poison calls, rejections and ejected hosts are reported for any module.
     fn publish<'a>(
         &'a self,
         have_run: &mut BTreeMap<&'a str, &'a Supervisor>,
-        suspects: &Suspects,
-        refusals: &mut [Refusals],
+        suspects: &PoisonCallReports,
+        rejections: &mut [RejectionTrackers],
         now: Duration,
     ) {
-        let hosting = self.facts.hosting();
+        let hosting = self.info.hosting();
         let mut hosted: BTreeMap<&str, Vec<&ModuleName>> = BTreeMap::new();
         for name in hosting.keys() {
             hosted.entry(name.module()).or_default().push(name);
         }
         if !hosted.keys().all(|module| have_run.contains_key(module)) {
-            let all = self.facts.supervisors().map(|it| (it.module().as_str(), &**it));
+            let all = self.info.supervisors().map(|it| (it.module().as_str(), &**it));
             have_run.extend(all.filter(|(module, _)| hosted.contains_key(module)));
         }
-        have_run.extend(self.facts.unreadable().map(|it| (it.module().as_str(), it)));
-        let unstartable = self.facts.supervisors().filter(|it| it.starts().failure.is_some());
+        have_run.extend(self.info.unreadable().map(|it| (it.module().as_str(), it)));
+        let unstartable = self.info.supervisors().filter(|it| it.starts().failure.is_some());
         have_run.extend(unstartable.map(|it| (it.module().as_str(), &**it)));
-        let troubles =
-            have_run.iter().flat_map(|(module, it)| it.troubles(hosted.get(module).map_or(&[], Vec::as_slice)));
-        let mut troubles: BTreeMap<ModuleName, Trouble> = troubles.collect();
+        let module_health =
+            have_run.iter().flat_map(|(module, it)| it.health_reports(hosted.get(module).map_or(&[], Vec::as_slice)));
+        let mut module_health: BTreeMap<ModuleName, ModuleHealth> = module_health.collect();
         for (module, (_, text)) in suspects {
-            troubles.entry(module.clone()).or_default().symptoms.insert(0, text.clone().into());
+            module_health.entry(module.clone()).or_default().symptoms.insert(0, text.clone().into());
         }
-        for (supervisor, refusals) in self.facts.supervisors().zip(refusals) {
-            for symptom in refusals.symptoms(now, supervisor) {
-                troubles.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
+        for (supervisor, rejections) in self.info.supervisors().zip(rejections) {
+            for symptom in rejections.symptoms(now, supervisor) {
+                module_health.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
             }
-            for text in supervisor.facts.outliers.troubles() {
+            for text in supervisor.info.outliers.describe_ejections() {
                 let symptom = Symptom::new(Symptom::EJECTED, text);
-                troubles.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
+                module_health.entry(supervisor.module().clone()).or_default().symptoms.push(symptom);
             }
-            if let Some(reason) = supervisor.facts.unreached.reason(Instant::now()) {
-                troubles.entry(supervisor.module().clone()).or_default().unreached = Some(reason);
+            if let Some(reason) = supervisor.info.unreached.reason(Instant::now()) {
+                module_health.entry(supervisor.module().clone()).or_default().unreached = Some(reason);
             }
         }
-        let unready = is_failing(&self.view.me, &troubles, &self.view.members.borrow());
-        let (from, to) = if unready { (Phase::Serving, Phase::Failing) } else { (Phase::Failing, Phase::Serving) };
+        let unready = is_failing(&self.view.me, &module_health, &self.view.members.borrow());
+        let (from, to) =
+            if unready { (NodePhase::Serving, NodePhase::Failing) } else { (NodePhase::Failing, NodePhase::Serving) };
         change_phase(&self.phase, from, to);
-        self.membership.set_troubles(troubles);
+        self.membership.set_module_health(module_health);
     }
 }
 
-/// Returns whether the module of a site runs on the shared workers.
-fn uses_shared_threads(modules: &BTreeMap<Site, &Arc<Supervisor>>, site: Site) -> bool {
+/// Returns `true` if `site` belongs to a module that runs on the shared worker threads.
+fn uses_shared_threads(modules: &BTreeMap<PollSite, &Arc<Supervisor>>, site: PollSite) -> bool {
     modules[&site.module()].threads() == 0
 }
 
-/// Changes the node's phase, but only if it is `from`: other tasks change it too.
-pub(super) fn change_phase(phase: &watch::Sender<Phase>, from: Phase, to: Phase) {
+/// Sets the node's phase to `to` if it is currently `from`.
+///
+/// The comparison is needed because other tasks update the phase concurrently.
+pub(super) fn change_phase(phase: &watch::Sender<NodePhase>, from: NodePhase, to: NodePhase) {
     phase.send_if_modified(|phase| {
         if *phase != from {
             return false;
@@ -249,11 +273,11 @@ pub(super) fn change_phase(phase: &watch::Sender<Phase>, from: Phase, to: Phase)
     });
 }
 
-/// Writes the supervisors' notices into the cluster's events, until the future is dropped.
-pub(super) async fn announce(view: View, mut notices: mpsc::Receiver<Notice>) {
+/// Records supervision events in the placement log until the channel is closed.
+pub(super) async fn announce(view: ClusterHandle, mut notices: mpsc::Receiver<Notice>) {
     while let Some(notice) = notices.recv().await {
-        if let Err(error) = view.log.propose(Proposal::of_notice(view.log.clock().now(), &view.me, notice)).await {
-            tracing::debug!(%error, "the placement log did not take an event");
+        if let Err(error) = view.log.propose(Proposal::from_notice(view.log.clock().now(), &view.me, notice)).await {
+            tracing::debug!(%error, "failed to record supervision event in the placement log");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Measures the demand for each pool, and tells the cluster and the hooks how many hosts the pool wants.
+//! Pool autoscaling.
 //!
-//! Each node adds up what all nodes gossip. So a new leader knows the recent demand as well as the old one did.
+//! Measures the demand for each pool and reports the desired number of hosts to the cluster and to the scaling hooks.
+//! Every node aggregates the gossiped demand, so a newly elected leader already has the recent history.
 
 mod hook;
 
@@ -12,69 +13,71 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     config::PoolSettings,
-    consensus::view::hosts_wanted,
+    consensus::view::desired_host_count,
     membership::{Membership, PoolLoad},
-    server::{Facts, View},
+    server::{ClusterHandle, NodeInfo},
 };
-use hook::Hook;
+use hook::ScalingHook;
 
-/// The time between two measurements. The first call of an empty pool waits for one.
+/// Interval between demand samples. The first call to an empty pool waits for the next sample.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs until the future is dropped. Without a pool, it only waits for the next placement.
+/// Runs the autoscaling loop. While there are no pools, the loop sleeps until the placement changes.
 pub(super) async fn scale(
-    facts: Arc<Facts>,
-    view: View,
+    info: Arc<NodeInfo>,
+    view: ClusterHandle,
     membership: Membership,
     hooks: BTreeMap<String, PoolSettings>,
 ) {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut states = view.log.state();
-    let mut pools: BTreeMap<ModuleName, (Autoscaler, Hook)> = BTreeMap::new();
+    let mut pools: BTreeMap<ModuleName, (Autoscaler, ScalingHook)> = BTreeMap::new();
     while !pools.is_empty() || states.wait_for(|state| state.spec().1.pools().next().is_some()).await.is_ok() {
         sleep(INTERVAL).await;
         let state = Arc::clone(&states.borrow());
         let members = Arc::clone(&view.members.borrow());
-        let leads = view.log.leadership().borrow().is_me;
+        let is_leader = view.log.leadership().borrow().is_me;
         let mut loads = BTreeMap::new();
         for (module, size) in state.spec().1.pools() {
-            let Some(supervisor) = facts.supervisors().find(|supervisor| supervisor.module() == module) else {
+            let Some(supervisor) = info.supervisors().find(|supervisor| supervisor.module() == module) else {
                 continue;
             };
-            let Some(pool) = supervisor.terms().borrow().pool.clone() else { continue };
+            let Some(pool) = supervisor.active_budget().borrow().pool.clone() else { continue };
             let (scaler, hook) = pools.entry(module.clone()).or_insert_with(|| {
                 let settings = hooks.get(module.as_str()).cloned().unwrap_or_default();
-                (Autoscaler::default(), Hook::start(module.clone(), settings))
+                (Autoscaler::default(), ScalingHook::start(module.clone(), settings))
             });
             let others = members.iter().filter(|(node, member)| member.alive && **node != view.me);
+            // Use our own latest sample, since the copy in gossip is from the previous round.
             let demand = pool.take_demand();
             let all = others
                 .filter_map(|(_, member)| Some(member.pools.get(module)?.demand))
                 .chain([demand])
                 .map(u64::from)
                 .sum();
-            let wanted = scaler.hosts(began.elapsed(), all, pool.concurrency as u64, size);
-            // A machine is given back only after the pool has left it.
+            let wanted = scaler.hosts(started.elapsed(), all, pool.concurrency as u64, size);
+            // Don't release a machine until the pool has moved off it.
             let hosts = state.assignments.get(module).map_or(0, |assignment| assignment.hosts().len() as u16);
-            let machines = size.clamp(hosts_wanted(&members, module).max(wanted)).max(hosts.min(hook.asked()));
-            hook.ask(machines, leads);
+            let machines =
+                size.clamp(desired_host_count(&members, module).max(wanted)).max(hosts.min(hook.requested()));
+            hook.set_desired(machines, is_leader);
             loads.insert(
                 module.clone(),
                 PoolLoad {
                     demand,
                     wanted,
-                    busy: supervisor.facts.host.instances.admitted().1 > 0,
+                    busy: supervisor.info.host.instances.admitted().1 > 0,
                     problem: hook.problem(),
                 },
             );
         }
-        // A pool that has ended gives all its machines back.
+        // Scale removed pools to zero, and keep their hooks around until that has succeeded.
         for (_, (_, hook)) in pools.iter().filter(|(module, _)| !loads.contains_key(*module)) {
-            hook.ask(0, leads);
+            hook.set_desired(0, is_leader);
         }
-        pools.retain(|module, (_, hook)| loads.contains_key(module) || !hook.has_heard(0));
+        pools.retain(|module, (_, hook)| loads.contains_key(module) || !hook.has_delivered(0));
         if let Err(error) = membership.update(|own| own.pools = loads) {
-            tracing::debug!(%error, "can't publish the load of pools by gossip");
+            tracing::debug!(%error, "failed to gossip pool load");
         }
     }
 }

@@ -1,17 +1,18 @@
-//! Keeps a starting node unready while it could not replace the nodes that run (INV-17).
+//! Startup checks that keep a node unready until it is able to replace a running node (INV-17).
 //!
-//! An orchestrator stops the next old node once a new one is ready. A new node usually hosts little, so nothing would reveal
-//! a wrong password until the last old node is gone. So the node first writes to the store and the checkpoints, and
-//! runs each factory once.
+//! During a rollout, the orchestrator stops the next old node as soon as a new one is ready. A new node usually hosts
+//! few modules, so a mistake such as a wrong password would otherwise go unnoticed until the last old node was gone. To
+//! catch this early, the node first writes to the store and the checkpoint store, and runs each factory once.
 //!
-//! **Invariant:** only what another running node can do holds a node back. So a first start, a restart of all nodes, and a
-//! rollout that fixes a broken module all get ready. A node that has been ready is never held back again.
+//! **Invariant:** a failed check only blocks readiness if another running node passes the same check. This ensures that
+//! nodes still become ready on a first start, after a full cluster restart, and during a rollout that fixes a broken
+//! module. The checks no longer apply once the node has been ready.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use outpost_placement::{
-    Hosting, Kind, KnownStore, Node as Record, State, StateClass, peer::Peer as _, scheduler::missing_label,
+    Hosting, HostingKind, KnownStore, Node as Record, State, StateClass, peer::Peer as _, scheduler::missing_label,
 };
 use outpost_proto::{
     id::{Incarnation, ModuleName},
@@ -24,114 +25,117 @@ use tokio::{
 };
 
 use crate::{
-    membership::{Members, Membership, Unready},
-    migration::{Checkpoints, Order},
-    server::{Facts, View},
+    membership::{Members, Membership, NotReadyReason},
+    migration::{Checkpoints, DriverCommand},
+    server::{ClusterHandle, NodeInfo},
     store::node_store::NodeStore,
     supervision::Supervisor,
     util::Backoff,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A shortcoming is excused once no other node has done better for this long. Gossip needs some time to show which nodes
-/// run, and a module may be between two owners.
-const EXCUSED_AFTER: Duration = Duration::from_secs(5);
-/// The delay before each try of a factory. Modules that are placed on the node start by themselves during the first one.
+/// Grace period before a failed check stops blocking readiness, measured from the last time another node was seen to
+/// pass the check.
+///
+/// The delay gives gossip time to discover the running nodes, and allows for modules that temporarily have no owner.
+const WAIVE_AFTER: Duration = Duration::from_secs(5);
+/// Backoff before each trial run of a factory. Modules that are placed on this node start normally during the first
+/// delay.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
-/// The checks of one starting node.
+/// The readiness checks of a starting node.
 pub(super) struct Readiness {
     pub(super) me: Incarnation,
-    pub(super) view: View,
+    pub(super) view: ClusterHandle,
     pub(super) membership: Membership,
-    pub(super) facts: Arc<Facts>,
+    pub(super) info: Arc<NodeInfo>,
     pub(super) store: Option<Arc<NodeStore>>,
     pub(super) checkpoints: Checkpoints,
-    /// Why the node could not write checkpoints. The text is empty until the first attempt has ended. `None` once one has
-    /// succeeded, and in a program without checkpoints.
+    /// The last error from writing a test checkpoint, or an empty string during the first attempt. `None` once an
+    /// attempt has succeeded or if the program does not use checkpoints.
     pub(super) checkpoint_error: Mutex<Option<String>>,
-    /// Whether `store.url` is empty, so that the node's store is a file in its data directory.
+    /// Whether `store.url` is empty, in which case the store is a file in the node's data directory.
     pub(super) has_default_store: bool,
-    /// The driver that tries factories; `None` if modules are not checked.
-    pub(super) driver: Option<mpsc::Sender<Order>>,
+    /// Channel for asking the driver to run a factory, or `None` if `health.check_modules` is disabled.
+    pub(super) driver: Option<mpsc::Sender<DriverCommand>>,
 }
 
-/// Something that this node has not shown it can do.
-struct Shortcoming {
-    reason: Unready,
-    /// Whether another node does it.
-    is_binding: bool,
+/// A readiness check that has not passed yet.
+struct PendingCheck {
+    reason: NotReadyReason,
+    /// Whether another node passes this check. If so, the check keeps this node from becoming ready.
+    is_blocking: bool,
 }
 
 impl Readiness {
-    /// Holds the node back from the first poll, until it has passed all checks.
+    /// Runs the checks. Once the future is first polled, the node is reported as not ready until all of them have
+    /// passed.
     pub(super) async fn run(self) {
-        let tries = async {
-            let factories = join_all(self.facts.supervisors().map(|supervisor| self.try_until_started(supervisor)));
+        let attempts = async {
+            let factories = join_all(self.info.supervisors().map(|supervisor| self.try_until_started(supervisor)));
             tokio::join!(factories, self.try_checkpoints());
+            // Never complete, so that only `wait_for_checks` decides when the node is ready.
             std::future::pending().await
         };
         tokio::select! {
             biased;
-            () = self.hold_back() => {}
-            () = tries => {}
+            () = self.wait_for_checks() => {}
+            () = attempts => {}
         }
-        *self.facts.unready.lock() = None;
+        *self.info.unready.lock() = None;
         self.publish(None);
     }
 
-    async fn hold_back(&self) {
-        let began = Instant::now();
-        let mut last_bound = began;
+    async fn wait_for_checks(&self) {
+        let started = Instant::now();
+        let mut last_blocked = started;
         let mut published = None;
         loop {
-            let shortcomings = self.shortcomings();
-            let worst = shortcomings.into_iter().min_by_key(|it| (!it.is_binding, it.reason.error.is_empty()));
-            let Some(Shortcoming { reason, is_binding }) = worst else { return };
-            if is_binding {
-                last_bound = Instant::now();
-            } else if last_bound.elapsed() >= EXCUSED_AFTER {
+            let pending_checks = self.pending_checks();
+            // Prefer to report a blocking check, and among those, one that has already produced an error.
+            let worst = pending_checks.into_iter().min_by_key(|it| (!it.is_blocking, it.reason.error.is_empty()));
+            let Some(PendingCheck { reason, is_blocking }) = worst else { return };
+            if is_blocking {
+                last_blocked = Instant::now();
+            } else if last_blocked.elapsed() >= WAIVE_AFTER {
                 return;
             }
-            // A check that is merely in progress is not a problem yet.
-            let is_problem = is_binding && (!reason.error.is_empty() || began.elapsed() >= EXCUSED_AFTER);
+            // Don't report a check as a problem just because its first attempt is still running.
+            let is_problem = is_blocking && (!reason.error.is_empty() || started.elapsed() >= WAIVE_AFTER);
             let problem = is_problem.then(|| reason.clone());
             if problem != published {
-                if let Some(Unready { module, error }) = &problem {
+                if let Some(NotReadyReason { module, error }) = &problem {
                     let what = module.as_ref().map_or("the store", ModuleName::as_str);
-                    tracing::error!(
-                        subject = what,
-                        error,
-                        "the node is not ready: it could not serve what other nodes serve"
-                    );
+                    tracing::error!(subject = what, error, "node is not ready because a startup check failed");
                 }
                 self.publish(problem.clone());
                 published = problem;
             }
-            *self.facts.unready.lock() = Some(reason);
+            *self.info.unready.lock() = Some(reason);
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn publish(&self, unready: Option<Unready>) {
+    fn publish(&self, unready: Option<NotReadyReason>) {
         if let Err(error) = self.membership.update(|own| own.unready = unready) {
-            tracing::warn!(%error, "can't publish by gossip why this node is not ready");
+            tracing::warn!(%error, "failed to gossip readiness status");
         }
     }
 
-    fn shortcomings(&self) -> Vec<Shortcoming> {
+    fn pending_checks(&self) -> Vec<PendingCheck> {
         let state = self.view.log.current_state();
         let members = Arc::clone(&self.view.members.borrow());
         let Some(own) = state.nodes.get(&self.me.node).filter(|own| own.generation == self.me.generation) else {
-            // The node has yet to apply its own registration.
-            return vec![Shortcoming { reason: Unready::default(), is_binding: true }];
+            // Our own registration has not been applied locally yet.
+            return vec![PendingCheck { reason: NotReadyReason::default(), is_blocking: true }];
         };
+        // Without other nodes, there is nothing for this node to replace, so no check can block readiness.
         if state.nodes.iter().all(|(node, record)| *node == self.me.node || record.left) {
             return Vec::new();
         }
-        let mut shortcomings = Vec::new();
+        let mut pending_checks = Vec::new();
         let mut needs_store = false;
-        for supervisor in self.facts.supervisors().filter(|it| self.may_host(&state, it.module())) {
+        for supervisor in self.info.supervisors().filter(|it| self.may_host(&state, it.module())) {
             let module = supervisor.module();
             needs_store |= own.modules.get(module).is_some_and(|declared| declared.uses_store);
             let starts = supervisor.starts();
@@ -143,35 +147,38 @@ impl Readiness {
                 None
             };
             if let Some(error) = error {
-                shortcomings.push(Shortcoming {
-                    reason: Unready { module: Some(module.clone()), error },
-                    is_binding: self.is_served_elsewhere(&state, &members, module),
+                pending_checks.push(PendingCheck {
+                    reason: NotReadyReason { module: Some(module.clone()), error },
+                    is_blocking: self.is_served_elsewhere(&state, &members, module),
                 });
             }
         }
         if needs_store && let Some(error) = self.store_error(&state, own) {
-            let is_binding = self.is_store_used_elsewhere(&state, &members);
-            shortcomings.insert(0, Shortcoming { reason: Unready { module: None, error }, is_binding });
+            let is_blocking = self.is_store_used_elsewhere(&state, &members);
+            pending_checks.insert(0, PendingCheck { reason: NotReadyReason { module: None, error }, is_blocking });
         }
-        shortcomings
+        pending_checks
     }
 
-    /// Returns whether the placement could give a module to this node. Pools do not count: they start on demand, since
-    /// their instances are expensive.
+    /// Returns `true` if `module` could be placed on this node.
+    ///
+    /// Pools are excluded because their instances are expensive and only start on demand.
     fn may_host(&self, state: &State, module: &ModuleName) -> bool {
         let Some(own) = state.nodes.get(&self.me.node) else { return false };
         let Some(declared) = own.modules.get(module) else { return false };
         let rules = state.spec().1.effective(module, declared, self.view.log.clock().now());
-        matches!(rules.kind, Kind::Exclusive | Kind::Replicated(_))
+        matches!(rules.kind, HostingKind::Exclusive | HostingKind::Replicated(_))
             && rules.external.is_none()
             && rules.pin.is_none_or(|pin| pin.node == self.me.node)
             && missing_label(&rules.require, &own.labels).is_none()
             && own.labels.get(labels::DEDICATED).is_none_or(|only| only == module.as_str())
     }
 
-    /// Returns why this node could not serve durable modules. The text is empty while its first commit is in progress.
+    /// Returns the error that prevents this node from serving durable modules. The error is an empty string while the
+    /// node's first commit is still in progress.
     fn store_error(&self, state: &State, own: &Record) -> Option<String> {
-        // Without a shared store, only one node hosts durable modules. `outpost status` reports that, and the others serve.
+        // Without a shared store, only one node can host durable modules. `outpost status` reports this, and it should
+        // not keep the other nodes from serving.
         if self.has_default_store && state.store.as_ref().is_some_and(KnownStore::is_sqlite) {
             return None;
         }
@@ -193,8 +200,8 @@ impl Readiness {
     fn is_served_elsewhere(&self, state: &State, members: &Members, module: &ModuleName) -> bool {
         let mut parts = state.assignments.iter().filter(|(name, _)| name.module() == module.as_str());
         parts.any(|(_, assignment)| match &assignment.hosting {
-            Hosting::Exclusive { from: Some(source), .. } => self.runs_elsewhere(members, &source.who),
-            // An owner that has crashed still counts until its failover, which takes longer than `EXCUSED_AFTER`.
+            Hosting::Exclusive { from: Some(source), .. } => self.runs_elsewhere(members, &source.process),
+            // A crashed owner still counts, because failover takes longer than `WAIVE_AFTER`.
             Hosting::Exclusive { owner, active, .. } => *active && owner.node != self.me.node,
             _ => members.iter().any(|(node, member)| *node != self.me.node && member.alive && member.serves(module)),
         })
@@ -205,34 +212,34 @@ impl Readiness {
         process.node != self.me.node && member.is_some_and(|it| it.alive && it.generation == process.generation)
     }
 
-    /// Tries to write a checkpoint with exponential backoff, until that has succeeded.
+    /// Writes a test checkpoint, retrying with exponential backoff until it succeeds.
     async fn try_checkpoints(&self) {
         if self.checkpoint_error.lock().is_none() {
             return;
         }
-        let mut tries = 0;
+        let mut attempts = 0;
         while let Err(error) = self.checkpoints.probe().await {
             *self.checkpoint_error.lock() = Some(format!("{error} (see `checkpoints.url` and `store.url`)"));
-            tries += 1;
-            sleep(BACKOFF.delay(tries)).await;
+            attempts += 1;
+            sleep(BACKOFF.delay(attempts)).await;
         }
         *self.checkpoint_error.lock() = None;
     }
 
-    /// Tries the factory of a module with exponential backoff, until it has succeeded.
+    /// Runs a module's factory, retrying with exponential backoff until it succeeds.
     async fn try_until_started(&self, supervisor: &Supervisor) {
         let Some(driver) = &self.driver else { return };
-        let mut tries = 0;
+        let mut attempts = 0;
         loop {
-            tries += 1;
-            sleep(BACKOFF.delay(tries)).await;
+            attempts += 1;
+            sleep(BACKOFF.delay(attempts)).await;
             if supervisor.starts().has_succeeded {
                 return;
             }
             if self.may_host(&self.view.log.current_state(), supervisor.module()) {
                 let (done, ended) = oneshot::channel();
-                // The supervisor has the result. Both steps fail at once if the driver has stopped.
-                let _ = driver.send(Order::TryFactory { module: supervisor.module().clone(), done }).await;
+                // The outcome is recorded by the supervisor. Both of these fail immediately if the driver has stopped.
+                let _ = driver.send(DriverCommand::TryFactory { module: supervisor.module().clone(), done }).await;
                 let _ = ended.await;
             }
         }

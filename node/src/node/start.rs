@@ -1,4 +1,4 @@
-//! Starts a node: wiring only.
+//! The startup sequence, which creates a node's components and wires them together.
 
 use std::{
     collections::BTreeMap,
@@ -22,57 +22,59 @@ use super::{
     Node,
     app::App,
     broadcast,
-    cluster::{Announcement, Cluster, join::Applicant},
-    credentials::Credentials,
-    listeners::{Listeners, ReservedPort},
+    cluster::{Cluster, NodeAnnouncement, join::Joiner},
+    credentials::NodeCredentials,
+    listeners::{NodeListeners, ReservedPort},
     load,
-    modules::{self, Modules},
+    modules::{self, AssembledModules},
     monitor::{self, Monitor},
     pools,
     readiness::Readiness,
-    store::{self, Storage},
+    store::{self, StorageBackends},
     stuck::Evacuation,
 };
 use crate::{
-    broadcast::hub::Hub,
-    call::table::Table,
+    broadcast::hub::BroadcastHub,
+    call::table::ServiceTable,
     config::{Configuration, ModuleValues, Settings},
     consensus::LogLoss,
     executor::Standby,
-    host::{dedupe::book::Bounds, local::Tonic},
+    host::{dedupe::cache::DedupeLimits, local::TonicService},
     machine::{ClusterClock, Runtimes, TcpListener},
-    migration::{Checkpoints, Deps, Driver, Order, Preference, Runnable, Trial},
+    migration::{Checkpoints, DriverCommand, DriverDeps, LocalityPreference, ModuleDriver, ModuleRuntime, StateCheck},
     module::{Limits, Program, Resources, StartError, build_resources},
     observe::{
-        export::{Export, Exporter, Variables},
-        own_metrics::Metrics,
+        app_metrics::Metrics,
+        export::{Exporter, ExporterConfig, OtelEnv},
     },
     security::{self, Acceptor, CallPolicy},
     server::{
-        Facts, Front, Intake, Phase, Server, Sockets, Telemetry, View,
+        ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, NodePhase, SocketTracker, Telemetry,
         admin::{self as admin_api, guard},
         health, metrics,
     },
 };
 
-/// A node reports itself as ready after this time even if too few nodes vote. A new voter needs about ten seconds.
+/// Maximum time to delay readiness while waiting for enough voters. Adding a voter takes about ten seconds.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts the parts of a node. Each task and socket belongs to the control threads, unless it names the workers.
+/// Starts all components of a node.
+///
+/// Tasks and sockets belong to the control runtime unless they are explicitly created on the workers.
 pub(super) async fn wire(
     app: App,
     program: Program,
     configuration: Configuration,
     runtimes: Runtimes,
 ) -> Result<Node, StartError> {
-    // Certificates and addresses come first: they are cheap to check, and most often wrong.
+    // Check certificates and addresses first, since that is cheap and they are the most likely to be misconfigured.
     let services = modules::services(&app, &program);
     let name = cluster_name(&app, &configuration.settings);
-    let mut credentials = Credentials::load(&configuration.settings, name, services, app.switch.clone())?;
-    let export = Some(Variables(&configuration.otel)).filter(|variables| variables.export()).map(Export::new);
+    let mut credentials = NodeCredentials::load(&configuration.settings, name, services, app.switch.clone())?;
+    let export = Some(OtelEnv(&configuration.otel)).filter(|variables| variables.export()).map(ExporterConfig::new);
     let export = export.transpose().map_err(|error| StartError::Traces(error.to_string()))?;
-    let storage = Storage::new(&app, &configuration.settings)?;
-    let listeners = Listeners::bind(&configuration).await?;
+    let storage = StorageBackends::new(&app, &configuration.settings)?;
+    let listeners = NodeListeners::bind(&configuration).await?;
     let Configuration { settings, modules: configs, resources: resource_configs, .. } = configuration;
     let (modules, workload) = modules::assemble(
         &app,
@@ -83,11 +85,11 @@ pub(super) async fn wire(
         &runtimes.workers,
         storage.store.as_ref(),
     )?;
-    credentials.followed.extend(modules.followed.iter().cloned());
+    credentials.watched_files.extend(modules.watched_files.iter().cloned());
 
     let mut startup = Startup::new(&app, &settings, runtimes, credentials, modules, storage, listeners.admin);
     let (front, served) = startup.front(&program)?;
-    // A node that waits for its cluster is alive, and answers probes.
+    // Serve probes before joining, so that a node that is waiting for its cluster is reported as alive.
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
     let resources = startup.build_resources(resource_configs).await?;
@@ -96,27 +98,27 @@ pub(super) async fn wire(
 
     startup.serve_store(&cluster);
     let deps = startup.driver_deps(&cluster, resources);
-    let trial = Trial::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
+    let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
-    let orders = startup.run_modules(&cluster, deps, workload.runnables).await?;
+    let driver_commands = startup.run_modules(&cluster, deps, workload.runnables).await?;
     let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
     startup.announce(&cluster, &ingress)?;
-    startup.check_readiness(&cluster, &orders);
-    startup.become_ready(&cluster, trial);
+    startup.check_readiness(&cluster, &driver_commands);
+    startup.become_ready(&cluster, state_check);
 
     let Startup { runtimes, modules, storage, phase, admin, tasks, topics, sockets, .. } = startup;
     Ok(Node {
         phase,
         health_address,
         metrics_address,
-        facts: modules.facts,
+        info: modules.info,
         ingress,
         admin,
         health: modules.health,
         served,
         settings,
         table: modules.table,
-        orders,
+        driver_commands,
         cluster,
         store: storage.store,
         topics,
@@ -132,29 +134,29 @@ fn cluster_name<'a>(app: &'a App, settings: &'a Settings) -> &'a str {
     if settings.cluster.name.is_empty() { &app.name } else { &settings.cluster.name }
 }
 
-/// The parts that the steps of a start share.
+/// State shared between the startup steps.
 struct Startup<'a> {
     app: &'a App,
     settings: &'a Settings,
     runtimes: Runtimes,
-    credentials: Credentials,
-    modules: Modules,
-    storage: Storage,
+    credentials: NodeCredentials,
+    modules: AssembledModules,
+    storage: StorageBackends,
     intake: Intake,
     standby: Arc<Standby>,
     telemetry: Arc<Telemetry>,
     own_metrics: Metrics,
-    topics: Arc<Hub>,
-    sockets: Arc<Sockets>,
-    phase: watch::Sender<Phase>,
-    /// The port for operators, until `admin` listens there.
+    topics: Arc<BroadcastHub>,
+    sockets: Arc<SocketTracker>,
+    phase: watch::Sender<NodePhase>,
+    /// The reserved admin port, until the `admin` server takes it over.
     admin_port: Option<ReservedPort>,
-    admin: Option<Server>,
-    /// The calls of clients and operators that are in flight.
+    admin: Option<IngressServer>,
+    /// In-flight calls from clients and operators.
     calls: TaskTracker,
-    /// The last entry of the log that the gates reflect.
-    obeyed: Arc<AtomicU64>,
-    /// Cancelled when the node drains itself.
+    /// Index of the last log entry that has been applied to the modules' admission gates.
+    enforced_index: Arc<AtomicU64>,
+    /// Cancelled when the node decides to drain itself.
     drain: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -164,23 +166,23 @@ impl<'a> Startup<'a> {
         app: &'a App,
         settings: &'a Settings,
         runtimes: Runtimes,
-        credentials: Credentials,
-        modules: Modules,
-        storage: Storage,
+        credentials: NodeCredentials,
+        modules: AssembledModules,
+        storage: StorageBackends,
         admin_port: Option<ReservedPort>,
     ) -> Self {
-        let Credentials { for_clients, for_nodes, for_gossip, callers, followed, .. } = credentials.clone();
+        let NodeCredentials { for_clients, for_nodes, for_gossip, callers, watched_files, .. } = credentials.clone();
         let mut tasks = JoinSet::new();
-        // The node follows these files from the start, since a fault in one of them may keep it from joining.
-        tasks.spawn(security::follow(followed.clone()).boxed());
+        // Start watching the files right away, since a bad one may prevent the node from joining until it is fixed.
+        tasks.spawn(security::watch_files(watched_files.clone()).boxed());
         let intake = Intake::new(&settings.ingress);
         let telemetry = Telemetry {
-            facts: Arc::clone(&modules.facts),
+            info: Arc::clone(&modules.info),
             intake: intake.clone(),
             callers,
             trust: for_nodes,
-            seal: for_gossip,
-            followed,
+            gossip_keys: for_gossip,
+            watched_files,
             tls: for_clients,
             joined: OnceLock::new(),
         };
@@ -196,24 +198,25 @@ impl<'a> Startup<'a> {
             telemetry: Arc::new(telemetry),
             own_metrics: Metrics::default(),
             topics: Arc::default(),
-            sockets: Sockets::new(settings.ingress.max_sockets),
-            phase: watch::Sender::new(Phase::Joining),
+            sockets: SocketTracker::new(settings.ingress.max_sockets),
+            phase: watch::Sender::new(NodePhase::Joining),
             admin_port,
             admin: None,
             calls: TaskTracker::new(),
-            obeyed: Arc::new(AtomicU64::new(u64::MAX)),
+            // Don't limit the index that lease renewals report until the driver has started.
+            enforced_index: Arc::new(AtomicU64::new(u64::MAX)),
             drain: CancellationToken::new(),
             tasks,
         }
     }
 
-    fn facts(&self) -> Arc<Facts> {
-        Arc::clone(&self.modules.facts)
+    fn info(&self) -> Arc<NodeInfo> {
+        Arc::clone(&self.modules.info)
     }
 
     fn serve_probes(&mut self, listener: TcpListener) -> Option<SocketAddr> {
         let address = listener.local_addr().ok();
-        self.tasks.spawn(health::serve(listener, self.phase.subscribe(), self.facts()).boxed());
+        self.tasks.spawn(health::serve(listener, self.phase.subscribe(), self.info()).boxed());
         address
     }
 
@@ -229,23 +232,23 @@ impl<'a> Startup<'a> {
         self.runtimes.workers.around(building).await
     }
 
-    /// Starts the admin API, unless it runs already or is turned off.
-    fn serve_operators(&mut self, view: View) -> Result<(), StartError> {
+    /// Starts the admin API, unless it is disabled or already running.
+    fn serve_operators(&mut self, view: ClusterHandle) -> Result<(), StartError> {
         let Some(port) = self.admin_port.take() else { return Ok(()) };
-        let Modules { externals, reflection, table, .. } = &self.modules;
+        let AssembledModules { externals, reflection, table, .. } = &self.modules;
         let admission = &self.credentials.operators;
-        let api = Tonic(admin_api::server(self.facts(), view, Arc::clone(externals)));
+        let api = TonicService(admin_api::server(self.info(), view, Arc::clone(externals)));
         let reflection = reflection.for_operators().map_err(|error| StartError::Descriptors(error.to_string()))?;
         let services = guard::table(api, table, reflection, admission, &self.calls, &self.runtimes.workers);
         let settings = self.settings.private_listener();
-        let front = Front::new(Arc::new(services), &settings, CallPolicy::default(), TaskTracker::new());
+        let front = Frontend::new(Arc::new(services), &settings, CallPolicy::default(), TaskTracker::new());
         let acceptor = Acceptor::for_operators(&self.credentials.for_nodes, admission);
-        self.admin = Some(Server::start(port.listen()?, acceptor, front, &settings, None));
+        self.admin = Some(IngressServer::start(port.listen()?, acceptor, front, &settings, None));
         Ok(())
     }
 
     async fn join(&mut self, listener: TcpListener) -> Result<Cluster, StartError> {
-        let applicant = Applicant {
+        let joiner = Joiner {
             application: &self.app.name,
             version: &self.app.version,
             cluster: cluster_name(self.app, self.settings),
@@ -255,17 +258,19 @@ impl<'a> Startup<'a> {
             database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),
             credentials: self.credentials.clone(),
             table: Arc::clone(&self.modules.table),
-            facts: self.facts(),
+            info: self.info(),
             intake: self.intake.clone(),
             standby: Arc::clone(&self.standby),
             topics: Arc::clone(&self.topics),
             runtimes: self.runtimes.clone(),
-            obeyed: Arc::clone(&self.obeyed),
-            clock: ClusterClock::with_error(Arc::clone(&self.app.clock_error)).turned_by(self.app.clock_turned.clone()),
+            enforced_index: Arc::clone(&self.enforced_index),
+            clock: ClusterClock::with_skew(Arc::clone(&self.app.clock_error))
+                .with_advance(self.app.clock_offset.clone()),
         };
         let (waiting, waits_for_cluster) = oneshot::channel();
-        let mut joining = Box::pin(applicant.join(listener, waiting));
-        // The admin API begins when the node serves. But an operator must be able to ask a node why it does not.
+        let mut joining = Box::pin(joiner.join(listener, waiting));
+        // The admin API normally starts once the node is serving. If joining is slow, start it early so that operators
+        // can find out why.
         let cluster = tokio::select! {
             joined = &mut joining => joined?,
             Ok(view) = waits_for_cluster => {
@@ -273,13 +278,13 @@ impl<'a> Startup<'a> {
                 joining.await?
             }
         };
-        self.phase.send_replace(Phase::Starting);
+        self.phase.send_replace(NodePhase::Starting);
         Ok(cluster)
     }
 
-    fn export_traces(&self, export: Export, cluster: &Cluster) -> Exporter {
+    fn export_traces(&self, export: ExporterConfig, cluster: &Cluster) -> Exporter {
         let (tracer, exporter) = export.start(&self.app.name, &self.app.version, cluster.me.node.as_str());
-        for module in self.modules.facts.modules() {
+        for module in self.modules.info.modules() {
             module.observer.tracer.set(tracer.clone()).ok();
         }
         exporter
@@ -287,15 +292,15 @@ impl<'a> Startup<'a> {
 
     fn serve_store(&mut self, cluster: &Cluster) {
         if let Some(store) = self.storage.store.clone() {
-            let serving = store::run(store, cluster.log.clone(), cluster.me.clone(), self.facts());
+            let serving = store::run(store, cluster.log.clone(), cluster.me.clone(), self.info());
             self.tasks.spawn_on(serving.boxed(), self.runtimes.workers.handle());
         }
     }
 
-    fn driver_deps(&self, cluster: &Cluster, resources: Resources) -> Deps {
+    fn driver_deps(&self, cluster: &Cluster, resources: Resources) -> DriverDeps {
         let Self { settings, modules, .. } = self;
         let max_state = settings.cluster.max_state_size.bytes();
-        Deps {
+        DriverDeps {
             me: cluster.me.clone(),
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
@@ -310,7 +315,7 @@ impl<'a> Startup<'a> {
             table: Arc::clone(&modules.table),
             waits: Arc::clone(&modules.waits),
             wake: Arc::clone(&modules.wake),
-            obeyed: Arc::clone(&self.obeyed),
+            enforced_index: Arc::clone(&self.enforced_index),
             limits: Limits { max_message_bytes: modules.max_message },
             start_timeout: settings.node.start_timeout.get(),
             drain_timeout: settings.cluster.drain_timeout.get(),
@@ -319,15 +324,16 @@ impl<'a> Startup<'a> {
             handover_timeout: settings.cluster.handover_timeout.get(),
             max_state,
             prefer: preference(settings),
-            dedupe: Bounds {
+            dedupe: DedupeLimits {
                 entries: settings.cluster.dedupe_entries,
-                bytes: settings.cluster.dedupe_bytes.in_memory(),
+                bytes: settings.cluster.dedupe_bytes.as_usize(),
             },
         }
     }
 
-    /// Starts the tasks that watch the modules. The result names a module that is stuck, once the node has given all
-    /// modules away.
+    /// Spawns the tasks that monitor the modules.
+    ///
+    /// If a module gets stuck, the returned channel receives its name once the node has been evacuated.
     fn supervise(&mut self, cluster: &Cluster, notices: mpsc::Receiver<Notice>) -> watch::Receiver<Option<ModuleName>> {
         let settings = self.settings;
         let membership = &cluster.membership;
@@ -335,7 +341,7 @@ impl<'a> Startup<'a> {
         let evacuation =
             Evacuation { me: cluster.me.clone(), view: cluster.view.clone(), drain: self.drain.clone(), done };
         let monitor = Monitor {
-            facts: self.facts(),
+            info: self.info(),
             table: Arc::clone(&self.modules.table),
             view: cluster.view.clone(),
             membership: membership.clone(),
@@ -349,25 +355,24 @@ impl<'a> Startup<'a> {
         };
         self.tasks.spawn(monitor.run().boxed());
         self.tasks.spawn(monitor::announce(cluster.view.clone(), notices).boxed());
-        self.tasks.spawn(
-            pools::scale(self.facts(), cluster.view.clone(), membership.clone(), settings.pools.clone()).boxed(),
-        );
+        self.tasks
+            .spawn(pools::scale(self.info(), cluster.view.clone(), membership.clone(), settings.pools.clone()).boxed());
         if self.app.modules.iter().any(|module| module.sharding.is_some()) {
-            self.tasks.spawn(load::report(self.facts(), membership.clone()).boxed());
+            self.tasks.spawn(load::report(self.info(), membership.clone()).boxed());
         }
         stuck
     }
 
-    /// Starts the driver of the modules, and returns the way to give it orders.
+    /// Starts the module driver and returns its command channel.
     async fn run_modules(
         &mut self,
         cluster: &Cluster,
-        deps: Deps,
-        runnables: BTreeMap<ModuleName, Runnable>,
-    ) -> Result<mpsc::Sender<Order>, StartError> {
+        deps: DriverDeps,
+        runnables: BTreeMap<ModuleName, ModuleRuntime>,
+    ) -> Result<mpsc::Sender<DriverCommand>, StartError> {
         let workers = &self.runtimes.workers;
-        let mut driver = workers.enter(|| Driver::new(deps, runnables));
-        self.modules.facts.hosting.set(driver.hosting()).ok();
+        let mut driver = workers.enter(|| ModuleDriver::new(deps, runnables));
+        self.modules.info.hosting.set(driver.hosting()).ok();
         let _ = self.telemetry.joined.set(metrics::ClusterSources {
             view: cluster.view.clone(),
             lease: Arc::clone(&cluster.lease.end),
@@ -380,39 +385,44 @@ impl<'a> Startup<'a> {
         let following = broadcast::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
         self.tasks.spawn_on(following.boxed(), workers.handle());
         if cluster.is_alone() {
-            // A lone node has no other place for a module that does not start, so the node does not start either.
+            // A standalone node has nowhere else to run a module that fails to start, so treat that as a startup
+            // failure.
             let starting = async {
                 cluster.settled().await;
-                // The node is sure that it is alone only once most voters have confirmed its lease, even if it is the only
-                // voter.
+                // We can only be sure that we are alone once a quorum has confirmed our lease, even as the only voter.
                 let _ = cluster.lease.term.clone().wait_for(Option::is_some).await;
                 workers.around(driver.start_all()).await
             };
             tokio::select! {
                 started = starting => started?,
-                // The node may be one of two, on copies of the same data. Then it waits in vain for its lease.
+                // If another node is running on a copy of our data directory, the lease will never be granted.
                 failure = cluster.failed() => return Err(StartError::Cluster(failure.to_string())),
             }
         }
-        let (orders, received) = mpsc::channel(4);
+        let (driver_commands, received) = mpsc::channel(4);
         self.tasks.spawn_on(driver.run(received).boxed(), workers.handle());
-        Ok(orders)
+        Ok(driver_commands)
     }
 
-    /// Returns the doors of the ingress, and the table of its gRPC services.
-    fn front(&self, program: &Program) -> Result<(Front, Arc<Table>), StartError> {
-        let Modules { table, reflection, .. } = &self.modules;
+    /// Builds the ingress's request handler and its gRPC routing table.
+    fn front(&self, program: &Program) -> Result<(Frontend, Arc<ServiceTable>), StartError> {
+        let AssembledModules { table, reflection, .. } = &self.modules;
         let served = Arc::new(modules::with_reflection(table, reflection, self.settings)?);
         let settings = &self.settings.ingress;
-        let front = Front::new(Arc::clone(&served), settings, self.credentials.callers.clone(), self.calls.clone())
+        let front = Frontend::new(Arc::clone(&served), settings, self.credentials.callers.clone(), self.calls.clone())
             .with_intake(self.intake.clone())
             .with_standby(Arc::clone(&self.standby))
             .with_json(reflection.known(), settings);
         let sites = modules::sites(self.app, program, |path| front.is_api(path))?;
-        Ok((front.with_sites(sites, Arc::clone(table), Arc::clone(&self.sockets)), served))
+        Ok((front.with_web_routes(sites, Arc::clone(table), Arc::clone(&self.sockets)), served))
     }
 
-    async fn serve_clients(&self, port: ReservedPort, front: Front, served: &Table) -> Result<Server, StartError> {
+    async fn serve_clients(
+        &self,
+        port: ReservedPort,
+        front: Frontend,
+        served: &ServiceTable,
+    ) -> Result<IngressServer, StartError> {
         for slot in served.slots() {
             self.modules.health.set_service_status(slot.service(), tonic_health::ServingStatus::Serving).await;
         }
@@ -420,16 +430,16 @@ impl<'a> Startup<'a> {
         let tls = self.credentials.for_clients.clone();
         let workers = &self.runtimes.workers;
         let listener = workers.enter(|| port.listen())?;
-        Ok(workers.enter(|| Server::start(listener, tls, front, settings, None)))
+        Ok(workers.enter(|| IngressServer::start(listener, tls, front, settings, None)))
     }
 
-    /// Tells operators and other nodes that this node serves.
-    fn announce(&mut self, cluster: &Cluster, ingress: &Server) -> Result<(), StartError> {
+    /// Marks the node as serving, starts the admin API and announces the node to its peers.
+    fn announce(&mut self, cluster: &Cluster, ingress: &IngressServer) -> Result<(), StartError> {
         let has_tls = self.settings.ingress.tls.is_some();
-        self.modules.facts.serving(ingress, self.calls.clone(), has_tls);
-        self.modules.facts.cluster.set((cluster.me.node.to_string(), cluster.address)).ok();
+        self.modules.info.serving(ingress, self.calls.clone(), has_tls);
+        self.modules.info.cluster.set((cluster.me.node.to_string(), cluster.address)).ok();
         self.serve_operators(cluster.view.clone())?;
-        let announcement = Announcement {
+        let announcement = NodeAnnouncement {
             ingress: ingress.address,
             has_tls,
             admin: self.admin.as_ref().map(|server| server.address),
@@ -452,8 +462,10 @@ impl<'a> Startup<'a> {
         )
     }
 
-    /// Holds the node back while it could not replace the nodes that run. Only an orchestrator's probe would ask.
-    fn check_readiness(&mut self, cluster: &Cluster, orders: &mpsc::Sender<Order>) {
+    /// Starts the checks that keep the node unready until it is able to replace a running node.
+    ///
+    /// The checks are skipped if there is no health listener, since only an orchestrator's probe would see the result.
+    fn check_readiness(&mut self, cluster: &Cluster, driver_commands: &mpsc::Sender<DriverCommand>) {
         if self.settings.health.listen.is_none() {
             return;
         }
@@ -462,67 +474,69 @@ impl<'a> Startup<'a> {
             me: cluster.me.clone(),
             view: cluster.view.clone(),
             membership: cluster.membership.clone(),
-            facts: self.facts(),
+            info: self.info(),
             store: self.storage.store.clone(),
             checkpoints: self.checkpoints(cluster),
             checkpoint_error: Mutex::new(has_checkpoints.then(String::new)),
             has_default_store: self.settings.store.url.expose().is_empty(),
-            driver: self.settings.health.check_modules.then(|| orders.clone()),
+            driver: self.settings.health.check_modules.then(|| driver_commands.clone()),
         };
         let mut checks = readiness.run().boxed();
-        // The first poll decides before the node's phase lets it be ready.
+        // Poll once now, so that the node is marked unready before `become_ready` changes its phase.
         if (&mut checks).now_or_never().is_none() {
             self.tasks.spawn(checks);
         }
     }
 
-    /// Lets the node be ready: at once if it can be, or else by tasks that wait for the trial and for the voters.
-    fn become_ready(&mut self, cluster: &Cluster, trial: Trial) {
+    /// Marks the node as ready, or spawns tasks that do so once the state check has passed and there are enough voters.
+    fn become_ready(&mut self, cluster: &Cluster, state_check: StateCheck) {
         let Self { settings, phase, tasks, .. } = self;
         let workers = &self.runtimes.workers;
-        let facts = Arc::clone(&self.modules.facts);
-        let mut trial = follow_trial(trial, cluster.joined_at, facts).boxed();
-        // Most starts have nothing to try, and are ready when this function returns.
-        if workers.enter(|| (&mut trial).now_or_never()).is_none() {
-            tasks.spawn_on(trial, workers.handle());
+        let info = Arc::clone(&self.modules.info);
+        let mut state_check = await_state_check(state_check, cluster.joined_at, info).boxed();
+        // There is usually no state to check, in which case the node is ready by the time this function returns.
+        if workers.enter(|| (&mut state_check).now_or_never()).is_none() {
+            tasks.spawn_on(state_check, workers.handle());
         }
         let mut voters = Box::pin(cluster.enough_voters(settings.cluster.max_voters));
         if (&mut voters).now_or_never().is_some() {
-            phase.send_replace(Phase::Serving);
+            phase.send_replace(NodePhase::Serving);
         } else {
-            phase.send_replace(Phase::AwaitsVoters);
+            phase.send_replace(NodePhase::AwaitingVoters);
             tasks.spawn(follow_voters(voters, phase.clone()).boxed());
         }
         tasks.spawn(follow_loss(cluster.log.lost(), phase.clone()).boxed());
     }
 }
 
-/// Sets the node's phase to `Serving` once enough nodes vote. Clients are worth more than votes, so the phase does not
-/// wait for longer than [`VOTERS_TIMEOUT`].
-async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<Phase>) {
+/// Sets the node's phase to `Serving` once the cluster has enough voters.
+///
+/// This waits for at most [`VOTERS_TIMEOUT`], because serving clients is more important than having a full set of
+/// voters.
+async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<NodePhase>) {
     if timeout(VOTERS_TIMEOUT, voters).await.is_err() {
-        tracing::warn!("fewer nodes vote than a cluster of this size should have; `outpost cluster voters` says why");
+        tracing::warn!("cluster has fewer voters than expected for its size; run `outpost cluster voters` for details");
     }
-    monitor::change_phase(&phase, Phase::AwaitsVoters, Phase::Serving);
+    monitor::change_phase(&phase, NodePhase::AwaitingVoters, NodePhase::Serving);
 }
 
-/// Lets the node be ready once it has passed its trial, if it has one.
-async fn follow_trial(trial: Trial, joined_at: u64, facts: Arc<Facts>) {
-    trial.pass(joined_at).await;
-    facts.reads_state.set(()).ok();
+/// Waits for the state compatibility check to pass, if one is needed, and then allows the node to become ready.
+async fn await_state_check(state_check: StateCheck, joined_at: u64, info: Arc<NodeInfo>) {
+    state_check.pass(joined_at).await;
+    info.state_check_passed.set(()).ok();
 }
 
-/// Sets the node's phase to `Stranded` while its cluster is lost.
-async fn follow_loss(mut lost: watch::Receiver<Option<LogLoss>>, phase: watch::Sender<Phase>) {
+/// Keeps the node's phase at `ClusterLost` for as long as the placement log is lost.
+async fn follow_loss(mut lost: watch::Receiver<Option<LogLoss>>, phase: watch::Sender<NodePhase>) {
     while lost.changed().await.is_ok() {
         let restart_helps = lost.borrow_and_update().as_ref().map(|lost| lost.restart_helps);
         phase.send_if_modified(|phase| {
             let next = match (*phase, restart_helps) {
                 (
-                    Phase::AwaitsVoters | Phase::Serving | Phase::Failing | Phase::Stranded { .. },
+                    NodePhase::AwaitingVoters | NodePhase::Serving | NodePhase::Failing | NodePhase::ClusterLost { .. },
                     Some(restart_helps),
-                ) => Phase::Stranded { restart_helps },
-                (Phase::Stranded { .. }, None) => Phase::Serving,
+                ) => NodePhase::ClusterLost { restart_helps },
+                (NodePhase::ClusterLost { .. }, None) => NodePhase::Serving,
                 (other, _) => other,
             };
             std::mem::replace(phase, next) != next
@@ -530,9 +544,9 @@ async fn follow_loss(mut lost: watch::Receiver<Option<LogLoss>>, phase: watch::S
     }
 }
 
-/// Returns which hosts of a replicated module this node prefers.
-fn preference(settings: &Settings) -> Preference {
+/// Returns this node's routing preferences for replicated modules.
+fn preference(settings: &Settings) -> LocalityPreference {
     let label = &settings.cluster.zone_label;
     let zone = settings.node.labels.get(label).filter(|value| !value.is_empty());
-    Preference { local: settings.cluster.prefer_local, zone: zone.map(|zone| (label.clone(), zone.clone())) }
+    LocalityPreference { local: settings.cluster.prefer_local, zone: zone.map(|zone| (label.clone(), zone.clone())) }
 }

@@ -1,8 +1,8 @@
-//! Opens a node's store, and tells the cluster what the node knows of it.
+//! Opens the node's store and reports its status to the cluster.
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_placement::{Command, KnownStore, StateClass, StoreReach};
+use outpost_placement::{Command, KnownStore, StateClass, StoreReachability};
 use outpost_proto::id::Incarnation;
 use tokio::time::{sleep, timeout};
 
@@ -12,55 +12,62 @@ use crate::{
     consensus::Log,
     migration::CheckpointStore,
     module::StartError,
-    server::Facts,
-    store::{condition::Condition, database::Database, engine::StoreError, location::Location, node_store::NodeStore},
+    server::NodeInfo,
+    store::{
+        condition::StoreCondition, database::StoreDatabase, engine::StoreError, location::StoreLocation,
+        node_store::NodeStore,
+    },
 };
 
-const NO_STORE: &str = "it has no store; give all nodes the same `store.url`";
-/// The pause before the log is asked again.
+const NO_STORE: &str = "no store is configured; set the same `store.url` on all nodes";
+/// Delay before retrying a proposal to the placement log.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The shortest interval between two errors of a store in the log. An error may change with each attempt.
+/// Minimum interval between recording store errors in the placement log. A limit is needed because every attempt can
+/// produce a different error.
 const ERROR_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The places where the modules of a node keep their state.
-pub(super) struct Storage {
-    /// `None` if no module is durable in the store, or if the node has none.
+/// The storage backends for durable state and checkpoints.
+pub(super) struct StorageBackends {
+    /// The durable store, or `None` if no module uses it or none is configured.
     pub(super) store: Option<Arc<NodeStore>>,
-    /// Whether some module is durable in the store.
+    /// Whether any module uses the durable store.
     is_needed: bool,
     pub(super) checkpoints: CheckpointStore,
 }
 
-impl Storage {
-    /// Chooses the places that the program needs. Asks no database.
+impl StorageBackends {
+    /// Selects the backends that the program needs, without connecting to them.
     ///
     /// # Errors
-    /// A URL that can't be used, or a node that founds its cluster alone and has no store for its durable modules.
+    /// Returns an error if a URL is invalid, or if a standalone node has durable modules but no store.
     pub(super) fn new(app: &App, settings: &Settings) -> Result<Self, StartError> {
         let durable = app.modules.iter().find(|module| module.uses_store());
         let is_checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
         let object_url = &settings.checkpoints.url;
         let is_used = durable.is_some() || is_checkpointed && object_url.is_empty();
-        let location =
-            if is_used { Location::of(settings).map_err(|error| StartError::Store(error.to_string()))? } else { None };
+        let location = if is_used {
+            StoreLocation::of(settings).map_err(|error| StartError::Store(error.to_string()))?
+        } else {
+            None
+        };
         if let Some(module) = durable
             && location.is_none()
             && !settings.cluster.has_seeds()
         {
             return Err(StartError::Store(format!(
-                "it is empty, and so is `node.data_dir`, but module `{}` is durable; set one of them, in a test to \
-                 `store.url = \"sqlite::memory:\"`",
+                "module `{}` is durable, but neither `store.url` nor `node.data_dir` is set; set one of them (in \
+                 tests, use `store.url = \"sqlite::memory:\"`)",
                 module.name
             )));
         }
-        if is_checkpointed && let Some(risk) = risk_of_checkpoints(settings) {
+        if is_checkpointed && let Some(risk) = checkpoint_warning(settings) {
             tracing::warn!("{risk}");
         }
         let timeout = settings.store.timeout.get();
         let database =
-            location.map(|location| Arc::new(Database::new(location, timeout, Arc::clone(&app.store_faults))));
+            location.map(|location| Arc::new(StoreDatabase::new(location, timeout, Arc::clone(&app.store_faults))));
         let checkpoints = match &database {
-            // A durable module reads the checkpoints of its earlier version.
+            // Durable modules need this too, to read checkpoints written by an earlier, checkpointed version.
             _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => CheckpointStore::at(object_url)?,
             Some(database) => CheckpointStore::in_store(Arc::clone(database)),
             None => CheckpointStore::in_memory(),
@@ -72,102 +79,109 @@ impl Storage {
         Ok(Self { store, is_needed: durable.is_some(), checkpoints })
     }
 
-    /// Asks the store which one it is, for the node's registration. Returns `None` if no module needs it.
-    pub(super) async fn reach(&self) -> Option<StoreReach> {
+    /// Connects to the store and returns its identity for the node's registration, or `None` if no module needs a
+    /// store.
+    pub(super) async fn reach(&self) -> Option<StoreReachability> {
         let Some(store) = &self.store else { return self.is_needed.then(|| Err(NO_STORE.to_owned())) };
-        store.reach().await;
+        store.connect().await;
         let reach = reach(store, &store.condition().borrow());
         match &reach {
             Ok(KnownStore { id, place }) => {
-                tracing::info!(id, location = place, "the durable modules have their state in this store")
+                tracing::info!(id, location = place, "connected to store")
             }
-            Err(problem) => tracing::error!("the node hosts no durable module for now: {problem}"),
+            Err(problem) => tracing::error!("cannot host durable modules until the store is available: {problem}"),
         }
         Some(reach)
     }
 }
 
-fn reach(store: &NodeStore, condition: &Condition) -> StoreReach {
-    let place = store.database.place.clone();
+fn reach(store: &NodeStore, condition: &StoreCondition) -> StoreReachability {
+    let place = store.database.display_url.clone();
     match &condition.id {
         Some(id) => Ok(KnownStore { id: id.clone(), place }),
         None => {
             let error = condition.outage.as_deref().unwrap_or_default();
-            Err(format!("it can't reach its store at {place}: {error}; check `store.url` and the database"))
+            Err(format!(
+                "failed to connect to the store at {place}: {error}; check `store.url` and that the database is \
+                 running"
+            ))
         }
     }
 }
 
-/// Serves the store, and reports to the cluster whenever it is another one, has another error, or has lost changes.
-/// Never returns.
-pub(super) async fn run(store: Arc<NodeStore>, log: Log, me: Incarnation, facts: Arc<Facts>) {
+/// Runs the store, reporting identity changes, errors and lost commits to the cluster. Never returns.
+pub(super) async fn run(store: Arc<NodeStore>, log: Log, me: Incarnation, info: Arc<NodeInfo>) {
     let cluster = log.cluster().borrow().clone();
     let recorded = log.state().borrow().store.as_ref().map(|store| store.id.clone());
-    if let Err(StoreError::Refused(problem)) = store.era_of(recorded.as_deref()) {
-        tracing::error!("the node hosts no durable module: {problem}");
+    if let Err(StoreError::Rejected(problem)) = store.era_of(recorded.as_deref()) {
+        tracing::error!("cannot host durable modules: {problem}");
     }
     tokio::join!(
         store.run(&cluster, &me, log.clock().clone()),
         announce_id(&store, &log, &me),
-        announce_losses(&store, &facts)
+        announce_losses(&store, &info)
     );
 }
 
+/// Keeps this node's store status in the placement log up to date. Never returns.
 async fn announce_id(store: &NodeStore, log: &Log, me: &Incarnation) {
     let mut conditions = store.condition();
     loop {
         let reach = reach(store, &conditions.borrow_and_update());
-        let told = log.state().borrow().nodes.get(&me.node).and_then(|record| record.store.clone());
-        if told.as_ref() != Some(&reach) {
+        let recorded = log.state().borrow().nodes.get(&me.node).and_then(|record| record.store.clone());
+        if recorded.as_ref() != Some(&reach) {
             let is_error = reach.is_err();
-            let command = Command::ReachStore { by: me.clone(), store: reach };
-            // The next look at the log shows whether this has worked.
+            let command = Command::ReportStore { reporter: me.clone(), store: reach };
+            // Ignore the result. The next iteration rereads the log and retries if the update is missing.
             let _ = log.propose_own(command).await;
+            // Limit how often errors are recorded, but stop waiting as soon as the store is reachable again.
             if is_error {
                 let _ = timeout(ERROR_INTERVAL, conditions.wait_for(|condition| condition.id.is_some())).await;
             } else {
                 sleep(RETRY_AFTER).await;
             }
         } else {
-            // `store` keeps the channel open.
+            // This cannot fail because `store` holds the sender.
             let _ = conditions.changed().await;
         }
     }
 }
 
-/// INV-11.
-async fn announce_losses(store: &NodeStore, facts: &Facts) {
+/// Reports a state loss for every durable module when the store loses acknowledged commits (INV-11).
+async fn announce_losses(store: &NodeStore, info: &NodeInfo) {
     let mut conditions = store.condition();
-    let mut told = 0;
-    while let Ok(losses) = conditions.wait_for(|condition| condition.losses > told).await.map(|it| it.losses) {
-        told = losses;
+    let mut recorded = 0;
+    while let Ok(losses) = conditions.wait_for(|condition| condition.losses > recorded).await.map(|it| it.losses) {
+        recorded = losses;
         let text = format!(
-            "the store at {} has lost commits that it had confirmed, by a restore or a failover; the module goes on with \
-             what the store has",
-            store.database.place
+            "the store at {} lost acknowledged commits because of a restore or failover; the module is continuing \
+             from the data that remains",
+            store.database.display_url
         );
-        for module in facts.modules.iter().filter(|module| module.catalog.is_some()) {
+        for module in info.modules.iter().filter(|module| module.catalog.is_some()) {
             module.supervisor.state_lost(module.supervisor.module(), &text);
         }
     }
 }
 
-/// Returns a warning for settings under which a later start may not find the checkpoints that this node writes.
-fn risk_of_checkpoints(settings: &Settings) -> Option<&'static str> {
+/// Returns a warning if checkpoints written with these settings might not be found after a restart or failover.
+fn checkpoint_warning(settings: &Settings) -> Option<&'static str> {
     let url = if settings.checkpoints.url.is_empty() { settings.store.url.expose() } else { &settings.checkpoints.url };
     let has_disk = settings.node.data_dir.is_some();
     if url.starts_with("memory:") || url == "sqlite::memory:" || (url.is_empty() && !has_disk) {
         Some(
-            "checkpoints are kept in memory, and end with this process; set `node.data_dir`, and `store.url` in a cluster",
+            "checkpoints are stored in memory and will be lost when the process exits; set `node.data_dir`, or \
+             `store.url` in a cluster",
         )
     } else if url.is_empty() && settings.cluster.has_seeds() {
         Some(
-            "checkpoints are kept where only this node finds them; set `store.url` to a place that every node reaches, or a \
-             crash of this node loses the state of its checkpointed modules",
+            "checkpoints are stored locally, so checkpointed modules will lose their state if this node crashes; set \
+             `store.url` to a database that all nodes can reach",
         )
     } else if !has_disk && !settings.cluster.has_seeds() {
         Some(
-            "the next start of this node founds another cluster, which does not read these checkpoints; set `node.data_dir`",
+            "checkpoints will be ignored after a restart because this node will create a new cluster; set \
+             `node.data_dir`",
         )
     } else {
         None

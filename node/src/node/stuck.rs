@@ -1,4 +1,6 @@
-//! Gets rid of a module that never gives its thread back. Nothing can end such a thread but the end of the process.
+//! Recovery from a module that blocks its thread indefinitely.
+//!
+//! A blocked thread can only be reclaimed by exiting the process, so the node is evacuated first:
 //!
 //! ```text
 //! fence the module ─▶ assign it to another node ─▶ drain this node ─▶ `Node::failed` returns
@@ -15,30 +17,31 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     consensus::{Leadership, view},
     membership::{Lifecycle, Members},
-    server::View,
+    server::ClusterHandle,
     supervision::Supervisor,
 };
 
-/// The pause between two looks at the placement.
+/// Interval at which the placement is polled during an evacuation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The means to empty a node and end it.
+/// Moves all modules off a node so that it can exit.
 #[derive(Clone)]
 pub(super) struct Evacuation {
     pub(super) me: Incarnation,
-    pub(super) view: View,
-    /// Cancelled to make the node give away all that it can without a loss.
+    pub(super) view: ClusterHandle,
+    /// Cancelled to drain every module that can be moved without losing state.
     pub(super) drain: CancellationToken,
-    /// Gets the stuck module once the node is empty.
+    /// Receives the name of the stuck module once the node is empty.
     pub(super) done: watch::Sender<Option<ModuleName>>,
 }
 
 impl Evacuation {
-    /// Fences a stuck module and begins to empty the node, if another node can host the module. Returns whether the
-    /// module is fenced.
+    /// Fences a stuck module and starts evacuating the node, provided that another node can host the module.
+    ///
+    /// Returns `true` if the module is now fenced.
     pub(super) fn begin(&self, supervisor: &Supervisor, jobs: &mut JoinSet<()>) -> bool {
         let module = supervisor.module();
-        let instances = &supervisor.facts.host.instances;
+        let instances = &supervisor.info.host.instances;
         let has_leader = self.view.log.leadership().borrow().leader.is_some();
         if !instances.is_fenced() && has_leader && !self.successors(&self.view.log.current_state(), module).is_empty() {
             instances.fence();
@@ -47,20 +50,28 @@ impl Evacuation {
         instances.is_fenced()
     }
 
-    /// Returns the nodes that would get a module or its shards if this node had crashed, or that host them already.
+    /// Returns the nodes that would host `module` or its shards if this node crashed, including current hosts.
     fn successors(&self, state: &State, module: &ModuleName) -> BTreeMap<ModuleName, Incarnation> {
-        let View { members, versions, limits, .. } = &self.view;
+        let ClusterHandle { members, versions, limits, .. } = &self.view;
         let members = Arc::clone(&members.borrow());
-        let leases = self.view.heard(state);
-        let facts =
-            view::facts(state, state.spec().1, &members, &leases, versions, self.view.log.clock().now(), *limits);
-        scheduler::successors(facts, &self.me, module)
+        let leases = self.view.lease_view(state);
+        let info = view::scheduling_info(
+            state,
+            state.spec().1,
+            &members,
+            &leases,
+            versions,
+            self.view.log.clock().now(),
+            *limits,
+        );
+        scheduler::successors(info, &self.me, module)
     }
 
     async fn run(self, module: ModuleName) {
         loop {
             let state = self.view.log.current_state();
-            // During a handover, the two nodes first settle between themselves who has the module.
+            // Skip assignments that are in the middle of a handover, because the two nodes involved must resolve
+            // ownership first.
             let owned = state.assignments.iter().filter(|(name, assignment)| {
                 name.module() == module.as_str()
                     && matches!(&assignment.hosting, Hosting::Exclusive { owner, from: None, .. } if *owner == self.me)
@@ -70,18 +81,20 @@ impl Evacuation {
                 if !state.assignments.values().any(|assignment| assignment.names(&self.me.node)) {
                     break;
                 }
+                // The stuck module has been reassigned, so move the remaining modules off this node.
                 self.drain.cancel();
             }
-            // The fence has made sure that this node no longer serves the module.
+            // Reassigning is safe because the fence guarantees that we no longer serve the module.
             let mut successors = self.successors(&state, &module);
             let commands = owned.into_iter().filter_map(|(name, assignment)| {
                 let change = AssignmentChange::Assign(successors.remove(name)?);
-                let why = format!("it is stuck on {}", self.me.node);
-                Some(Command::Assignment { module: name.clone(), expect: assignment.version, change, why })
+                let reason = format!("the module is stuck on {}", self.me.node);
+                Some(Command::Assignment { module: name.clone(), expect: assignment.version, change, reason })
             });
             for command in Command::batched(commands.collect()) {
+                // A command that fails or is rejected will be proposed again in the next iteration.
                 if let Ok(Ok(index)) = self.view.log.propose_own(command).await {
-                    self.view.log.tell_loss(index);
+                    self.view.log.log_state_loss(index);
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -90,23 +103,27 @@ impl Evacuation {
     }
 }
 
-/// Acts on shared workers that are all stuck. No module can leave without them, so the process ends at once if it `may`
-/// and other nodes can go on. `modules` names those that hold the workers.
-pub(super) fn all_workers(view: &View, modules: &str, may: bool, reported: bool) {
-    let by = if modules.is_empty() { "code outside of the modules' calls and tasks" } else { modules };
-    let what = format!("all shared threads are stuck for longer than supervision.stuck_threshold, in {by}");
+/// Handles the case where all shared workers are stuck.
+///
+/// Modules cannot be handed over without a worker, so this aborts the process if `may_abort` is set and the cluster can
+/// continue without this node. `modules` lists the modules that are blocking the workers.
+pub(super) fn handle_blocked_workers(view: &ClusterHandle, modules: &str, may_abort: bool, reported: bool) {
+    let by = if modules.is_empty() { "code outside of any module call or task" } else { modules };
+    let what = format!("all shared threads have been blocked in {by} for longer than `supervision.stuck_threshold`");
     let members = Arc::clone(&view.members.borrow());
-    if may && others_go_on(&view.me, &members, &view.log.leadership().borrow()) {
-        tracing::error!("{what}: the process ends, so that other nodes take over (cluster.abort_when_stuck)");
+    if may_abort && cluster_can_continue(&view.me, &members, &view.log.leadership().borrow()) {
+        tracing::error!("{what}; aborting so that other nodes can take over (`cluster.abort_when_stuck`)");
         std::process::abort();
     }
+    // The monitor calls this function on every sample, so only log when the workers first become stuck.
     if !reported {
-        tracing::error!("{what}: the process goes on; such work needs a module with `threads`");
+        tracing::error!("{what}; move blocking work to a module with dedicated `threads`");
     }
 }
 
-/// Whether the cluster would go on if this node ended: another node serves, and most voters are other live nodes.
-fn others_go_on(me: &NodeId, members: &Members, leadership: &Leadership) -> bool {
+/// Returns `true` if the cluster can continue without this node, which requires another ready node and a quorum of live
+/// voters.
+fn cluster_can_continue(me: &NodeId, members: &Members, leadership: &Leadership) -> bool {
     let others: BTreeMap<_, _> = members.iter().filter(|(node, member)| *node != me && member.alive).collect();
     let serves = others.values().any(|member| member.lifecycle == Lifecycle::Ready);
     let votes = leadership.voters.values().filter(|node| others.contains_key(node)).count();
@@ -119,11 +136,11 @@ mod tests {
     use crate::membership::Member;
 
     #[test]
-    fn cluster_goes_on_if_other_live_voters_are_a_majority() {
+    fn cluster_survives_only_if_other_live_voters_form_a_quorum() {
         let names = ["a", "b", "c"].map(|name| NodeId::parse(name).unwrap());
-        let go_on = |there: &[&str], voters: &[&str]| {
+        let can_continue = |alive: &[&str], voters: &[&str]| {
             let member = |name: &NodeId| Member {
-                alive: there.contains(&name.as_str()),
+                alive: alive.contains(&name.as_str()),
                 lifecycle: Lifecycle::Ready,
                 ..Member::new(1, "127.0.0.1:1".parse().unwrap())
             };
@@ -132,11 +149,11 @@ mod tests {
             let voters = (1..).zip(voters).collect();
             let mut leadership = Leadership::default();
             leadership.voters = voters;
-            others_go_on(&names[0], &members, &leadership)
+            cluster_can_continue(&names[0], &members, &leadership)
         };
-        assert!(!go_on(&["a"], &["a"]), "nobody else is there");
-        assert!(!go_on(&["a", "b"], &["a"]), "the log would be gone");
-        assert!(!go_on(&["a", "b"], &["a", "b", "c"]), "one of three has no majority");
-        assert!(go_on(&["a", "b", "c"], &["a", "b", "c"]));
+        assert!(!can_continue(&["a"], &["a"]), "a single-node cluster cannot survive");
+        assert!(!can_continue(&["a", "b"], &["a"]), "the cluster cannot lose its only voter");
+        assert!(!can_continue(&["a", "b"], &["a", "b", "c"]), "one of three voters is not a quorum");
+        assert!(can_continue(&["a", "b", "c"], &["a", "b", "c"]));
     }
 }

@@ -1,4 +1,4 @@
-//! Joins the publishers of a program to their subscribers.
+//! Matches a program's event publishers with their subscribers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,20 +9,20 @@ use super::app::App;
 use crate::{
     call::{
         channel::DeclaredCalls,
-        shard::key_field::{KeyReader, Lookup},
+        shard::key_field::{KeyReader, ShardLookup},
     },
-    delivery::routes::{Receiver, Routes},
+    delivery::routes::{OutboxRoutes, ReceiverModule},
     module::{Module, Program},
     store::dialect::Dialect,
 };
 
-/// Returns each method of the program that subscribes to any event.
+/// Returns every subscriber method in the program.
 fn all(app: &App) -> Vec<Subscriber> {
     let mut found = Vec::new();
     for module in &app.modules {
         for service in &module.services {
             let set = module.descriptors_of(service);
-            // The start reports descriptors that can't be read.
+            // Invalid descriptors are reported at startup, so they can be skipped here.
             let subscriptions = set.and_then(|set| options::subscriptions(set, service).ok());
             for (event, method) in subscriptions.into_iter().flatten() {
                 found.push(Subscriber { event, module: module.name.clone(), method });
@@ -32,7 +32,7 @@ fn all(app: &App) -> Vec<Subscriber> {
     found
 }
 
-/// Returns each method of the program that subscribes to an event of a module.
+/// Returns the methods that subscribe to any event published by `publisher`.
 pub(crate) fn of(publisher: &Module, app: &App) -> Vec<Subscriber> {
     if publisher.events.is_empty() {
         return Vec::new();
@@ -40,26 +40,29 @@ pub(crate) fn of(publisher: &Module, app: &App) -> Vec<Subscriber> {
     all(app).into_iter().filter(|subscriber| publisher.events.contains(&subscriber.event)).collect()
 }
 
-/// Describes each event that lacks a subscriber or a publisher. That is allowed, but is more often an oversight.
-pub(crate) fn loose_ends(app: &App) -> Vec<String> {
+/// Returns a message for each event that has no subscriber or no publisher.
+///
+/// Both cases are allowed, but they often indicate a mistake.
+pub(crate) fn unmatched_events(app: &App) -> Vec<String> {
     let subscribers = all(app);
     let mut texts = Vec::new();
     for Module { name, events, .. } in &app.modules {
         for event in events.iter().filter(|event| !subscribers.iter().any(|it| it.event == **event)) {
-            texts
-                .push(format!("{name} publishes {event}, and no method takes it with `(outpost.v1.subscribe) = true`"));
+            texts.push(format!(
+                "{name} publishes {event}, but no method subscribes to it with `(outpost.v1.subscribe) = true`"
+            ));
         }
     }
     for Subscriber { event, method, .. } in &subscribers {
         if !app.modules.iter().any(|module| module.events.contains(event)) {
-            texts.push(format!("{method} subscribes to {event}, and no factory takes a `Topic` of it"));
+            texts.push(format!("{method} subscribes to {event}, but no factory takes a `Topic` for that event"));
         }
     }
     texts
 }
 
-/// Returns the routes of a module's outbox, if it sends or delivers entries.
-pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Option<Dialect>) -> Option<Routes> {
+/// Returns the outbox routes for `module`, or `None` if it neither sends nor dispatches outbox entries.
+pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Option<Dialect>) -> Option<OutboxRoutes> {
     let (sender, name) = find_module(app, program, module.delivers_for.as_ref().unwrap_or(&module.name))?;
     if !sender.has_outbox() {
         return None;
@@ -74,11 +77,11 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     for module in &app.modules {
         let is_checkpointed = module.class() == StateClass::Checkpointed;
         for service in &module.services {
-            receivers.insert(service.clone(), Receiver { module: module.name.clone(), is_checkpointed });
+            receivers.insert(service.clone(), ReceiverModule { module: module.name.clone(), is_checkpointed });
         }
         keys.extend(key_readers(module));
     }
-    Some(Routes {
+    Some(OutboxRoutes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
         dispatcher: find_module(app, program, &dispatcher.unwrap_or(sender).name)?.1.clone(),
         subscribers,
@@ -88,18 +91,20 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     })
 }
 
-/// Finds a module by name, and returns it with its parsed name.
+/// Looks up a module by name, returning it along with its parsed name.
 fn find_module<'a>(app: &'a App, program: &'a Program, name: &str) -> Option<(&'a Module, &'a ModuleName)> {
     app.modules.iter().zip(&program.names).find(|(module, _)| module.name == name)
 }
 
-/// Returns the reader of each method's key. A module that is not sharded has keys if its `.proto` file names them.
+/// Returns, for each of the module's methods, the reader that extracts the key from a request.
+///
+/// Unsharded modules can have keys too, if their `.proto` file declares them.
 fn key_readers(module: &Module) -> Vec<(String, KeyReader)> {
     let sets = module.services.iter().filter_map(|service| Some((service.as_str(), module.descriptors_of(service)?)));
     let routing = module.sharding.clone().unwrap_or_default().resolve(&module.services, &sets.collect());
     let mut readers = Vec::new();
     for (path, lookup) in routing.map(|(router, _)| router.methods).unwrap_or_default() {
-        if let Lookup::Key(reader) = lookup {
+        if let ShardLookup::Key(reader) = lookup {
             readers.push((path, reader));
         }
     }

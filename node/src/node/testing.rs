@@ -1,4 +1,4 @@
-//! The hooks of the crate `outpost-testkit`. They are no part of the public API.
+//! Hooks for the `outpost-testkit` crate. These are not part of the public API.
 
 use std::{
     any::{TypeId, type_name},
@@ -9,58 +9,65 @@ use parking_lot::Mutex;
 
 use super::App;
 use crate::module::ServiceSet;
-pub use crate::{machine::Switch, module::factory::Nothing, store::database::StoreFaults};
+pub use crate::{machine::NetworkSwitch, module::factory::NoServices, store::database::StoreFaults};
 
-/// Puts a switch between the node and the other nodes.
-pub fn set_switch(app: &mut App, switch: Arc<dyn Switch>) {
+/// Routes this node's connections to other nodes through `switch`, so that tests can partition the network.
+pub fn set_switch(app: &mut App, switch: Arc<dyn NetworkSwitch>) {
     app.switch = Some(switch);
 }
 
-/// Sets the clock by which the node fires reminders and ends pins ahead, by a number of milliseconds that may change.
+/// Skews the clock that the node uses to fire reminders and expire pins.
+///
+/// `error` is the offset in milliseconds and can be changed while the node is running.
 pub fn set_clock_error(app: &mut App, error: Arc<AtomicI64>) {
     app.clock_error = error;
 }
 
-/// Turns the time of the cluster ahead, by a number of milliseconds that may grow. All nodes must get the same value.
-pub fn set_clock_turned(app: &mut App, turned: tokio::sync::watch::Sender<u64>) {
-    app.clock_turned = turned;
+/// Advances cluster time by the number of milliseconds in `offset_ms`.
+///
+/// The value can increase while the node is running. All nodes must be given the same value.
+pub fn set_clock_offset(app: &mut App, offset_ms: tokio::sync::watch::Sender<u64>) {
+    app.clock_offset = offset_ms;
 }
 
-/// Puts faults, which may change, between the node and its store.
+/// Injects faults between the node and its store. The faults can be changed while the node is running.
 pub fn set_store_faults(app: &mut App, faults: Arc<Mutex<StoreFaults>>) {
     app.store_faults = faults;
 }
 
-/// Has each local call encoded and decoded.
+/// Forces local calls to be encoded and decoded as if they were remote.
 pub fn encode_all_calls(app: &mut App) {
     for module in &mut app.modules {
         module.encode_all_calls();
     }
 }
 
-/// The reasons why a module or a resource can't be replaced.
+/// Error returned when a module or resource cannot be replaced with a fake.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
-    /// No module has all of these services.
-    #[error("no module of the program serves {}", .0.join(" and "))]
+    /// No single module provides all of the fake's services.
+    #[error("no module in this program provides {}", .0.join(" and "))]
     UnknownModule(Vec<String>),
-    /// The fake lacks a service of the module.
-    #[error("module `{module}` also serves {service}; fake all of it with `outpost::services(a).and(b)`")]
+    /// The fake does not implement all of the module's services.
+    #[error(
+        "fake for module `{module}` is missing service `{service}`; combine services with \
+         `outpost::services(a).and(b)`"
+    )]
     MissingService {
-        /// The module.
+        /// Name of the module being replaced.
         module: String,
-        /// The service that the fake lacks.
+        /// Name of the missing service.
         service: String,
     },
-    /// No resource has this type.
-    #[error("the program provides no `{0}`")]
+    /// The program has no resource of the given type.
+    #[error("resource of type `{0}` not found")]
     UnknownResource(&'static str),
 }
 
-/// Replaces the module that has these services.
+/// Replaces the module that provides the same services as `servers` with a fake.
 ///
 /// # Errors
-/// No module has exactly these services.
+/// Returns an error if no module provides exactly this set of services.
 pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(), ReplaceError> {
     let services: Vec<String> = S::names().into_iter().map(str::to_owned).collect();
     let module = app.modules.iter_mut().find(|module| services.iter().all(|service| module.services.contains(service)));
@@ -72,10 +79,10 @@ pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(
     Ok(())
 }
 
-/// Replaces the resource of a type by a value.
+/// Replaces the resource of type `T` with `value`.
 ///
 /// # Errors
-/// The program provides no resource of this type.
+/// Returns an error if the program has no resource of type `T`.
 pub fn provide<T: Send + Sync + 'static>(app: &mut App, value: Arc<T>) -> Result<(), ReplaceError> {
     let provider = app.providers.iter_mut().find(|provider| provider.output.0 == TypeId::of::<T>());
     provider.ok_or(ReplaceError::UnknownResource(type_name::<T>()))?.replace(value);

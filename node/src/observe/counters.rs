@@ -1,12 +1,13 @@
-//! Counts calls. Threads count on several cache lines, so that cores rarely pass one back and forth. Whoever reads a
-//! counter adds the lines up.
+//! Sharded counters for call metrics.
 //!
-//! | call | counter | counted by |
+//! To reduce contention, each counter is split across several cache lines, which are summed when the counter is read.
+//!
+//! | Calls | Counter | Recorded by |
 //! |---|---|---|
-//! | a call of a module here | `Gate::ended` | the gate, which counts calls anyhow |
-//! | a failed call of a module here | [`Codes`] | `CallRecorder`, or the direct call of the service trait |
-//! | a client's call, or a call that another node answers | [`Endings`], with its duration | `CallRecorder` |
-//! | a call that begins here, by method and caller | `Series` | `CallRecorder`, or the `Observation` of a direct call |
+//! | Calls served on this node | `Gate::ended` | The gate, which already tracks in-flight calls |
+//! | Calls that failed on this node | [`CodeCounts`] | `CallRecorder`, or the direct call path |
+//! | Client calls and calls served by other nodes | [`CompletedCalls`] | `CallRecorder` |
+//! | Calls originating here, by method and caller | `Series` | `CallRecorder`, or `Observation` for direct calls |
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,34 +17,34 @@ use std::{
 use tokio::time::Instant;
 use tonic::Code;
 
-use crate::machine::thread_line;
+use crate::machine::thread_slot;
 
-/// The number of lines of each counter. More lines than cores would only make reading slower.
+/// Number of shards per counter. Having more shards than cores would only slow down reads.
 const SHARDS: usize = 8;
-/// The number of gRPC codes, from OK on.
+/// Number of gRPC status codes, including `OK`.
 const CODES: usize = outpost_proto::codes::NAMES.len();
-/// The upper bounds of the buckets for durations, in microseconds. One more bucket has no bound.
+/// Upper bounds of the latency histogram buckets, in microseconds. There is an additional unbounded bucket.
 pub(crate) const BOUNDS_US: [u64; 17] = [
     5, 25, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     10_000_000,
 ];
 
-/// Returns the line that this thread counts on.
+/// Returns the shard that the current thread writes to.
 #[inline]
 fn shard() -> usize {
-    thread_line::line() % SHARDS
+    thread_slot::slot() % SHARDS
 }
 
-/// A value on cache lines of its own.
+/// Aligns a value to a cache line to prevent false sharing.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Line<T>(T);
+struct CachePadded<T>(T);
 
-/// The number of calls that ended with each code.
+/// Counts completed calls by gRPC status code.
 #[derive(Debug, Default)]
-pub(crate) struct Codes([Line<[AtomicU64; CODES]>; SHARDS]);
+pub(crate) struct CodeCounts([CachePadded<[AtomicU64; CODES]>; SHARDS]);
 
-impl Codes {
+impl CodeCounts {
     pub(crate) fn count(&self, code: Code) {
         self.add(code, 1);
     }
@@ -52,34 +53,35 @@ impl Codes {
         self.0[shard()].0[code as usize].fetch_add(calls, Ordering::Relaxed);
     }
 
-    /// Returns the counts, in the order of the codes.
+    /// Returns the counts, indexed by status code.
     pub(crate) fn counts(&self) -> [u64; CODES] {
-        std::array::from_fn(|code| self.0.iter().map(|line| line.0[code].load(Ordering::Relaxed)).sum())
+        std::array::from_fn(|code| self.0.iter().map(|slot| slot.0[code].load(Ordering::Relaxed)).sum())
     }
 }
 
-/// A histogram of durations.
+/// A sharded latency histogram.
 #[derive(Debug, Default)]
-pub(crate) struct Durations([Line<Spread>; SHARDS]);
+pub(crate) struct LatencyHistogram([CachePadded<HistogramShard>; SHARDS]);
 
 #[derive(Debug, Default)]
-struct Spread {
+struct HistogramShard {
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
     sum_ns: AtomicU64,
 }
 
-impl Durations {
+impl LatencyHistogram {
     pub(crate) fn count(&self, took: Duration) {
         self.add(took, 1);
     }
 
-    /// Counts a duration `calls` times, and returns its bucket.
+    /// Records a duration as if it had been observed `calls` times, and returns the index of its bucket.
     pub(crate) fn add(&self, took: Duration, calls: u64) -> usize {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        // Bounds are inclusive, so round up to keep a duration just above a bound out of that bound's bucket.
         let bucket = BOUNDS_US.partition_point(|bound| *bound < ns.div_ceil(1000));
-        let Line(spread) = &self.0[shard()];
-        spread.buckets[bucket].fetch_add(calls, Ordering::Relaxed);
-        spread.sum_ns.fetch_add(ns.wrapping_mul(calls), Ordering::Relaxed);
+        let CachePadded(histogram) = &self.0[shard()];
+        histogram.buckets[bucket].fetch_add(calls, Ordering::Relaxed);
+        histogram.sum_ns.fetch_add(ns.wrapping_mul(calls), Ordering::Relaxed);
         bucket
     }
 
@@ -87,64 +89,64 @@ impl Durations {
         self.counts().0.iter().all(|count| *count == 0)
     }
 
-    /// Returns the count of each bucket, and the sum of all durations.
+    /// Returns the per-bucket counts and the sum of all recorded durations.
     pub(crate) fn counts(&self) -> ([u64; BOUNDS_US.len() + 1], Duration) {
-        let buckets = std::array::from_fn(|bucket| self.sum(|spread| &spread.buckets[bucket]));
-        (buckets, Duration::from_nanos(self.sum(|spread| &spread.sum_ns)))
+        let buckets = std::array::from_fn(|bucket| self.sum(|histogram| &histogram.buckets[bucket]));
+        (buckets, Duration::from_nanos(self.sum(|histogram| &histogram.sum_ns)))
     }
 
-    /// Adds up one counter over all lines.
-    fn sum(&self, counter: impl Fn(&Spread) -> &AtomicU64) -> u64 {
-        self.0.iter().map(|line| counter(&line.0).load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
+    /// Sums a counter across all shards.
+    fn sum(&self, counter: impl Fn(&HistogramShard) -> &AtomicU64) -> u64 {
+        self.0.iter().map(|slot| counter(&slot.0).load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
     }
 }
 
-/// The codes that calls ended with, and the durations of calls with one answer.
+/// Status code counts for completed calls, along with a latency histogram for unary calls.
 #[derive(Debug, Default)]
-pub(crate) struct Endings {
-    pub(crate) codes: Codes,
-    pub(crate) durations: Durations,
+pub(crate) struct CompletedCalls {
+    pub(crate) codes: CodeCounts,
+    pub(crate) durations: LatencyHistogram,
 }
 
-/// The counters for the calls of one module at one node.
+/// Call metrics for a single module on this node.
 #[derive(Debug, Default)]
 pub(crate) struct ModuleMetrics {
-    /// The codes of calls that instances here have admitted, and that have failed.
-    pub(crate) errors: Codes,
-    /// The calls of clients.
-    pub(crate) ingress: Endings,
-    /// The number of clients' calls that have begun.
-    started: [Line<AtomicU64>; SHARDS],
-    /// The number of those that have begun anew on another path.
+    /// Calls that failed after being admitted by a local instance, by status code.
+    pub(crate) errors: CodeCounts,
+    /// Completed calls from clients.
+    pub(crate) ingress: CompletedCalls,
+    /// Number of client calls that have started.
+    started: [CachePadded<AtomicU64>; SHARDS],
+    /// Number of client calls that were counted as started but were then restarted on a different call path.
     withdrawn: AtomicU64,
-    /// The calls that were sent to other nodes: made here, or forwarded.
-    pub(crate) remote: Endings,
-    /// The unary calls that instances here have served for other nodes.
-    pub(crate) served: Durations,
-    /// The number of calls that have waited for the module to be on some node.
+    /// Completed calls that were sent to other nodes, including forwarded calls.
+    pub(crate) remote: CompletedCalls,
+    /// Latency of unary calls that local instances served for other nodes.
+    pub(crate) served: LatencyHistogram,
+    /// Number of calls that had to wait for the module to become available.
     pub(crate) waited: AtomicU64,
-    /// The number of calls that the module's budget had no room for.
+    /// Number of calls rejected because the module was over budget.
     pub(crate) over_budget: AtomicU64,
-    /// The time that calls have waited for room in the module's budget.
+    /// Total time that calls spent queued for the module's budget, in microseconds.
     pub(crate) queued_us: AtomicU64,
-    /// The microseconds that loads and saves of entities have waited for their store.
+    /// Total time spent waiting for the store to load and save entities, in microseconds.
     pub(crate) store_us: AtomicU64,
-    /// The number of calls that were refused in an overload.
+    /// Number of calls rejected by load shedding.
     pub(crate) shed: AtomicU64,
-    /// Whether the log has a warning of errors that are too long.
-    pub(super) told_long_error: AtomicBool,
-    /// The number of calls and tasks that have panicked.
+    /// Whether the warning about oversized errors has already been logged.
+    pub(super) warned_long_error: AtomicBool,
+    /// Number of calls and tasks that panicked.
     pub(crate) panics: AtomicU64,
 }
 
 impl ModuleMetrics {
-    /// Counts a client's call that was refused before it began.
+    /// Records a client call that was rejected before it started.
     pub(crate) fn refused(&self, code: Code) {
         self.begin();
         self.ingress.codes.count(code);
     }
 
-    /// Counts the time that a call has waited for room in the budget.
+    /// Records the time that a call spent queued for the budget.
     pub(crate) fn queued(&self, since: Instant) {
         self.queued_us.fetch_add(since.elapsed().as_micros() as u64, Ordering::Relaxed);
     }
@@ -157,11 +159,12 @@ impl ModuleMetrics {
         self.withdrawn.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns how many calls of clients have begun and not ended, wherever the module is.
-    pub(crate) fn of_clients(&self) -> usize {
-        // Ends are read before beginnings, so that no call is missed that ends meanwhile.
+    /// Returns the number of in-flight client calls, including those served by other nodes.
+    pub(crate) fn in_flight_client_calls(&self) -> usize {
+        // Read completions before starts. Otherwise, a call that starts and completes between the two reads would only
+        // be seen as completed, which would cause an undercount.
         let ended = self.ingress.codes.counts().iter().sum::<u64>() + self.withdrawn.load(Ordering::Relaxed);
-        let started: u64 = self.started.iter().map(|line| line.0.load(Ordering::Relaxed)).sum();
+        let started: u64 = self.started.iter().map(|slot| slot.0.load(Ordering::Relaxed)).sum();
         usize::try_from(started.saturating_sub(ended)).unwrap_or(usize::MAX)
     }
 }
@@ -174,7 +177,7 @@ mod tests {
 
     #[test]
     fn histogram_bucket_includes_its_upper_bound() {
-        let durations = Durations::default();
+        let durations = LatencyHistogram::default();
         let all = [0, 100, 101, 10_000_000, 10_000_001];
         for us in all.iter() {
             durations.count(Duration::from_micros(*us));
@@ -186,7 +189,7 @@ mod tests {
 
     #[test]
     fn counts_of_all_threads_add_up() {
-        let codes = Arc::new(Codes::default());
+        let codes = Arc::new(CodeCounts::default());
         let threads: Vec<_> = (0..2 * SHARDS)
             .map(|_| {
                 let codes = Arc::clone(&codes);
@@ -198,7 +201,7 @@ mod tests {
             })
             .collect();
         for thread in threads {
-            thread.join().expect("it counts");
+            thread.join().expect("the thread should not panic");
         }
         assert_eq!(codes.counts()[Code::Aborted as usize], 200 * SHARDS as u64);
     }

@@ -1,35 +1,35 @@
-//! Exports spans by OTLP over gRPC, as OpenTelemetry's environment variables say.
+//! Exports spans over OTLP/gRPC, configured by the standard OpenTelemetry environment variables.
 //!
-//! The crates read the variables for headers, compression, timeouts and batches from the process. This room reads the
-//! others, since the crates ignore them, or fall back to recording everything when a value is wrong.
+//! The OpenTelemetry crates handle the variables for headers, compression, timeouts and batching. We parse the rest
+//! ourselves, because the crates either ignore them or fall back to sampling everything when a value is invalid.
 
 #[cfg(not(feature = "otlp"))]
-mod absent;
+mod disabled;
 #[cfg(feature = "otlp")]
 mod otlp;
 
 use std::collections::BTreeMap;
 
 #[cfg(not(feature = "otlp"))]
-pub(crate) use absent::{Export, Exporter};
+pub(crate) use disabled::{Exporter, ExporterConfig};
 #[cfg(feature = "otlp")]
-pub(crate) use otlp::{Export, Exporter};
+pub(crate) use otlp::{Exporter, ExporterConfig};
 
-/// The environment variables that begin with `OTEL_`, and are not empty.
+/// The non-empty `OTEL_*` environment variables.
 #[derive(Clone, Copy)]
-pub(crate) struct Variables<'a>(pub(crate) &'a BTreeMap<String, String>);
+pub(crate) struct OtelEnv<'a>(pub(crate) &'a BTreeMap<String, String>);
 
-impl<'a> Variables<'a> {
+impl<'a> OtelEnv<'a> {
     fn get(self, name: &str) -> Option<&'a str> {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Returns the name and value of an exporter's variable. The variable for traces wins over the general one.
+    /// Returns the name and value of an OTLP exporter variable, preferring the trace-specific variant.
     fn otlp(self, suffix: &str) -> Option<(&'a String, &'a String)> {
         ["TRACES_", ""].iter().find_map(|signal| self.0.get_key_value(&format!("OTEL_EXPORTER_OTLP_{signal}{suffix}")))
     }
 
-    /// Returns whether the variables ask for an export.
+    /// Returns `true` if the variables enable trace export.
     pub(crate) fn export(self) -> bool {
         !self.get("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
             && self.get("OTEL_TRACES_EXPORTER").map_or(self.otlp("ENDPOINT").is_some(), |value| value != "none")

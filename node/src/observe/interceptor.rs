@@ -1,14 +1,19 @@
-//! Defines [`Interceptor`]: code of the application that runs around calls, on every path.
+//! Application hooks that run before and after calls.
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use tonic::{Code, Request, Status};
 
-/// Code that sees the method, the metadata and the outcome of calls. It never sees a message, so direct calls stay direct.
+/// A hook that runs before and after each call.
 ///
-/// [`App::interceptor`](crate::App::interceptor) runs an interceptor where a module serves a call, and
-/// [`Handle::with_interceptor`](crate::Handle::with_interceptor) where a call is made. Each tonic interceptor that is `Clone`
-/// is one too. It is cloned for each call, so its state belongs in an `Arc`.
+/// Interceptors have access to a call's method, metadata and outcome, but not to its messages. This allows them to run
+/// on in-process calls without forcing the messages to be encoded.
+///
+/// Use [`App::interceptor`](crate::App::interceptor) to install an interceptor on the serving side, or
+/// [`Handle::with_interceptor`](crate::Handle::with_interceptor) to install one on the calling side.
+///
+/// This trait is implemented for all tonic interceptors that are `Clone`. They are cloned for every call, so any shared
+/// state must be wrapped in an `Arc`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -20,7 +25,7 @@ use tonic::{Code, Request, Status};
 /// impl Interceptor for SlowCalls {
 ///     fn after(&self, call: &CallInfo<'_>, code: tonic::Code, elapsed: Duration) {
 ///         if elapsed > Duration::from_secs(1) {
-///             tracing::warn!(method = call.method, ?code, ?elapsed, "a call was slow");
+///             tracing::warn!(method = call.method, ?code, ?elapsed, "slow call");
 ///         }
 ///     }
 /// }
@@ -28,16 +33,22 @@ use tonic::{Code, Request, Status};
 /// let app = App::new("shop", "1.0.0").interceptor(SlowCalls);
 /// ```
 pub trait Interceptor: Send + Sync + 'static {
-    /// Runs before the call, and may change its metadata. The extensions that a layer adds reach the module.
+    /// Called before the call is handled.
+    ///
+    /// The interceptor can modify the request metadata. Extensions added by a serving-side interceptor are visible to
+    /// the module.
     ///
     /// # Errors
-    /// The status that the call ends with. The module does not run. A panic ends the call with INTERNAL.
+    /// Returning an error fails the call with that status, without running the module. A panic fails the call with
+    /// `INTERNAL`.
     fn before(&self, _call: &CallInfo<'_>, request: Request<()>) -> Result<Request<()>, Status> {
         Ok(request)
     }
 
-    /// Runs once for each `before`, when the call has ended, with its stream if it has one. The code of a call that was
-    /// dropped is CANCELLED. `elapsed` counts from the call's arrival, so it includes a wait for the budget or for a move.
+    /// Called after the call has completed, including its response stream, if any.
+    ///
+    /// This is called exactly once for each call to `before`. If the call was dropped, `code` is `CANCELLED`. `elapsed`
+    /// is measured from when the call arrived, so it includes time spent waiting for the budget or for a move.
     fn after(&self, _call: &CallInfo<'_>, _code: Code, _elapsed: Duration) {}
 }
 
@@ -53,15 +64,15 @@ impl fmt::Debug for dyn Interceptor {
     }
 }
 
-/// The names of a call.
+/// Information about a call, passed to an [`Interceptor`].
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct CallInfo<'a> {
-    /// The module that is called: `cart`.
+    /// The name of the module being called, such as `cart`.
     pub module: &'a str,
-    /// The path of the method: `/shop.v1.Cart/Add`.
+    /// The full method path, such as `/shop.v1.Cart/Add`.
     pub method: &'a str,
 }
 
-/// Interceptors, the outermost first.
+/// A list of interceptors, ordered from outermost to innermost.
 pub(crate) type Interceptors = Vec<Arc<dyn Interceptor>>;

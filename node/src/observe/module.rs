@@ -1,4 +1,4 @@
-//! All that observes the calls of one module on this node.
+//! Per-module instrumentation state.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,15 +7,15 @@ use outpost_proto::id::ModuleName;
 use super::{counters::ModuleMetrics, interceptor::Interceptors, stats::MethodMetrics};
 use crate::{context::trace::tracer::Tracer, util::Opaque};
 
-/// The metrics, the tracer and the layers of one module.
+/// The metrics, tracer and interceptors for a module on this node.
 #[derive(Debug)]
 pub(crate) struct ModuleObserver {
     pub(crate) name: ModuleName,
     pub(crate) metrics: ModuleMetrics,
     pub(crate) methods: MethodMetrics,
-    /// The layers of the application.
+    /// Interceptors installed by the application.
     pub(crate) layers: Interceptors,
-    /// The tracer of a node that exports spans. Set before the first call.
+    /// The node's tracer, if trace export is enabled. Initialized before the first call.
     pub(crate) tracer: OnceLock<Opaque<Tracer>>,
 }
 

@@ -1,8 +1,10 @@
-//! Follows a call that somebody looks at: a call in a trace, behind interceptors, or in the sample of direct calls.
+//! Detailed tracking for calls that are traced, intercepted or sampled for direct-call metrics.
 //!
-//! The parts of the call path add their notes. The last part that lets go ends the span, and tells the interceptors.
+//! Each stage of the call path records its progress in a shared [`Observation`]. When the last reference is dropped,
+//! the interceptors are notified and the span is ended.
 //!
-//! **Invariant:** any other call has no observation, and runs none of this code (INV-10).
+//! **Invariant:** a call that is not traced, intercepted or sampled has no observation and does not run any of this
+//! code (INV-10).
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -31,93 +33,93 @@ use super::{
 use crate::context::{
     CallContext,
     caller::{BaggageGuard, BaggageId},
-    direct_response::as_from_wire,
+    direct_response::normalize_status,
     error::CallError,
-    origin::Origin,
+    origin::CallOrigin,
     panics::panic_text,
     trace::Trace,
-    web::{self, Page},
+    web::{self, WebResponseInfo},
 };
 
 #[derive(Debug)]
 pub(crate) struct Observation {
     module: Arc<ModuleObserver>,
     path: Box<str>,
-    began: Instant,
-    /// The place of the service when the call began. Known only for a call in a trace.
-    callee: Option<Callee>,
+    started_at: Instant,
+    /// Location of the service when the call started. Only set for traced calls.
+    callee: Option<CalleeLocation>,
     kind: SpanKind,
-    /// The call's baggage, with its trace. Interceptors need it after the call's end.
-    held: Option<BaggageGuard>,
+    /// Keeps the call's baggage and trace alive, since interceptors can access them after the call has completed.
+    baggage_guard: Option<BaggageGuard>,
     span: Option<(TraceId, Context)>,
-    sample: Option<Sample>,
-    notes: Mutex<Notes>,
+    sample: Option<DirectCallSample>,
+    state: Mutex<ObservationState>,
 }
 
 #[derive(Debug)]
-struct Notes {
-    /// The code that the call has if it ends now.
+struct ObservationState {
+    /// The status code to report if the call completes without any further updates.
     code: Code,
-    /// The place where the call went last.
-    place: Option<Visit>,
-    /// The interceptors that have seen the call.
+    /// The most recent destination of the call.
+    place: Option<ReachedLocation>,
+    /// Interceptors whose `before` hook has been called.
     entered: Interceptors,
 }
 
-/// The place that a call has reached, and when.
+/// The destination of a call, and how long the call waited before reaching it.
 #[derive(Debug)]
-struct Visit {
+struct ReachedLocation {
     locality: Locality,
     route: &'static str,
     shard: ModuleName,
     epoch: Option<Epoch>,
-    /// The time until the gate admitted the call, or until the call was sent.
+    /// Time until the call was admitted by the gate or sent to another process.
     waited: Duration,
 }
 
-/// A place that serves a call.
+/// Describes where a call is being served.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct ServingLocation<'a> {
     pub(crate) locality: Locality,
-    /// The way as a span names it. Unlike metrics, spans tell a server outside the program from a node.
+    /// Value of the `outpost.route` span attribute. Unlike `locality`, it distinguishes external servers from nodes.
     pub(crate) route: &'static str,
     pub(crate) shard: &'a ModuleName,
     pub(crate) epoch: Option<Epoch>,
 }
 
-/// The place of a called service, as far as the span of a call tells it.
+/// The location of the called service, as reported in the call's span.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Callee {
+pub(crate) enum CalleeLocation {
     Here,
     Elsewhere,
-    /// The service is behind a transport that the program has given to a handle. It belongs to no module.
+    /// The service is reached through a custom transport supplied by the application, and is not part of any module.
     Foreign,
 }
 
-/// The share that the call of a handle has in the metrics of direct calls.
+/// A sampled call, as it will be recorded in the metrics for direct calls.
 #[derive(Debug)]
-pub(crate) struct Sample {
+pub(crate) struct DirectCallSample {
     pub(crate) series: Arc<Series>,
-    /// The number of direct calls that this call stands for. It may be 0.
+    /// Number of direct calls that this sample represents. May be zero.
     pub(crate) weight: u64,
-    /// Whether the call has one answer. Then its duration is counted too.
+    /// Whether the call is unary. Latency is only recorded for unary calls.
     pub(crate) unary: bool,
 }
 
-/// A call that begins, or arrives.
+/// Parameters for starting an observation of a new or incoming call.
 pub(crate) struct CallStart<'a> {
     pub(crate) module: &'a Arc<ModuleObserver>,
     pub(crate) path: &'a str,
-    pub(crate) origin: Origin,
+    pub(crate) origin: CallOrigin,
     pub(crate) baggage: Option<BaggageId>,
-    /// The call's trace is read from these headers, and written to them.
+    /// Request headers, used to both extract and inject the trace context.
     pub(crate) headers: &'a mut HeaderMap,
 }
 
 impl CallStart<'_> {
-    /// Observes a request, if it has a trace or its module has layers.
+    /// Starts an observation if the request is traced or the module has interceptors.
     #[inline]
-    pub(super) fn if_needed(self, callee: impl FnOnce() -> Callee) -> Option<Arc<Observation>> {
+    pub(super) fn if_needed(self, callee: impl FnOnce() -> CalleeLocation) -> Option<Arc<Observation>> {
         let trace = self.trace();
         if trace.is_none() && self.module.layers.is_empty() {
             return None;
@@ -125,74 +127,82 @@ impl CallStart<'_> {
         Some(self.begin(trace, None, callee))
     }
 
-    /// Observes the call of a handle. The sample counts only if the call is direct.
-    pub(crate) fn of_handle(self, sample: Sample, callee: impl FnOnce() -> Callee) -> Arc<Observation> {
+    /// Starts an observation for a call made through a handle. The sample is only recorded if the call is direct.
+    pub(crate) fn of_handle(
+        self,
+        sample: DirectCallSample,
+        callee: impl FnOnce() -> CalleeLocation,
+    ) -> Arc<Observation> {
         let trace = self.trace();
         self.begin(trace, Some(sample), callee)
     }
 
     #[inline]
     fn trace(&self) -> Option<Trace> {
-        Trace::of_call(self.module.tracer.get(), self.origin, self.baggage.and_then(BaggageId::trace), self.headers)
+        Trace::for_call(self.module.tracer.get(), self.origin, self.baggage.and_then(BaggageId::trace), self.headers)
     }
 
     fn begin(
         self,
         mut trace: Option<Trace>,
-        sample: Option<Sample>,
-        callee: impl FnOnce() -> Callee,
+        sample: Option<DirectCallSample>,
+        callee: impl FnOnce() -> CalleeLocation,
     ) -> Arc<Observation> {
         let Self { module, path, origin, baggage, headers } = self;
         let callee = trace.is_some().then(callee);
         let kind = match origin {
-            Origin::Client | Origin::Node => SpanKind::Server,
-            _ if callee == Some(Callee::Here) => SpanKind::Internal,
+            CallOrigin::Client | CallOrigin::Node => SpanKind::Server,
+            _ if callee == Some(CalleeLocation::Here) => SpanKind::Internal,
             _ => SpanKind::Client,
         };
         let mut span = None;
         if let Some(trace) = &mut trace {
             let started =
                 trace.start(|| SpanBuilder::from_name(path.trim_start_matches('/').to_owned()).with_kind(kind.clone()));
-            // The sample of direct calls must not change what a module sees.
+            // Being sampled for metrics must not change the headers that the module receives.
             if started.is_some() || sample.is_none() {
                 trace.write(headers);
             }
             span = trace.recorded().zip(started);
         }
-        let held = trace.map(|trace| BaggageGuard::traced(baggage, trace)).or_else(|| BaggageGuard::again(baggage));
-        let notes = Mutex::new(Notes { code: Code::Cancelled, place: None, entered: Vec::new() });
+        let baggage_guard =
+            trace.map(|trace| BaggageGuard::traced(baggage, trace)).or_else(|| BaggageGuard::again(baggage));
+        // The code starts out as `CANCELLED`, which is what gets reported if the call is dropped before completing.
+        let state = Mutex::new(ObservationState { code: Code::Cancelled, place: None, entered: Vec::new() });
         Arc::new(Observation {
             module: Arc::clone(module),
             callee,
             path: path.into(),
-            began: Instant::now(),
+            started_at: Instant::now(),
             kind,
-            held,
+            baggage_guard,
             span,
             sample,
-            notes,
+            state,
         })
     }
 }
 
 impl Observation {
-    /// Returns `context` with the call's trace.
+    /// Returns a copy of `context` with this call's trace attached.
     pub(crate) fn context(&self, context: CallContext) -> CallContext {
-        self.held.as_ref().map_or(context, |held| context.traced(held.id(), self.span.is_some()))
+        self.baggage_guard
+            .as_ref()
+            .map_or(context, |baggage_guard| context.traced(baggage_guard.id(), self.span.is_some()))
     }
 
-    /// Returns the id of the call's trace, if the trace is recorded.
+    /// Returns the trace ID if the trace is being recorded.
     pub(crate) fn trace(&self) -> Option<TraceId> {
         self.span.as_ref().map(|(trace, _)| *trace)
     }
 
-    /// Notes the code that the call has if it ends now.
+    /// Sets the status code to report when the call completes.
     pub(crate) fn outcome(&self, code: Code) {
-        self.notes.lock().code = code;
+        self.state.lock().code = code;
     }
 
-    /// Gives the span of a web module's call the names of HTTP.
-    pub(crate) fn responded(&self, page: Page<'_>) {
+    /// Updates the span of a web request with its HTTP name and attributes.
+    pub(crate) fn responded(&self, page: WebResponseInfo<'_>) {
         let Some((_, span)) = &self.span else { return };
         let span = span.span();
         span.set_attribute(KeyValue::new("http.response.status_code", i64::from(page.status.as_u16())));
@@ -203,32 +213,32 @@ impl Observation {
         }
     }
 
-    /// Notes that the call's wait is over.
-    pub(crate) fn reached(&self, place: Place<'_>) {
-        let Place { locality, route, shard, epoch } = place;
-        self.notes.lock().place =
-            Some(Visit { locality, route, shard: shard.clone(), epoch, waited: self.began.elapsed() });
+    /// Records that the call has finished waiting and reached `place`.
+    pub(crate) fn reached(&self, place: ServingLocation<'_>) {
+        let ServingLocation { locality, route, shard, epoch } = place;
+        self.state.lock().place =
+            Some(ReachedLocation { locality, route, shard: shard.clone(), epoch, waited: self.started_at.elapsed() });
     }
 
-    /// Notes that a module here has admitted the call, and runs the application's layers.
+    /// Records that a local module admitted the call, and runs the application's interceptors.
     ///
     /// # Errors
-    /// A layer has refused the call.
+    /// Returns an error if an interceptor rejects the call.
     pub(crate) fn serve(
         &self,
-        place: Place<'_>,
+        place: ServingLocation<'_>,
         context: CallContext,
         headers: &mut HeaderMap,
         extensions: Extensions,
     ) -> Result<Extensions, Status> {
         self.reached(place);
-        context.enter(|| self.intercept(&self.module.layers, headers, extensions)).map_err(as_from_wire)
+        context.enter(|| self.intercept(&self.module.layers, headers, extensions)).map_err(normalize_status)
     }
 
-    /// Shows a request to interceptors.
+    /// Runs the `before` hook of each interceptor in order.
     ///
     /// # Errors
-    /// An interceptor has refused the call, or has panicked.
+    /// Returns an error if an interceptor rejects the call or panics.
     pub(crate) fn intercept(
         &self,
         all: &Interceptors,
@@ -237,7 +247,8 @@ impl Observation {
     ) -> Result<Extensions, Status> {
         let mut request = Request::from_parts(MetadataMap::from_headers(std::mem::take(headers)), extensions, ());
         for interceptor in all {
-            self.notes.lock().entered.push(Arc::clone(interceptor));
+            // Register the interceptor first, so that `after` is called even if `before` fails.
+            self.state.lock().entered.push(Arc::clone(interceptor));
             request = self.guarded(|call| interceptor.before(call, request))??;
         }
         let (metadata, extensions, ()) = request.into_parts();
@@ -245,7 +256,7 @@ impl Observation {
         Ok(extensions)
     }
 
-    /// Runs an interceptor's code. Its panic is no failure of the module.
+    /// Runs an interceptor hook, catching any panic so that it is not counted as a module failure.
     fn guarded<T>(&self, code: impl FnOnce(&CallInfo<'_>) -> T) -> Result<T, CallError> {
         let call = CallInfo { module: self.module.name.as_str(), method: &self.path };
         catch_unwind(AssertUnwindSafe(|| code(&call))).map_err(|panic| {
@@ -253,14 +264,14 @@ impl Observation {
                 module = call.module,
                 method = call.method,
                 panic = panic_text(&*panic),
-                "an interceptor panicked"
+                "interceptor panicked"
             );
             CallError::Panicked
         })
     }
 
-    /// Ends the span, with the names of OpenTelemetry's semantic conventions 1.45.
-    fn end_span(&self, span: &Context, Notes { code, place, .. }: &Notes) {
+    /// Ends the span, setting attributes according to the OpenTelemetry semantic conventions (version 1.45).
+    fn end_span(&self, span: &Context, ObservationState { code, place, .. }: &ObservationState) {
         let span = span.span();
         let method = self.path.trim_start_matches('/');
         if !web::is_service(method) {
@@ -268,18 +279,20 @@ impl Observation {
             set_text(&span, "rpc.method", method);
             set_text(&span, "rpc.status_code", codes::name(*code));
         }
-        if codes::is_fault(*code) || *code != Code::Ok && self.kind == SpanKind::Client {
+        // By convention, a client span treats every non-OK status as an error, while other spans only count server
+        // faults.
+        if codes::is_server_error(*code) || *code != Code::Ok && self.kind == SpanKind::Client {
             set_text(&span, "error.type", codes::name(*code));
             span.set_status(trace::Status::error(codes::name(*code)));
         }
-        if self.callee == Some(Callee::Foreign) {
+        if self.callee == Some(CalleeLocation::Foreign) {
             set_text(&span, "outpost.route", "external");
             return span.end();
         }
         set_text(&span, "outpost.module", self.module.name.as_str());
-        let waited = place.as_ref().map_or_else(|| self.began.elapsed(), |place| place.waited);
+        let waited = place.as_ref().map_or_else(|| self.started_at.elapsed(), |place| place.waited);
         span.set_attribute(KeyValue::new("outpost.wait_us", waited.as_micros() as i64));
-        if let Some(Visit { route, shard, epoch, .. }) = place {
+        if let Some(ReachedLocation { route, shard, epoch, .. }) = place {
             set_text(&span, "outpost.route", route);
             if let Some(epoch) = epoch {
                 span.set_attribute(KeyValue::new("outpost.epoch", epoch.0.cast_signed()));
@@ -298,19 +311,20 @@ fn set_text(span: &SpanRef<'_>, key: &'static str, value: &str) {
 
 impl Drop for Observation {
     fn drop(&mut self) {
-        let elapsed = self.began.elapsed();
-        let notes = self.notes.lock();
-        for interceptor in notes.entered.iter().rev() {
+        let elapsed = self.started_at.elapsed();
+        let state = self.state.lock();
+        // Run the hooks in reverse order, so that the outermost interceptor is the last to see the call.
+        for interceptor in state.entered.iter().rev() {
             let context = self.context(CallContext::default());
-            // A panic has been logged, and the call is over.
-            let _ = context.enter(|| self.guarded(|call| interceptor.after(call, notes.code, elapsed)));
+            // Any panic has already been logged, and it is too late to fail the call.
+            let _ = context.enter(|| self.guarded(|call| interceptor.after(call, state.code, elapsed)));
         }
-        if let Some(Sample { series, weight, unary }) = &self.sample
-            && let Some(Visit { locality: Locality::Direct, .. }) = &notes.place
+        if let Some(DirectCallSample { series, weight, unary }) = &self.sample
+            && let Some(ReachedLocation { locality: Locality::Direct, .. }) = &state.place
         {
             let stats = series.at(Locality::Direct);
-            // Errors are counted one by one, where they happen.
-            if notes.code == Code::Ok {
+            // Only successes are extrapolated from samples. Errors are counted exactly, at the point where they occur.
+            if state.code == Code::Ok {
                 stats.codes.add(Code::Ok, *weight);
             }
             if *unary {
@@ -318,7 +332,7 @@ impl Drop for Observation {
             }
         }
         if let Some((_, span)) = &self.span {
-            self.end_span(span, &notes);
+            self.end_span(span, &state);
         }
     }
 }

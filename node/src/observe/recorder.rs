@@ -1,4 +1,4 @@
-//! Counts each call once, when it ends.
+//! Records metrics for each call when it completes.
 
 use std::sync::{
     Arc,
@@ -11,33 +11,37 @@ use tonic::Code;
 
 use super::{
     module::ModuleObserver,
-    observation::{CallStart, Callee, Observation, Place},
+    observation::{CallStart, CalleeLocation, Observation, ServingLocation},
     stats::{Locality, Series},
 };
-use crate::context::{CallContext, headers, origin::Origin, web::Page};
+use crate::context::{CallContext, headers, origin::CallOrigin, web::WebResponseInfo};
 
-/// The most bytes of an error that all gRPC clients read. Some of grpcio's limits are random between 8 and 16 KiB.
+/// Largest error size, in bytes, that all gRPC clients accept.
+///
+/// grpcio randomly rejects metadata between 8 and 16 KiB.
 const LONG_ERROR: usize = 8 << 10;
 
-/// Counts a call once, when the call ends. A call that is dropped before its end was cancelled, or is past its
-/// deadline.
+/// Records a call in the metrics exactly once, when it completes.
+///
+/// If the recorder is dropped first, the call is recorded as cancelled, or as timed out if its deadline has passed.
 #[derive(Debug)]
 pub(crate) struct CallRecorder {
     module: Arc<ModuleObserver>,
-    origin: Origin,
-    began: Instant,
-    /// Whether the call has one answer. Then its duration is counted too.
+    origin: CallOrigin,
+    started_at: Instant,
+    /// Whether the call is unary. Latency is only recorded for unary calls.
     unary: bool,
     location: CallLocation,
     open: bool,
-    /// The series of a call that begins at this node.
+    /// Per-method series to update. Only set for calls that originate on this node.
     series: Option<Arc<Series>>,
-    /// Whether the recorder tells the observation how the call has ended. A handle does that itself.
+    /// Whether this recorder reports the outcome to the call's observers. For calls made through a handle, the handle
+    /// does so instead.
     reports: bool,
     deadline: Option<Instant>,
 }
 
-/// The places that a call has gone to.
+/// Tracks whether a call was served locally or sent to another process.
 #[derive(Debug, Default)]
 pub(crate) struct CallLocation {
     here: AtomicBool,
@@ -46,23 +50,23 @@ pub(crate) struct CallLocation {
 }
 
 impl CallLocation {
-    /// Returns the location of a call that has gone nowhere yet.
+    /// Creates the location for a call that has not been dispatched yet.
     pub(crate) fn new(observation: Option<Arc<Observation>>) -> Self {
         Self { observation, ..Self::default() }
     }
 
-    /// Returns whether an instance here has admitted the call.
+    /// Returns `true` if a local instance admitted the call.
     pub(crate) fn is_here(&self) -> bool {
         self.here.load(Ordering::Relaxed)
     }
 
-    /// Notes that an instance here has admitted the call.
+    /// Records that a local instance admitted the call.
     pub(crate) fn here(&self) {
         self.here.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that the call is about to be sent to another process.
-    pub(crate) fn elsewhere(&self, place: Place<'_>) {
+    /// Records that the call is about to be sent to another process.
+    pub(crate) fn elsewhere(&self, place: ServingLocation<'_>) {
         if let Some(observation) = &self.observation {
             observation.reached(place);
         }
@@ -71,14 +75,19 @@ impl CallLocation {
 }
 
 impl CallRecorder {
-    pub(crate) fn open(module: &Arc<ModuleObserver>, origin: Origin, unary: bool, series: Option<Arc<Series>>) -> Self {
-        if origin == Origin::Client {
+    pub(crate) fn open(
+        module: &Arc<ModuleObserver>,
+        origin: CallOrigin,
+        unary: bool,
+        series: Option<Arc<Series>>,
+    ) -> Self {
+        if origin == CallOrigin::Client {
             module.metrics.begin();
         }
         Self {
             module: Arc::clone(module),
             origin,
-            began: Instant::now(),
+            started_at: Instant::now(),
             unary,
             location: CallLocation::default(),
             open: true,
@@ -88,7 +97,7 @@ impl CallRecorder {
         }
     }
 
-    /// Takes the call's deadline, and the observation of the handle that makes the call. Returns the context with its trace.
+    /// Attaches the call's deadline and the calling handle's observation, and returns `context` with the trace added.
     #[inline]
     pub(crate) fn share(&mut self, context: CallContext, observation: Option<Arc<Observation>>) -> CallContext {
         self.deadline = context.deadline;
@@ -96,14 +105,14 @@ impl CallRecorder {
         self.location.observation.as_ref().map_or(context, |observation| observation.context(context))
     }
 
-    /// Like [`CallRecorder::share`], for a call without a handle. Starts an observation if the call needs one.
+    /// Like [`CallRecorder::share`], but for calls that are not made through a handle. Starts an observation if needed.
     #[inline]
     pub(crate) fn observe(
         &mut self,
         path: &str,
         context: CallContext,
         headers: &mut HeaderMap,
-        callee: impl FnOnce() -> Callee,
+        callee: impl FnOnce() -> CalleeLocation,
     ) -> CallContext {
         let start = CallStart { module: &self.module, path, origin: self.origin, baggage: context.baggage, headers };
         let observation = start.if_needed(callee);
@@ -111,8 +120,8 @@ impl CallRecorder {
         self.share(context, observation)
     }
 
-    /// Notes the answer of a web module. The call then counts in the series of its route, if it has one.
-    pub(crate) fn responded(&mut self, page: Page<'_>, series: impl FnOnce(&str) -> Option<Arc<Series>>) {
+    /// Records a web module's response, attributing the call to the series for its route if it has one.
+    pub(crate) fn responded(&mut self, page: WebResponseInfo<'_>, series: impl FnOnce(&str) -> Option<Arc<Series>>) {
         if self.series.is_some()
             && let Some(series) = page.route.and_then(series)
         {
@@ -123,16 +132,16 @@ impl CallRecorder {
         }
     }
 
-    pub(crate) fn began(&self) -> Instant {
-        self.began
+    pub(crate) fn started_at(&self) -> Instant {
+        self.started_at
     }
 
-    /// Returns the notes on where the call goes.
+    /// Returns whether the call was served locally or remotely, as a [`CallLocation`].
     pub(crate) fn location(&self) -> &CallLocation {
         &self.location
     }
 
-    /// Counts the call, which has ended with `code`, unless it was counted before.
+    /// Records that the call completed with `code`. Subsequent calls to this method have no effect.
     pub(crate) fn close(&mut self, code: Code) {
         if !std::mem::replace(&mut self.open, false) {
             return;
@@ -142,18 +151,18 @@ impl CallRecorder {
         if here && code != Code::Ok {
             counts.errors.count(code);
         }
-        let ingress = (self.origin == Origin::Client).then_some(&counts.ingress);
-        // A call that was sent in vain, and then served here, is not remote.
+        let ingress = (self.origin == CallOrigin::Client).then_some(&counts.ingress);
+        // A call that was sent to another node but ended up being served here counts as local.
         let remote = (!here && *self.location.elsewhere.get_mut()).then_some(&counts.remote);
-        let took = self.unary.then(|| self.began.elapsed());
-        for endings in ingress.into_iter().chain(remote) {
-            endings.codes.count(code);
+        let took = self.unary.then(|| self.started_at.elapsed());
+        for completed in ingress.into_iter().chain(remote) {
+            completed.codes.count(code);
             if let Some(took) = took {
-                endings.durations.count(took);
+                completed.durations.count(took);
             }
         }
         if here
-            && self.origin == Origin::Node
+            && self.origin == CallOrigin::Node
             && let Some(took) = took
         {
             counts.served.count(took);
@@ -173,10 +182,10 @@ impl CallRecorder {
         }
     }
 
-    /// Ends the span of a call that begins anew on another path, and is counted there.
+    /// Ends the span without recording the call, because it is being restarted on another path that will record it.
     pub(crate) fn withdraw(mut self, code: Code) {
         self.open = false;
-        if self.origin == Origin::Client {
+        if self.origin == CallOrigin::Client {
             self.module.metrics.withdraw();
         }
         if let Some(observation) = &self.location.observation {
@@ -184,16 +193,17 @@ impl CallRecorder {
         }
     }
 
-    /// Counts the call, which has ended with `code`, in these trailers. Logs once for each module if clients get errors
-    /// that are too long for some of them.
+    /// Records that the call completed with `code` and the given trailers.
+    ///
+    /// Logs a warning, once per module, if an error is too large for some gRPC clients to read.
     pub(crate) fn close_with(&mut self, code: Code, trailers: &HeaderMap) {
-        if code != Code::Ok && self.origin == Origin::Client {
+        if code != Code::Ok && self.origin == CallOrigin::Client {
             let size = headers::size(trailers);
-            if size > LONG_ERROR && !self.module.metrics.told_long_error.swap(true, Ordering::Relaxed) {
+            if size > LONG_ERROR && !self.module.metrics.warned_long_error.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     module = %self.module.name, size, ?code,
-                    "the module's errors are over 8 KiB with their details, and some gRPC clients can't read them: \
-                     shorten the text or the details"
+                    "module returned an error larger than 8 KiB, which some gRPC clients cannot read; shorten the \
+                     error message or details"
                 );
             }
         }

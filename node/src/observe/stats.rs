@@ -1,6 +1,7 @@
-//! Counts calls by method and caller.
+//! Call metrics broken down by method and caller.
 //!
-//! **Invariant:** only the node where a call begins counts it. So the sum over all nodes has each call once.
+//! **Invariant:** a call is only counted on the node where it originates, so summing across nodes counts each call
+//! exactly once.
 
 pub(crate) mod sample;
 
@@ -19,19 +20,19 @@ use outpost_proto::{
 };
 use parking_lot::Mutex;
 
-use super::counters::{Codes, Durations};
+use super::counters::{CodeCounts, LatencyHistogram};
 use crate::machine::clock;
 
-/// The maker of a call.
+/// The caller to which a call is attributed in metrics.
 #[derive(Debug, Clone)]
-pub(crate) enum Source {
+pub(crate) enum CallSource {
     Clients,
-    /// Code that is no module, or an operator.
+    /// An operator, or application code outside of any module.
     Program,
     Module(ModuleName),
 }
 
-impl Source {
+impl CallSource {
     pub(crate) fn as_str(&self) -> &str {
         match self {
             Self::Clients => CLIENTS,
@@ -41,14 +42,14 @@ impl Source {
     }
 }
 
-/// The way that a call has taken.
+/// How a call was dispatched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Locality {
-    /// The call went to the service's trait, without encoding. Only a [`sample`] of these calls is timed.
+    /// The service trait was called directly, without encoding. Only a [`sample`] of these calls is timed.
     Direct,
-    /// The call ended on this node, and was encoded.
+    /// The call was encoded and handled on this node.
     Local,
-    /// The call was carried to another node.
+    /// The call was sent to another node.
     Remote,
 }
 
@@ -60,7 +61,7 @@ impl Locality {
     }
 }
 
-/// The series of one module, by the path of the method.
+/// The metric series of a module, keyed by method path.
 #[derive(Debug, Default)]
 pub(crate) struct MethodMetrics(ArcSwap<HashMap<String, Vec<Arc<Series>>, FixedState>>);
 
@@ -70,9 +71,13 @@ impl MethodMetrics {
         self.0.load().get(path)?.iter().find(|series| series.from == from).cloned()
     }
 
-    /// Returns a series, and adds it if it is new. Both names must come from the program, and not from a caller.
+    /// Returns the series for a method and caller, creating it if necessary.
+    ///
+    /// To keep cardinality bounded, neither name may be derived from client input.
     pub(crate) fn open(&self, path: &str, from: &str) -> Arc<Series> {
         loop {
+            // Take the snapshot before the lookup, so that a series that is added in between makes the swap fail
+            // instead of being duplicated.
             let known = self.0.load_full();
             if let Some(series) = self.find(path, from) {
                 return series;
@@ -82,13 +87,14 @@ impl MethodMetrics {
             more.entry(path.to_owned()).or_default().push(Arc::new(Series {
                 method,
                 from: from.to_owned(),
-                tallies: Default::default(),
+                by_locality: Default::default(),
             }));
+            // If another thread updated the map first, the swap fails and the loop tries again.
             self.0.compare_and_swap(&known, Arc::new(more));
         }
     }
 
-    /// Returns the number of methods.
+    /// Returns the number of methods that have at least one series.
     pub(crate) fn len(&self) -> usize {
         self.0.load().len()
     }
@@ -98,34 +104,34 @@ impl MethodMetrics {
     }
 }
 
-/// The calls of one method by one caller.
+/// Metrics for calls from one caller to one method.
 #[derive(Debug)]
 pub(crate) struct Series {
     pub(crate) method: String,
     pub(crate) from: String,
-    tallies: [OnceLock<Box<Stats>>; 3],
+    by_locality: [OnceLock<Box<CallStats>>; 3],
 }
 
 impl Series {
-    pub(crate) fn at(&self, locality: Locality) -> &Stats {
-        self.tallies[locality as usize].get_or_init(Box::default)
+    pub(crate) fn at(&self, locality: Locality) -> &CallStats {
+        self.by_locality[locality as usize].get_or_init(Box::default)
     }
 
-    /// Returns the tallies that are in use.
-    pub(crate) fn tallies(&self) -> impl Iterator<Item = (Locality, &Stats)> {
-        Locality::ALL.into_iter().filter_map(|locality| Some((locality, &**self.tallies[locality as usize].get()?)))
+    /// Returns the statistics for each locality that has been used.
+    pub(crate) fn by_locality(&self) -> impl Iterator<Item = (Locality, &CallStats)> {
+        Locality::ALL.into_iter().filter_map(|locality| Some((locality, &**self.by_locality[locality as usize].get()?)))
     }
 }
 
-/// The calls of a series that took one way.
+/// Status code counts and latencies for one locality of a series.
 #[derive(Debug, Default)]
-pub(crate) struct Stats {
-    pub(crate) codes: Codes,
-    pub(crate) durations: Durations,
+pub(crate) struct CallStats {
+    pub(crate) codes: CodeCounts,
+    pub(crate) durations: LatencyHistogram,
     exemplars: Mutex<BTreeMap<usize, Exemplar>>,
 }
 
-/// A call whose trace was recorded.
+/// Links a latency histogram bucket to a recorded trace.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Exemplar {
     pub(crate) trace: TraceId,
@@ -133,8 +139,8 @@ pub(crate) struct Exemplar {
     pub(crate) at: Timestamp,
 }
 
-impl Stats {
-    /// Counts the duration of a unary call `weight` times.
+impl CallStats {
+    /// Records the latency of a unary call with the given weight.
     pub(crate) fn took(&self, took: Duration, weight: u64, trace: Option<TraceId>) {
         let bucket = self.durations.add(took, weight);
         if let Some(trace) = trace {
@@ -143,7 +149,7 @@ impl Stats {
         }
     }
 
-    /// Returns the last exemplar of each bucket that has one.
+    /// Returns the most recent exemplar for each bucket.
     pub(crate) fn exemplars(&self) -> BTreeMap<usize, Exemplar> {
         self.exemplars.lock().clone()
     }

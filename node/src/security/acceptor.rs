@@ -1,4 +1,4 @@
-//! Accepts connections of nodes, operators and clients, by TLS.
+//! Accepts TLS connections from nodes, operators and clients.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -14,14 +14,14 @@ use super::{
     cert_expiry::ConnectionLifetime,
     client::ClientIdentity,
     error::TrustError,
-    files::{File, FileFollower, FileValue, warn_if_open},
-    node_tls::{NodeTls, Peer, in_words, refused},
+    files::{ConfiguredFile, FileValue, Reloadable, warn_if_world_readable},
+    node_tls::{NodeTls, Peer, explain_tls_error, permission_denied},
     operator_admission::OperatorAdmission,
     tls,
 };
 use crate::config::{ClientCertificates, TlsSettings};
 
-/// The other end of an accepted connection.
+/// The authenticated peer of an accepted connection.
 #[derive(Debug, Clone)]
 pub(crate) enum RemoteEnd {
     /// A node or an operator.
@@ -29,110 +29,118 @@ pub(crate) enum RemoteEnd {
     Client(ClientCertificate),
 }
 
-/// The TLS configuration of a listener, for one kind of peers.
+/// A TLS acceptor for one kind of peer: clients, nodes or operators.
 #[derive(Clone)]
-pub(crate) struct Acceptor(Kind);
+pub(crate) struct Acceptor(AcceptorKind);
 
 #[derive(Clone)]
-enum Kind {
+enum AcceptorKind {
     Clients(Arc<FileValue<tls::ClientListenerTls>>),
     Nodes(Arc<FileValue<Credentials>>),
     Operators(Arc<FileValue<Credentials>>, OperatorAdmission),
 }
 
 impl Acceptor {
-    /// Creates an acceptor for clients. Where the settings name authorities for clients, clients may or have to show a
-    /// certificate.
+    /// Creates an acceptor for external clients. If a client CA is configured, clients are asked for a certificate,
+    /// which is either optional or required depending on the settings.
     ///
     /// # Errors
-    /// A file that can't be used.
+    /// Returns an error if a certificate, key or CRL file is unreadable or invalid.
     pub(crate) fn for_clients(settings: &TlsSettings) -> Result<Self, TrustError> {
         let mut files = vec![
-            File::new("ingress.tls.certificate", &settings.certificate),
-            File::new("ingress.tls.key", &settings.key),
+            ConfiguredFile::new("ingress.tls.certificate", &settings.certificate),
+            ConfiguredFile::new("ingress.tls.key", &settings.key),
         ];
-        warn_if_open(&files[1]);
-        if let Some(authorities) = &settings.client_ca {
-            files.push(File::new("ingress.tls.client_ca", authorities));
-            let revocations = settings.client_crl.as_ref();
-            files.extend(revocations.map(|path| File::new("ingress.tls.client_crl", path)));
+        warn_if_world_readable(&files[1]);
+        if let Some(ca) = &settings.client_ca {
+            files.push(ConfiguredFile::new("ingress.tls.client_ca", ca));
+            let crl = settings.client_crl.as_ref();
+            files.extend(crl.map(|path| ConfiguredFile::new("ingress.tls.client_crl", path)));
         }
         let required = settings.client_certificates == ClientCertificates::Required;
         let config = FileValue::load(files, move |files, contents| tls::for_clients(files, contents, required))?;
-        let config = config.due(3, |config| config.clients.as_ref()?.lists_due);
-        Ok(Self(Kind::Clients(Arc::new(config))))
+        // Index 3 is the CRL file, if there is one.
+        let config = config.due(3, |config| config.clients.as_ref()?.crl_next_update);
+        Ok(Self(AcceptorKind::Clients(Arc::new(config))))
     }
 
-    /// Creates an acceptor for other nodes, or `None` where this node has no certificate.
+    /// Creates an acceptor for other nodes. Returns `None` if this node has no certificate.
     pub(crate) fn for_nodes(trust: &NodeTls) -> Option<Self> {
-        trust.credentials.clone().map(|credentials| Self(Kind::Nodes(credentials)))
+        trust.credentials.clone().map(|credentials| Self(AcceptorKind::Nodes(credentials)))
     }
 
-    /// Creates an acceptor for operators, or `None` where this node has no certificate.
+    /// Creates an acceptor for operators. Returns `None` if this node has no certificate.
     pub(crate) fn for_operators(trust: &NodeTls, admission: &OperatorAdmission) -> Option<Self> {
-        trust.credentials.clone().map(|credentials| Self(Kind::Operators(credentials, admission.clone())))
+        trust.credentials.clone().map(|credentials| Self(AcceptorKind::Operators(credentials, admission.clone())))
     }
 
-    /// Returns the time, since 1970, at which the certificate for clients expires, if it is known.
+    /// Returns the ingress certificate's expiration time as a duration since the Unix epoch, if known.
     pub(crate) fn expires(&self) -> Option<Duration> {
         match &self.0 {
-            Kind::Clients(config) => config.now().expires,
-            Kind::Nodes(_) | Kind::Operators(..) => None,
+            AcceptorKind::Clients(config) => config.now().expires,
+            AcceptorKind::Nodes(_) | AcceptorKind::Operators(..) => None,
         }
     }
 
-    /// Returns the files that only this acceptor uses, to be followed.
-    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
+    /// Returns the files to watch for changes. Node and operator acceptors return `None`, because they share the node's
+    /// credentials.
+    pub(crate) fn watched_files(&self) -> Option<Arc<dyn Reloadable>> {
         match &self.0 {
-            Kind::Clients(config) => Some(Arc::clone(config) as Arc<dyn FileFollower>),
-            Kind::Nodes(_) | Kind::Operators(..) => None,
+            AcceptorKind::Clients(config) => Some(Arc::clone(config) as Arc<dyn Reloadable>),
+            AcceptorKind::Nodes(_) | AcceptorKind::Operators(..) => None,
         }
     }
 
-    /// Performs the TLS handshake. Returns the peer, if the peer has shown a certificate, and how long the connection may
-    /// be used.
+    /// Performs the TLS handshake. Returns the stream, the peer's identity if it presented a certificate, and the
+    /// lifetime of the connection.
     ///
     /// # Errors
-    /// An error of TLS, or a peer that may not connect here.
+    /// Returns an error if the handshake fails or the peer is not allowed to use this listener.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
     ) -> io::Result<(server::TlsStream<S>, Option<RemoteEnd>, ConnectionLifetime)> {
         let (files, tokens) = match &self.0 {
-            Kind::Clients(config) => {
+            AcceptorKind::Clients(config) => {
+                // Subscribe before loading the configuration, so that a reload during the handshake isn't missed.
                 let changes = config.changes();
                 let now = Arc::clone(&config.now().config);
                 let stream = TlsAcceptor::from(now).accept(stream).await?;
-                let Some(shown) = stream.get_ref().1.peer_certificates() else {
+                let Some(presented) = stream.get_ref().1.peer_certificates() else {
                     return Ok((stream, None, ConnectionLifetime::default()));
                 };
-                let mutual::ClientCertificate { name, expires } = mutual::shown(shown).map_err(refused)?;
-                let until = ConnectionLifetime::client(config, changes, shown, expires);
+                let mutual::ClientCertificate { name, expires } =
+                    mutual::client_certificate(presented).map_err(permission_denied)?;
+                let lifetime = ConnectionLifetime::client(config, changes, presented, expires);
                 let client = ClientCertificate { client: Arc::new(ClientIdentity::new(Some(name), None)), expires };
-                return Ok((stream, Some(RemoteEnd::Client(client)), until));
+                return Ok((stream, Some(RemoteEnd::Client(client)), lifetime));
             }
-            Kind::Nodes(files) => (files, false),
-            Kind::Operators(files, admission) => (files, admission.takes_tokens()),
+            AcceptorKind::Nodes(files) => (files, false),
+            AcceptorKind::Operators(files, admission) => (files, admission.accepts_tokens()),
         };
         let changes = files.changes();
         let credentials = files.current();
-        let config = if tokens { &credentials.lenient } else { &credentials.server };
-        let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await.map_err(in_words)?;
-        let shown = stream.get_ref().1.peer_certificates();
-        if tokens && shown.is_none() {
-            // Each call has to show a token.
+        // Operators with a token don't need a certificate, so the handshake must not require one.
+        let config = if tokens { &credentials.optional_auth } else { &credentials.server };
+        let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await.map_err(explain_tls_error)?;
+        let presented = stream.get_ref().1.peer_certificates();
+        if tokens && presented.is_none() {
+            // Without a certificate, the operator has to authenticate each request with a token.
             return Ok((stream, None, ConnectionLifetime::default()));
         }
-        let peer = mutual::peer(shown, &credentials.identity).map_err(refused)?;
-        let until = match &self.0 {
-            Kind::Operators(..) => ConnectionLifetime::shown(files, changes, shown),
-            _ => ConnectionLifetime::between(files, changes, &credentials, shown),
+        let peer = mutual::peer(presented, &credentials.identity).map_err(permission_denied)?;
+        let lifetime = match &self.0 {
+            AcceptorKind::Operators(..) => ConnectionLifetime::operator(files, changes, presented),
+            _ => ConnectionLifetime::node(files, changes, &credentials, presented),
         };
-        let may =
-            matches!((&self.0, &peer.role), (Kind::Nodes(_), Role::Node(_)) | (Kind::Operators(..), Role::Operator(_)));
-        if !may {
-            return Err(refused(format!("{peer} may not connect here")));
+        // Nodes and operators are verified against the same CAs, so we also have to check the certificate's role.
+        let is_allowed = matches!(
+            (&self.0, &peer.role),
+            (AcceptorKind::Nodes(_), Role::Node(_)) | (AcceptorKind::Operators(..), Role::Operator(_))
+        );
+        if !is_allowed {
+            return Err(permission_denied(format!("{peer} is not allowed to connect to this listener")));
         }
-        Ok((stream, Some(RemoteEnd::Peer(Peer(peer))), until))
+        Ok((stream, Some(RemoteEnd::Peer(Peer(peer))), lifetime))
     }
 }

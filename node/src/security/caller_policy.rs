@@ -1,13 +1,14 @@
-//! The rules for calls, from the file `auth.policy`: who may call which module. Pure.
+//! Parsing and evaluation of the `auth.policy` file, which controls who can call each module. This module performs no
+//! I/O.
 //!
-//! The rules know who a client is, and not where it is: `server/ingress/client_admission.rs` has its address.
+//! Policies match on a client's identity only. Address-based checks are in `server/ingress/client_admission.rs`.
 //!
 //! ```toml
-//! [orders]                                   # a module
-//! clients = ["token"]                        # the clients that may call the module
-//! modules = ["checkout"]                     # the modules that may call it, of those that depend on it
+//! [orders]                                   # module name
+//! clients = ["token"]                        # clients allowed to call the module
+//! modules = ["checkout"]                     # dependent modules allowed to call it
 //!
-//! [orders.methods."shop.v1.Orders/Refund"]   # rules of one method, which replace those of the module
+//! [orders.methods."shop.v1.Orders/Refund"]   # per-method rules override the module's rules
 //! clients = ["scope:refunds", "certificate:spiffe://example.org/backoffice/*"]
 //! ```
 
@@ -18,69 +19,72 @@ use serde::Deserialize;
 
 use super::client::ClientIdentity;
 
-/// The reason why a policy can't be used.
+/// Error returned when a policy file is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PolicyError {
     #[error("{}", .0.to_string().trim_end())]
     Toml(toml::de::Error),
-    #[error("it asks for tokens, and nothing says how they are checked (`auth.jwt`)")]
+    #[error("policy requires tokens, but token validation is not configured; set `auth.jwt`")]
     TokensNotConfigured,
-    #[error("it asks for certificates, and clients are asked for none (`ingress.tls.client_ca`)")]
+    #[error("policy requires client certificates, but no client CA is configured; set `ingress.tls.client_ca`")]
     CertificatesNotConfigured,
-    #[error("there is no module `{module}`; the modules are: {}", names(.known))]
+    #[error("module `{module}` not found (available modules: {})", names(.known))]
     UnknownModule { module: ModuleName, known: Vec<ModuleName> },
-    #[error("module `{module}` serves no `{service}`, but {}", .known.join(", "))]
+    #[error("service `{service}` not found in module `{module}` (available services: {})", .known.join(", "))]
     UnknownService { module: ModuleName, service: String, known: Vec<String> },
 }
 
-/// The reason why a client pattern or a method in a policy is invalid.
+/// Error returned when a client pattern or method name in a policy is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PatternError {
-    #[error("`{0}`: a `*` can only be at the end")]
+    #[error("invalid pattern `{0}`: `*` is only allowed at the end")]
     MisplacedWildcard(String),
-    #[error("a name is missing after the colon")]
+    #[error("invalid client pattern: missing name after `:`")]
     MissingName,
-    #[error("`{0}` names no clients; write anyone, token, token:SUBJECT, scope:NAME, certificate or certificate:NAME")]
+    #[error(
+        "invalid client pattern `{0}`: expected anyone, token, token:SUBJECT, scope:NAME, certificate or \
+         certificate:NAME"
+    )]
     Clients(String),
-    #[error("`{0}` is no method; write package.Service/Method")]
+    #[error("invalid method `{0}`: expected package.Service/Method")]
     Method(String),
 }
 
-/// The clients that a policy names.
+/// A pattern that matches clients by their credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) enum ClientPattern {
-    /// All clients, whether they show something or not.
+    /// Matches all clients, including anonymous ones.
     Anyone,
-    /// Clients that show a token. The name, if there is one, is the token's subject.
-    Token(Option<Name>),
-    /// Clients that show a token with this scope.
-    Scope(Name),
-    /// Clients that show a certificate. The name, if there is one, is the certificate's.
-    Certificate(Option<Name>),
+    /// Matches clients with a valid token, optionally restricted by subject.
+    Token(Option<NamePattern>),
+    /// Matches clients whose token has the given scope.
+    Scope(NamePattern),
+    /// Matches clients with a valid certificate, optionally restricted by name.
+    Certificate(Option<NamePattern>),
 }
 
-/// A name, or the beginning of names: `spiffe://example.org/web/*`.
+/// An exact name, or a prefix followed by a wildcard, such as `spiffe://example.org/web/*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Name {
+pub(crate) struct NamePattern {
     text: String,
-    begins: bool,
+    is_prefix: bool,
 }
 
-impl Name {
+impl NamePattern {
     fn parse(text: &str) -> Result<Self, PatternError> {
-        let (begin, begins) = text.strip_suffix('*').map_or((text, false), |begin| (begin, true));
-        if begin.contains('*') {
+        let (prefix, is_prefix) = text.strip_suffix('*').map_or((text, false), |prefix| (prefix, true));
+        if prefix.contains('*') {
             return Err(PatternError::MisplacedWildcard(text.to_owned()));
         }
-        if begin.is_empty() {
+        if prefix.is_empty() {
             return Err(PatternError::MissingName);
         }
-        Ok(Self { text: begin.to_owned(), begins })
+        Ok(Self { text: prefix.to_owned(), is_prefix })
     }
 
     fn is(&self, name: &str) -> bool {
-        if self.begins { name.starts_with(&self.text) } else { name == self.text }
+        if self.is_prefix { name.starts_with(&self.text) } else { name == self.text }
     }
 }
 
@@ -89,7 +93,7 @@ impl TryFrom<String> for ClientPattern {
 
     fn try_from(text: String) -> Result<Self, PatternError> {
         let (kind, name) = text.split_once(':').map_or((&*text, None), |(kind, name)| (kind, Some(name)));
-        let name = name.map(Name::parse).transpose()?;
+        let name = name.map(NamePattern::parse).transpose()?;
         match (kind, name) {
             ("anyone", None) => Ok(Self::Anyone),
             ("token", name) => Ok(Self::Token(name)),
@@ -108,44 +112,45 @@ impl ClientPattern {
             Self::Token(name) => token.is_some_and(|token| matches(name.as_ref(), token.subject())),
             Self::Scope(name) => token.is_some_and(|token| token.scopes().iter().any(|scope| name.is(scope))),
             Self::Certificate(name) => {
-                client.and_then(ClientIdentity::certificate).is_some_and(|shown| matches(name.as_ref(), shown))
+                client.and_then(ClientIdentity::certificate).is_some_and(|presented| matches(name.as_ref(), presented))
             }
         }
     }
 }
 
-/// Returns whether a client's name matches a pattern. A pattern without a name matches every client.
-fn matches(pattern: Option<&Name>, shown: &str) -> bool {
-    pattern.is_none_or(|pattern| pattern.is(shown))
+/// Returns `true` if a client's name matches `pattern`. `None` matches any name.
+fn matches(pattern: Option<&NamePattern>, presented: &str) -> bool {
+    pattern.is_none_or(|pattern| pattern.is(presented))
 }
 
-/// The callers of a module, or of one of its methods.
+/// The callers that are allowed to call a module or method.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Callers {
-    /// The clients that may call; `None` is every client. Either way, the method must be public.
+struct AllowedCallers {
+    /// Allowed clients, or `None` to allow all. In both cases, the method must also be public.
     clients: Option<Vec<ClientPattern>>,
-    /// The modules that may call; `None` is all that depend on this one.
+    /// Allowed modules, or `None` to allow every module that declares a dependency on this one.
     modules: Option<BTreeSet<ModuleName>>,
 }
 
-impl Callers {
-    fn admits(&self, from: &ModuleName) -> bool {
+impl AllowedCallers {
+    fn allows(&self, from: &ModuleName) -> bool {
         self.modules.as_ref().is_none_or(|modules| modules.contains(from))
     }
 }
 
+/// A module's section in the policy file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Rules {
+struct ModuleSection {
     clients: Option<Vec<ClientPattern>>,
     modules: Option<BTreeSet<ModuleName>>,
-    /// The rules of single methods, by `package.Service/Method`.
+    /// Per-method rules, keyed by `package.Service/Method`.
     #[serde(default)]
-    methods: BTreeMap<Method, Callers>,
+    methods: BTreeMap<Method, AllowedCallers>,
 }
 
-/// The path of a method, without its first slash.
+/// A method path without the leading slash.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 struct Method(String);
@@ -163,119 +168,121 @@ impl TryFrom<String> for Method {
     }
 }
 
-/// The rules of a file.
+/// A parsed `auth.policy` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Policy {
-    modules: HashMap<ModuleName, Rule>,
+pub(crate) struct AuthPolicy {
+    modules: HashMap<ModuleName, ModuleRules>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Rule {
-    all: Callers,
-    /// The rules of single methods, by path. The module's rules fill in what a method's rules lack.
-    methods: HashMap<String, Callers>,
+struct ModuleRules {
+    all: AllowedCallers,
+    /// Per-method rules, keyed by path. Fields that a method leaves unset are inherited from the module.
+    methods: HashMap<String, AllowedCallers>,
 }
 
-impl From<Rules> for Rule {
-    fn from(Rules { clients, modules, methods }: Rules) -> Self {
-        let all = Callers { clients, modules };
-        let methods = methods.into_iter().map(|(Method(method), said)| {
-            let clients = said.clients.or_else(|| all.clients.clone());
-            let modules = said.modules.or_else(|| all.modules.clone());
-            (format!("/{method}"), Callers { clients, modules })
+impl From<ModuleSection> for ModuleRules {
+    fn from(ModuleSection { clients, modules, methods }: ModuleSection) -> Self {
+        let all = AllowedCallers { clients, modules };
+        let methods = methods.into_iter().map(|(Method(method), overrides)| {
+            let clients = overrides.clients.or_else(|| all.clients.clone());
+            let modules = overrides.modules.or_else(|| all.modules.clone());
+            (format!("/{method}"), AllowedCallers { clients, modules })
         });
         Self { methods: methods.collect(), all }
     }
 }
 
-/// The policy's answer about a client.
+/// The result of evaluating the policy for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Admitted,
-    /// The client has shown nothing, but the policy asks for something.
-    Nameless,
-    Refused,
+pub(crate) enum PolicyDecision {
+    Allowed,
+    /// The client is anonymous, but the policy requires credentials.
+    Anonymous,
+    Denied,
 }
 
-impl Policy {
-    /// Parses a policy.
+impl AuthPolicy {
+    /// Parses a policy from TOML.
     ///
     /// # Errors
-    /// A description of the problem, and where it is.
+    /// Returns an error with the location of the problem if the policy is malformed.
     pub(crate) fn parse(text: &str) -> Result<Self, PolicyError> {
-        let read: BTreeMap<ModuleName, Rules> = toml::from_str(text).map_err(PolicyError::Toml)?;
-        Ok(Self { modules: read.into_iter().map(|(module, rules)| (module, Rule::from(rules))).collect() })
+        let read: BTreeMap<ModuleName, ModuleSection> = toml::from_str(text).map_err(PolicyError::Toml)?;
+        Ok(Self { modules: read.into_iter().map(|(module, rules)| (module, ModuleRules::from(rules))).collect() })
     }
 
-    /// Returns the modules that the policy names, as called or as calling.
+    /// Returns every module mentioned in the policy, whether as a caller or a callee.
     pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleName> {
         let callers = self.rules().filter_map(|callers| callers.modules.as_ref()).flatten();
         self.modules.keys().chain(callers)
     }
 
-    fn rules(&self) -> impl Iterator<Item = &Callers> {
+    fn rules(&self) -> impl Iterator<Item = &AllowedCallers> {
         self.modules.values().flat_map(|rule| rule.methods.values().chain([&rule.all]))
     }
 
-    /// Returns whether some rule admits clients by a token.
-    pub(crate) fn asks_for_tokens(&self) -> bool {
-        self.names(|who| matches!(who, ClientPattern::Token(_) | ClientPattern::Scope(_)))
+    /// Returns `true` if any rule matches on tokens or scopes.
+    pub(crate) fn requires_tokens(&self) -> bool {
+        self.names(|pattern| matches!(pattern, ClientPattern::Token(_) | ClientPattern::Scope(_)))
     }
 
-    /// Returns whether some rule admits clients by a certificate.
-    pub(crate) fn asks_for_certificates(&self) -> bool {
-        self.names(|who| matches!(who, ClientPattern::Certificate(_)))
+    /// Returns `true` if any rule matches on client certificates.
+    pub(crate) fn requires_certificates(&self) -> bool {
+        self.names(|pattern| matches!(pattern, ClientPattern::Certificate(_)))
     }
 
     fn names(&self, which: impl Fn(&ClientPattern) -> bool) -> bool {
         self.rules().filter_map(|callers| callers.clients.as_ref()).flatten().any(which)
     }
 
-    /// Returns the services of a module that the policy names.
+    /// Returns the services that appear in a module's per-method rules.
     pub(crate) fn services(&self, module: &ModuleName) -> impl Iterator<Item = &str> {
         let methods = self.modules.get(module).into_iter().flat_map(|rule| rule.methods.keys());
         methods.filter_map(|path| path.strip_prefix('/')?.rsplit_once('/')).map(|(service, _)| service)
     }
 
-    /// Returns whether the policy refuses every client's call of a method.
+    /// Returns `true` if the policy denies all clients access to the method.
     pub(crate) fn is_closed(&self, module: &ModuleName, path: &str) -> bool {
         self.of(module, path).and_then(|callers| callers.clients.as_ref()).is_some_and(Vec::is_empty)
     }
 
-    fn of(&self, module: &ModuleName, path: &str) -> Option<&Callers> {
+    fn of(&self, module: &ModuleName, path: &str) -> Option<&AllowedCallers> {
         let rule = self.modules.get(module)?;
         Some(rule.methods.get(path).unwrap_or(&rule.all))
     }
 
-    /// Decides whether a client may call a method.
-    pub(crate) fn client(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> Verdict {
+    /// Evaluates the policy for a client's call to a method.
+    pub(crate) fn client(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> PolicyDecision {
         match self.of(module, path).and_then(|callers| callers.clients.as_ref()) {
-            None => Verdict::Admitted,
-            Some(clients) if clients.iter().any(|who| who.includes(client)) => Verdict::Admitted,
-            Some(clients) if client.is_none() && !clients.is_empty() => Verdict::Nameless,
-            Some(_) => Verdict::Refused,
+            None => PolicyDecision::Allowed,
+            Some(clients) if clients.iter().any(|pattern| pattern.includes(client)) => PolicyDecision::Allowed,
+            // Only ask for credentials if they could help. An empty list denies every client.
+            Some(clients) if client.is_none() && !clients.is_empty() => PolicyDecision::Anonymous,
+            Some(_) => PolicyDecision::Denied,
         }
     }
 
-    /// Returns whether a module may call at least one method of another one.
-    pub(crate) fn admits_to_some(&self, from: &ModuleName, module: &ModuleName) -> bool {
-        self.any(module, |callers| callers.admits(from))
+    /// Returns `true` if `from` is allowed to call at least one method of `module`.
+    pub(crate) fn allows_any_method(&self, from: &ModuleName, module: &ModuleName) -> bool {
+        self.any(module, |callers| callers.allows(from))
     }
 
-    fn any(&self, module: &ModuleName, holds: impl Fn(&Callers) -> bool) -> bool {
+    fn any(&self, module: &ModuleName, holds: impl Fn(&AllowedCallers) -> bool) -> bool {
         self.modules
             .get(module)
-            .map_or(holds(&Callers::default()), |rule| rule.methods.values().chain([&rule.all]).any(holds))
+            .map_or(holds(&AllowedCallers::default()), |rule| rule.methods.values().chain([&rule.all]).any(holds))
     }
 
-    /// Returns whether a module that depends on another one may call all of its methods.
-    pub(crate) fn admits_to_all(&self, from: &ModuleName, module: &ModuleName) -> bool {
-        from == module || !self.any(module, |callers| !callers.admits(from))
+    /// Returns `true` if `from` is allowed to call every method of `module`, assuming that it declares the dependency.
+    pub(crate) fn allows_all_methods(&self, from: &ModuleName, module: &ModuleName) -> bool {
+        from == module || !self.any(module, |callers| !callers.allows(from))
     }
 
-    /// Returns whether a module that depends on another one may call one of its methods. A module may always call itself.
-    pub(crate) fn admits(&self, from: &ModuleName, module: &ModuleName, path: &str) -> bool {
-        from == module || self.of(module, path).is_none_or(|callers| callers.admits(from))
+    /// Returns `true` if `from` is allowed to call the given method, assuming that it declares the dependency. A module
+    /// can always call itself.
+    pub(crate) fn allows(&self, from: &ModuleName, module: &ModuleName, path: &str) -> bool {
+        from == module || self.of(module, path).is_none_or(|callers| callers.allows(from))
     }
 }
 
@@ -317,60 +324,60 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_admitted_by_token_scope_or_certificate() {
-        use Verdict::{Admitted, Nameless, Refused};
-        let policy = Policy::parse(FILE).unwrap();
+    fn clients_are_allowed_by_token_scope_or_certificate() {
+        use PolicyDecision::{Allowed, Anonymous, Denied};
+        let policy = AuthPolicy::parse(FILE).unwrap();
         let alice = || token("alice", &["orders"]);
         for (path, client, expected) in [
-            ("/shop.v1.Orders/Get", None, Nameless),
-            ("/shop.v1.Orders/Get", alice(), Admitted),
-            ("/shop.v1.Orders/Get", certificate("spiffe://example.org/web"), Refused),
-            ("/shop.v1.Orders/Refund", None, Nameless),
-            ("/shop.v1.Orders/Refund", alice(), Refused),
-            ("/shop.v1.Orders/Refund", token("bob", &["orders", "refunds"]), Admitted),
-            ("/shop.v1.Orders/Refund", certificate("spiffe://example.org/backoffice/7"), Admitted),
-            ("/shop.v1.Orders/Refund", certificate("spiffe://example.org/backoffic"), Refused),
-            ("/shop.v1.Orders/Export", None, Refused),
-            ("/shop.v1.Orders/Export", alice(), Refused),
+            ("/shop.v1.Orders/Get", None, Anonymous),
+            ("/shop.v1.Orders/Get", alice(), Allowed),
+            ("/shop.v1.Orders/Get", certificate("spiffe://example.org/web"), Denied),
+            ("/shop.v1.Orders/Refund", None, Anonymous),
+            ("/shop.v1.Orders/Refund", alice(), Denied),
+            ("/shop.v1.Orders/Refund", token("bob", &["orders", "refunds"]), Allowed),
+            ("/shop.v1.Orders/Refund", certificate("spiffe://example.org/backoffice/7"), Allowed),
+            ("/shop.v1.Orders/Refund", certificate("spiffe://example.org/backoffic"), Denied),
+            ("/shop.v1.Orders/Export", None, Denied),
+            ("/shop.v1.Orders/Export", alice(), Denied),
         ] {
             assert_eq!(policy.client(&module("orders"), path, client.as_ref()), expected, "{path} {client:?}");
         }
-        assert_eq!(policy.client(&module("catalog"), "/shop.v1.Catalog/List", None), Admitted);
-        // The policy names only modules here, or nothing.
-        assert_eq!(policy.client(&module("payment"), "/shop.v1.Payment/Pay", alice().as_ref()), Admitted);
-        assert_eq!(policy.client(&module("cart"), "/shop.v1.Cart/Add", None), Admitted);
+        assert_eq!(policy.client(&module("catalog"), "/shop.v1.Catalog/List", None), Allowed);
+        // These modules have no `clients` rule, so all clients are allowed.
+        assert_eq!(policy.client(&module("payment"), "/shop.v1.Payment/Pay", alice().as_ref()), Allowed);
+        assert_eq!(policy.client(&module("cart"), "/shop.v1.Cart/Add", None), Allowed);
     }
 
     #[test]
-    fn policy_names_token_subjects_exactly_or_by_prefix() {
-        let policy = Policy::parse("[a]\nclients = [\"token:alice\", \"token:robot-*\"]").unwrap();
+    fn token_subjects_match_exactly_or_by_prefix() {
+        let policy = AuthPolicy::parse("[a]\nclients = [\"token:alice\", \"token:robot-*\"]").unwrap();
         let admitted = |subject| policy.client(&module("a"), "/a.A/B", token(subject, &["alice"]).as_ref());
-        assert_eq!(admitted("alice"), Verdict::Admitted);
-        assert_eq!(admitted("robot-7"), Verdict::Admitted);
-        assert_eq!(admitted("alice2"), Verdict::Refused);
-        // The name in a certificate is no subject of a token.
-        assert_eq!(policy.client(&module("a"), "/a.A/B", certificate("alice").as_ref()), Verdict::Refused);
+        assert_eq!(admitted("alice"), PolicyDecision::Allowed);
+        assert_eq!(admitted("robot-7"), PolicyDecision::Allowed);
+        assert_eq!(admitted("alice2"), PolicyDecision::Denied);
+        // A certificate name must not match a token pattern.
+        assert_eq!(policy.client(&module("a"), "/a.A/B", certificate("alice").as_ref()), PolicyDecision::Denied);
     }
 
     #[test]
-    fn modules_are_admitted_by_name() {
-        let policy = Policy::parse(FILE).unwrap();
-        let admits = |from, to, path| policy.admits(&module(from), &module(to), path);
-        assert!(admits("checkout", "orders", "/shop.v1.Orders/Get"));
-        assert!(admits("checkout", "orders", "/shop.v1.Orders/Refund"), "what is not said of a method is the module's");
-        assert!(!admits("checkout", "orders", "/shop.v1.Orders/Export"));
-        assert!(!admits("cart", "orders", "/shop.v1.Orders/Get"));
-        assert!(admits("orders", "orders", "/shop.v1.Orders/Export"), "itself");
-        assert!(admits("cart", "catalog", "/shop.v1.Catalog/List"));
-        let to_all = |from, to| policy.admits_to_all(&module(from), &module(to));
-        assert!(!to_all("checkout", "orders"), "not to one of its methods");
+    fn modules_are_allowed_by_name() {
+        let policy = AuthPolicy::parse(FILE).unwrap();
+        let allows = |from, to, path| policy.allows(&module(from), &module(to), path);
+        assert!(allows("checkout", "orders", "/shop.v1.Orders/Get"));
+        assert!(allows("checkout", "orders", "/shop.v1.Orders/Refund"), "should inherit the module's rule");
+        assert!(!allows("checkout", "orders", "/shop.v1.Orders/Export"));
+        assert!(!allows("cart", "orders", "/shop.v1.Orders/Get"));
+        assert!(allows("orders", "orders", "/shop.v1.Orders/Export"), "a module can call itself");
+        assert!(allows("cart", "catalog", "/shop.v1.Catalog/List"));
+        let to_all = |from, to| policy.allows_all_methods(&module(from), &module(to));
+        assert!(!to_all("checkout", "orders"), "`Export` is denied");
         assert!(!to_all("cart", "orders") && !to_all("cart", "payment"));
         assert!(to_all("orders", "orders") && to_all("cart", "catalog") && to_all("orders", "payment"));
-        assert!(!admits("cart", "payment", "/shop.v1.Payment/Pay"));
+        assert!(!allows("cart", "payment", "/shop.v1.Payment/Pay"));
     }
 
     #[test]
-    fn file_error_names_the_place_of_the_fault() {
+    fn parse_errors_report_their_location() {
         for (text, part) in [
             ("[orders]\nclients = [\"everyone\"]", "line 2"),
             ("[orders]\nclients = [\"token:\"]", "missing"),
@@ -382,8 +389,8 @@ mod tests {
             ("[orders]\nmodules = [\"No Module\"]", "line 2"),
             ("orders", "line 1"),
         ] {
-            let error = Policy::parse(text).unwrap_err().to_string();
-            assert!(error.contains(part), "{part} in {error}");
+            let error = AuthPolicy::parse(text).unwrap_err().to_string();
+            assert!(error.contains(part), "expected `{part}` in `{error}`");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Identifies clients, and decides which calls clients and modules may make.
+//! Client authentication, and authorization of calls from clients and modules.
 //!
-//! A client is checked by the node where its call comes in, and a module by its own node. Another node could not check the
-//! module any better: it has to believe the module's node anyway.
+//! Clients are checked on the node that receives their call, and modules are checked on the node they run on. Repeating
+//! the module check on the destination node would add nothing, because it would have to trust the calling node anyway.
 //!
-//! **Invariant:** the node where a client's call came in has checked the client's identity. That node drops metadata in
-//! which a client claims to be somebody.
+//! **Invariant:** a client's identity is always verified by the ingress node, which discards any identity metadata
+//! supplied by the client.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -21,103 +21,109 @@ use outpost_proto::id::ModuleName;
 
 use super::{
     TrustError,
-    caller_policy::{Policy, PolicyError, Verdict},
+    caller_policy::{AuthPolicy, PolicyDecision, PolicyError},
     client::ClientIdentity,
-    files::{File, FileFollower, FileValue},
-    tokens::{BadToken, Tokens},
+    files::{ConfiguredFile, FileValue, Reloadable},
+    tokens::{JwtError, JwtValidator},
 };
 use crate::{
     config::{AuthMode, AuthSettings},
     machine::clock,
 };
 
-/// The client at the other end of a connection, by its certificate. Requests that come over the connection carry this value
-/// as an extension.
+/// The identity from a client's TLS certificate. This is added as an extension to every request on the connection.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientCertificate {
     pub(crate) client: Arc<ClientIdentity>,
-    /// The time, since 1970, at which the certificate expires.
+    /// Expiration time of the certificate, relative to the Unix epoch.
     pub(crate) expires: Duration,
 }
 
-/// The reason why a call is denied. The module has not run.
+/// Error returned when a call is denied. The call never reaches the module.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallDenial {
     #[error("{0}")]
-    Token(#[from] BadToken),
-    #[error("the certificate that was shown on this connection has expired; connect again, with another one")]
+    Token(#[from] JwtError),
+    #[error("client certificate has expired; reconnect with a valid certificate")]
     Expired,
     #[error("module `{0}` requires authentication; send a token or a client certificate")]
-    Nameless(ModuleName),
+    Anonymous(ModuleName),
     #[error(
-        "method `{method}` of module `{module}` is private; if anyone on the network should be able to call it, register the module with \
+        "method `{method}` of module `{module}` is private; to allow calls from clients, register the module with \
          `.public_methods([\"{method}\"])`"
     )]
     Private { module: ModuleName, method: String },
-    #[error("clients may not call module `{module}`: {why}")]
-    Client { module: ModuleName, why: &'static str },
-    #[error("module `{from}` may not call module `{module}`: {why}")]
-    Module { from: ModuleName, module: ModuleName, why: String },
+    #[error("client is not allowed to call module `{module}`: {reason}")]
+    Client { module: ModuleName, reason: &'static str },
+    #[error("module `{from}` is not allowed to call module `{module}`: {reason}")]
+    Module { from: ModuleName, module: ModuleName, reason: String },
 }
 
 impl CallDenial {
-    /// The names of the reasons in metrics.
+    /// Metric label values for the denial reasons.
     pub(crate) const REASONS: [&str; 5] = ["token", "expired", "anonymous", "client", "module"];
 
     fn reason(&self) -> usize {
         match self {
             Self::Token(_) => 0,
             Self::Expired => 1,
-            Self::Nameless(_) => 2,
+            Self::Anonymous(_) => 2,
             Self::Private { .. } | Self::Client { .. } => 3,
             Self::Module { .. } => 4,
         }
     }
 }
 
-/// A module that calls another one, with the last answer of the policy. The answer is kept until the policy changes: a
-/// handle asks before each call, and a call within a process costs little more than a look into the policy.
+/// The calling side of a module dependency, along with a cached policy decision.
+///
+/// Handles check the policy before every call. A policy lookup would cost about as much as an in-process call, so the
+/// result is cached until the policy changes.
 #[derive(Debug)]
 pub(crate) struct CallingModule {
     pub(crate) module: ModuleName,
-    /// The version of the policy that lets the module call all methods of the other one; 0 if none is known.
-    admitted_by: AtomicU64,
-    /// The version of the policy that keeps the module from some methods of the other one, so that each call is checked; 0
-    /// if none is known.
-    asked_by: AtomicU64,
+    /// The policy version that is known to allow all of the callee's methods, or 0 if there is none.
+    allow_all_version: AtomicU64,
+    /// The policy version that is known to deny some of the callee's methods, or 0 if there is none. While this version
+    /// is in effect, each call must be checked individually.
+    check_each_version: AtomicU64,
 }
 
 impl CallingModule {
     pub(crate) fn new(module: ModuleName) -> Self {
-        Self { module, admitted_by: AtomicU64::new(0), asked_by: AtomicU64::new(0) }
+        Self { module, allow_all_version: AtomicU64::new(0), check_each_version: AtomicU64::new(0) }
     }
 }
 
-/// The rules for calls: which clients and modules may call what. Cheap to clone. The default lets every client call
-/// every public method.
+/// A cheaply cloneable handle that authorizes calls from clients and modules.
+///
+/// By default, any client can call any public method.
 #[derive(Clone, Default)]
 pub(crate) struct CallPolicy(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    policy: Option<Arc<FileValue<Policy>>>,
-    tokens: Option<Arc<FileValue<Tokens>>>,
+    policy: Option<Arc<FileValue<AuthPolicy>>>,
+    tokens: Option<Arc<FileValue<JwtValidator>>>,
     mode: AuthMode,
-    /// The warnings that were logged already. They consist of the program's own names, so their number has a bound.
-    told: ArcSwap<HashSet<String>>,
-    /// The number of refused calls, by reason. `audited` counts the calls that were served only because of an audit mode.
-    refused: [AtomicU64; CallDenial::REASONS.len()],
+    /// Keys of the audit warnings that have already been logged. Keys never contain client input, so the set is
+    /// bounded.
+    warned: ArcSwap<HashSet<String>>,
+    /// Number of denied calls, by reason.
+    denied: [AtomicU64; CallDenial::REASONS.len()],
+    /// Number of calls that were only allowed because of audit mode, by reason.
     audited: [AtomicU64; CallDenial::REASONS.len()],
 }
 
 debug_fields!(CallPolicy {});
 
 impl CallPolicy {
-    /// Reads the files, if there are any. `known` are the program's modules with their services. `certificates` says
-    /// whether clients are asked for certificates.
+    /// Loads the policy and the JWT keys, if they are configured.
+    ///
+    /// `known` maps the program's modules to their services, and `certificates` indicates whether the ingress requests
+    /// client certificates.
     ///
     /// # Errors
-    /// An unusable file, or a policy that names something that does not exist.
+    /// Returns an error if a file is unreadable or invalid, or if the policy refers to an unknown module or service.
     pub(crate) fn load(
         settings: &AuthSettings,
         known: BTreeMap<ModuleName, Vec<String>>,
@@ -125,16 +131,16 @@ impl CallPolicy {
     ) -> Result<Self, TrustError> {
         let tokens = settings.jwt.is_some();
         let policy = settings.policy.as_ref().map(|path| {
-            FileValue::load(vec![File::new("auth.policy", path)], move |files, contents| {
+            FileValue::load(vec![ConfiguredFile::new("auth.policy", path)], move |files, contents| {
                 let text = String::from_utf8_lossy(&contents[0]);
-                let policy = Policy::parse(&text).map_err(|error| files[0].unusable(error))?;
-                fits(&policy, &known, tokens, certificates).map_err(|error| files[0].unusable(error))?;
+                let policy = AuthPolicy::parse(&text).map_err(|error| files[0].invalid(error))?;
+                validate_policy(&policy, &known, tokens, certificates).map_err(|error| files[0].invalid(error))?;
                 Ok(policy)
             })
         });
         let tokens = settings.jwt.clone().map(|tokens| {
-            FileValue::load(vec![File::new("auth.jwt.keys", &tokens.keys)], move |files, contents| {
-                Tokens::new(&contents[0], &tokens).map_err(|problem| files[0].unusable(problem))
+            FileValue::load(vec![ConfiguredFile::new("auth.jwt.keys", &tokens.keys)], move |files, contents| {
+                JwtValidator::new(&contents[0], &tokens).map_err(|problem| files[0].invalid(problem))
             })
         });
         let policy = policy.transpose()?.map(Arc::new);
@@ -142,230 +148,249 @@ impl CallPolicy {
         Ok(Self(Arc::new(Inner { policy, tokens, mode: settings.mode, ..Inner::default() })))
     }
 
-    /// Returns the files, to be followed.
-    pub(crate) fn follows(&self) -> impl Iterator<Item = Arc<dyn FileFollower>> {
-        let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn FileFollower>);
-        policy.into_iter().chain(self.0.tokens.clone().map(|tokens| tokens as Arc<dyn FileFollower>))
+    /// Returns the files to watch for changes.
+    pub(crate) fn watched_files(&self) -> impl Iterator<Item = Arc<dyn Reloadable>> {
+        let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn Reloadable>);
+        policy.into_iter().chain(self.0.tokens.clone().map(|tokens| tokens as Arc<dyn Reloadable>))
     }
 
-    /// Returns the client who makes a call, if the client is known. Checks that the client may call this public method.
+    /// Authenticates a client and checks that it is allowed to call a public method. Returns `None` for an anonymous
+    /// client.
     ///
     /// # Errors
-    /// An invalid token or certificate, or a client that may not make the call.
+    /// Returns an error if the token or certificate is invalid, or if the policy denies the call.
     pub(crate) fn admit(
         &self,
         module: &ModuleName,
         path: &str,
         headers: &HeaderMap,
-        certified: Option<&ClientCertificate>,
+        peer_cert: Option<&ClientCertificate>,
     ) -> Result<Option<Arc<ClientIdentity>>, CallDenial> {
-        let admitted = self.client(headers, certified).and_then(|client| {
-            self.admits(module, path, client.as_deref())?;
+        let admitted = self.client(headers, peer_cert).and_then(|client| {
+            self.allows(module, path, client.as_deref())?;
             Ok(client)
         });
-        if let Err(refused) = &admitted {
-            self.count_refusal(refused);
+        if let Err(denied) = &admitted {
+            self.record_denial(denied);
         }
         admitted
     }
 
-    /// Counts a refused call in the metrics.
-    pub(crate) fn count_refusal(&self, refused: &CallDenial) {
-        count(&self.0.refused, refused);
+    /// Records a denied call in the metrics.
+    pub(crate) fn record_denial(&self, denied: &CallDenial) {
+        count(&self.0.denied, denied);
     }
 
-    /// Returns the number of calls that were refused, and that would have been, for each of [`CallDenial::REASONS`].
+    /// Returns the number of denied calls and audit-mode violations for each of [`CallDenial::REASONS`].
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
-        let counts = self.0.refused.iter().zip(&self.0.audited);
-        CallDenial::REASONS.into_iter().zip(counts).map(|(reason, (refused, audited))| {
-            (reason, refused.load(Ordering::Relaxed), audited.load(Ordering::Relaxed))
+        let counts = self.0.denied.iter().zip(&self.0.audited);
+        CallDenial::REASONS.into_iter().zip(counts).map(|(reason, (denied, audited))| {
+            (reason, denied.load(Ordering::Relaxed), audited.load(Ordering::Relaxed))
         })
     }
 
-    /// Returns the client, by its certificate and by the token in its metadata.
+    /// Builds the client's identity from its certificate and bearer token.
     ///
     /// # Errors
-    /// An expired certificate, or an invalid token.
+    /// Returns an error if the certificate has expired or the token is invalid.
     fn client(
         &self,
         headers: &HeaderMap,
-        certified: Option<&ClientCertificate>,
+        peer_cert: Option<&ClientCertificate>,
     ) -> Result<Option<Arc<ClientIdentity>>, CallDenial> {
-        // A connection may outlast its certificate, so each call checks the time.
-        if certified.is_some_and(|certified| certified.expires <= now()) {
+        // A connection can outlive its certificate, so check for expiry on every call.
+        if peer_cert.is_some_and(|peer_cert| peer_cert.expires <= now()) {
             return Err(CallDenial::Expired);
         }
-        let certified = certified.map(|certified| &certified.client);
+        let peer_cert = peer_cert.map(|peer_cert| &peer_cert.client);
         let token = match self.token(headers) {
             Ok(token) => token,
             Err(bad) => {
+                // In audit mode, the call continues as if it had no token.
                 self.unless_audited(bad.into(), "", ToString::to_string)?;
                 None
             }
         };
-        Ok(match (certified, token) {
-            (Some(certified), Some(token)) => {
-                let name = certified.certificate().map(ToOwned::to_owned);
+        Ok(match (peer_cert, token) {
+            (Some(peer_cert), Some(token)) => {
+                let name = peer_cert.certificate().map(ToOwned::to_owned);
                 Some(Arc::new(ClientIdentity::new(name, token.token().cloned())))
             }
-            (Some(certified), None) => Some(Arc::clone(certified)),
+            (Some(peer_cert), None) => Some(Arc::clone(peer_cert)),
             (None, token) => token,
         })
     }
 
-    /// Returns the client that the bearer token identifies, if there is a token and this node checks tokens.
-    fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<ClientIdentity>>, BadToken> {
+    /// Validates the bearer token. Returns `None` if there is no token or JWT validation is not configured.
+    fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<ClientIdentity>>, JwtError> {
         let Some(tokens) = &self.0.tokens else { return Ok(None) };
         let Some(token) = bearer(headers)? else { return Ok(None) };
         tokens.now().check(token, now()).map(Some)
     }
 
-    /// Checks that a client may call a public method.
-    fn admits(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> Result<(), CallDenial> {
+    /// Checks whether the policy allows a client to call a public method.
+    fn allows(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> Result<(), CallDenial> {
         let Some(policy) = &self.0.policy else { return Ok(()) };
         let verdict = policy.now().client(module, path, client);
         let denial = match verdict {
-            Verdict::Admitted => return Ok(()),
-            Verdict::Nameless => CallDenial::Nameless(module.clone()),
-            Verdict::Refused => {
-                let why = "the policy (`auth.policy`) does not name this client";
-                CallDenial::Client { module: module.clone(), why }
+            PolicyDecision::Allowed => return Ok(()),
+            PolicyDecision::Anonymous => CallDenial::Anonymous(module.clone()),
+            PolicyDecision::Denied => {
+                let reason = "denied by `auth.policy`";
+                CallDenial::Client { module: module.clone(), reason }
             }
         };
         self.unless_audited(denial, path, |_| format!("{module} {verdict:?}"))
     }
 
-    /// Returns whether the policy refuses every client's call of a method.
+    /// Returns `true` if the policy is being enforced and denies all clients access to the method.
     pub(crate) fn is_closed(&self, module: &ModuleName, path: &str) -> bool {
         let Some(policy) = &self.0.policy else { return false };
         self.0.mode == AuthMode::Enforce && policy.current().is_closed(module, path)
     }
 
-    /// Checks a call as [`CallPolicy::admits_module`] does, by the answer that `from` remembers.
+    /// Like [`CallPolicy::authorize_module`], but uses the decision cached in `from` when possible.
     ///
     /// # Errors
-    /// The module may not make the call.
+    /// Returns an error if the policy denies the call.
     #[inline]
-    pub(crate) fn admits_caller(
+    pub(crate) fn authorize_caller(
         &self,
         from: &CallingModule,
         module: &ModuleName,
         path: &str,
     ) -> Result<(), CallDenial> {
         match &self.0.policy {
-            Some(policy) if from.admitted_by.load(Ordering::Relaxed) != policy.version() => {
-                self.look_at_caller(policy, from, module, path)
+            Some(policy) if from.allow_all_version.load(Ordering::Relaxed) != policy.version() => {
+                self.authorize_caller_slow(policy, from, module, path)
             }
             _ => Ok(()),
         }
     }
 
-    fn look_at_caller(
+    fn authorize_caller_slow(
         &self,
-        policy: &FileValue<Policy>,
+        policy: &FileValue<AuthPolicy>,
         from: &CallingModule,
         module: &ModuleName,
         path: &str,
     ) -> Result<(), CallDenial> {
-        // The version is read before the policy. If the policy changes in between, the next call checks again.
+        // Read the version before the policy. If the policy changes in between, we cache a stale version and the next
+        // call checks again.
         let version = policy.version();
-        if from.asked_by.load(Ordering::Relaxed) != version {
-            if policy.now().admits_to_all(&from.module, module) {
-                from.admitted_by.store(version, Ordering::Relaxed);
+        if from.check_each_version.load(Ordering::Relaxed) != version {
+            if policy.now().allows_all_methods(&from.module, module) {
+                from.allow_all_version.store(version, Ordering::Relaxed);
                 return Ok(());
             }
-            from.asked_by.store(version, Ordering::Relaxed);
+            from.check_each_version.store(version, Ordering::Relaxed);
         }
-        self.admits_module(&from.module, module, path)
+        self.authorize_module(&from.module, module, path)
     }
 
-    /// Checks that a module may call a method of another one.
+    /// Checks whether `from` is allowed to call a method of another module.
     ///
     /// # Errors
-    /// The module may not make the call.
-    pub(crate) fn admits_module(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenial> {
+    /// Returns an error if the policy denies the call.
+    pub(crate) fn authorize_module(
+        &self,
+        from: &ModuleName,
+        module: &ModuleName,
+        path: &str,
+    ) -> Result<(), CallDenial> {
         let Some(policy) = &self.0.policy else { return Ok(()) };
-        if policy.now().admits(from, module, path) {
+        if policy.now().allows(from, module, path) {
             return Ok(());
         }
-        let why = format!("the policy (`auth.policy`) names other modules for {path}");
-        self.refuse_module(from, module, path, why)
+        let reason = format!("`auth.policy` denies access to {path}");
+        self.deny_module(from, module, path, reason)
     }
 
-    /// Refuses a call to a module that the caller does not declare. In audit mode, only logs the call.
+    /// Denies a call to a module that the caller has not declared as a dependency. In audit mode, the call is logged
+    /// and allowed.
     ///
     /// # Errors
-    /// The module may not make the call.
+    /// Returns an error unless audit mode is enabled.
     #[cold]
     pub(crate) fn undeclared(&self, from: &ModuleName, module: &ModuleName, path: &str) -> Result<(), CallDenial> {
-        let why = format!("it does not declare that it does; add `.depends_on(\"{module}\")` where it is registered");
-        self.refuse_module(from, module, path, why)
+        let reason = format!("undeclared dependency; add `.depends_on(\"{module}\")` to the caller's registration");
+        self.deny_module(from, module, path, reason)
     }
 
     #[cold]
-    fn refuse_module(&self, from: &ModuleName, module: &ModuleName, path: &str, why: String) -> Result<(), CallDenial> {
-        let refused = CallDenial::Module { from: from.clone(), module: module.clone(), why };
-        let admitted = self.unless_audited(refused, path, |_| format!("{from} {module}"));
-        if let Err(refused) = &admitted {
-            self.count_refusal(refused);
+    fn deny_module(
+        &self,
+        from: &ModuleName,
+        module: &ModuleName,
+        path: &str,
+        reason: String,
+    ) -> Result<(), CallDenial> {
+        let denied = CallDenial::Module { from: from.clone(), module: module.clone(), reason };
+        let admitted = self.unless_audited(denied, path, |_| format!("{from} {module}"));
+        if let Err(denied) = &admitted {
+            self.record_denial(denied);
         }
         admitted
     }
 
-    /// Returns a denial as an error, except in audit mode. There, denials are counted, and logged once for each
-    /// `key`. A key holds nothing that a client has sent, so the log has a bound.
+    /// Returns the denial as an error, or records it and returns `Ok` in audit mode.
+    ///
+    /// In audit mode, a warning is logged once per `key`. Keys must not contain client input, or clients could flood
+    /// the log.
     fn unless_audited(
         &self,
-        refused: CallDenial,
+        denied: CallDenial,
         path: &str,
         key: impl FnOnce(&CallDenial) -> String,
     ) -> Result<(), CallDenial> {
         if self.0.mode == AuthMode::Enforce {
-            return Err(refused);
+            return Err(denied);
         }
-        count(&self.0.audited, &refused);
-        if self.is_first(&key(&refused)) {
-            tracing::warn!(method = path, reason = %refused, "`auth.mode = \"enforce\"` would refuse a call");
+        count(&self.0.audited, &denied);
+        if self.is_first(&key(&denied)) {
+            tracing::warn!(method = path, reason = %denied, "call would be denied with `auth.mode = \"enforce\"`");
         }
         Ok(())
     }
 
     fn is_first(&self, what: &str) -> bool {
-        // Nearly always the warning was logged already, and many calls ask.
-        if self.0.told.load().contains(what) {
+        // Fast path: the warning has almost always been logged already, so avoid cloning the set.
+        if self.0.warned.load().contains(what) {
             return false;
         }
-        let before = self.0.told.rcu(|told| {
-            let mut told = HashSet::clone(told);
-            told.insert(what.to_owned());
-            told
+        let before = self.0.warned.rcu(|warned| {
+            let mut warned = HashSet::clone(warned);
+            warned.insert(what.to_owned());
+            warned
         });
         !before.contains(what)
     }
 }
 
-/// Returns the time since 1970.
+/// Returns the current time relative to the Unix epoch.
 fn now() -> Duration {
     Duration::from_millis(clock::wall().0)
 }
 
 #[cold]
-fn count(counts: &[AtomicU64; CallDenial::REASONS.len()], refused: &CallDenial) {
-    counts[refused.reason()].fetch_add(1, Ordering::Relaxed);
+fn count(counts: &[AtomicU64; CallDenial::REASONS.len()], denied: &CallDenial) {
+    counts[denied.reason()].fetch_add(1, Ordering::Relaxed);
 }
 
-/// Checks that a policy names only modules and services that exist, since a misspelled rule would have no effect. Also
-/// checks that clients can show what the policy asks for.
-pub(crate) fn fits(
-    policy: &Policy,
+/// Validates a policy against the program and its configuration.
+///
+/// Every module and service in the policy must exist, since a misspelled rule would silently have no effect. Any kind
+/// of credential that the policy requires must also be enabled.
+pub(crate) fn validate_policy(
+    policy: &AuthPolicy,
     known: &BTreeMap<ModuleName, Vec<String>>,
     tokens: bool,
     certificates: bool,
 ) -> Result<(), PolicyError> {
-    if policy.asks_for_tokens() && !tokens {
+    if policy.requires_tokens() && !tokens {
         return Err(PolicyError::TokensNotConfigured);
     }
-    if policy.asks_for_certificates() && !certificates {
+    if policy.requires_certificates() && !certificates {
         return Err(PolicyError::CertificatesNotConfigured);
     }
     for module in policy.modules() {
@@ -380,15 +405,16 @@ pub(crate) fn fits(
     Ok(())
 }
 
-/// Returns the token in a request's metadata, if there is one (RFC 6750, section 2.1).
-pub(crate) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, BadToken> {
+/// Extracts the bearer token from the `authorization` header, if present (RFC 6750, section 2.1).
+pub(crate) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, JwtError> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
+    // Reject multiple `authorization` headers, because it would be ambiguous which one applies.
     let (Some(value), None) = (values.next(), values.next()) else {
-        return if headers.contains_key(header::AUTHORIZATION) { Err(BadToken::NotAToken) } else { Ok(None) };
+        return if headers.contains_key(header::AUTHORIZATION) { Err(JwtError::Malformed) } else { Ok(None) };
     };
-    let value = value.to_str().map_err(|_| BadToken::NotAToken)?;
+    let value = value.to_str().map_err(|_| JwtError::Malformed)?;
     let (scheme, token) = value.split_once([' ', '\t']).unwrap_or((value, ""));
-    // Another scheme is for the module to read.
+    // Other authentication schemes are left for the module to handle.
     Ok(scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()))
 }
 

@@ -1,4 +1,4 @@
-//! The lifetime of a connection. The certificates on it may expire, be replaced, or be trusted no more.
+//! Limits the lifetime of a connection when its certificates expire, are rotated or are no longer trusted.
 
 use std::{fmt, future::pending, sync::Arc, time::Duration};
 
@@ -12,184 +12,196 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use super::{files::FileValue, tls::ClientListenerTls};
 use crate::machine::clock;
 
-/// The longest wait before a connection is renewed after a change of this end's files. Waits are random, so that not all
-/// connections are made at once.
-const SPREAD: Duration = Duration::from_secs(5);
-/// The shortest wait before a connection is renewed. A connection that ends earlier would count as one that does not work.
-const FIRST: Duration = Duration::from_secs(2);
-/// The time that open calls have to finish after a certificate has expired, or is trusted no more.
+/// Maximum delay before renewing a connection after the local credentials change. The delay is randomized to avoid
+/// reconnecting everything at once.
+const MAX_RENEW_DELAY: Duration = Duration::from_secs(5);
+/// Minimum delay before renewing a connection. A connection that is closed too soon would be treated as a connection
+/// failure.
+const MIN_RENEW_DELAY: Duration = Duration::from_secs(2);
+/// Grace period for in-flight calls after a certificate expires or is no longer trusted.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// The events in the life of a connection.
+/// An event in the lifetime of a TLS connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LifetimeEvent {
-    /// This end's certificate, or another of its files, has changed: another connection should replace this one.
+    /// The local credentials have changed, and the connection should be replaced with a new one.
     Renew,
-    /// A certificate is no longer valid: the connection takes no more calls. Open calls continue.
-    NoMore,
-    /// The connection ends, and so do its calls.
-    Over,
+    /// A certificate is no longer valid. The connection must stop accepting new calls, but in-flight calls can
+    /// continue.
+    Drain,
+    /// The connection must be closed, aborting any remaining calls.
+    Close,
 }
 
-/// The events that are ahead of a connection. The default has none, and lasts for ever.
+/// The schedule of lifetime events for a connection. The default value never expires.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionLifetime {
-    /// The times of the events. An event that was reported has none.
+    /// Deadline for each event, or `None` if the event is not scheduled or has already been reported.
     renew: Option<Instant>,
-    no_more: Option<Instant>,
-    over: Option<Instant>,
-    between: Option<PeerTrust>,
+    drain: Option<Instant>,
+    close: Option<Instant>,
+    peer_trust: Option<PeerTrust>,
 }
 
-/// The files that say which certificates are trusted now.
+/// A reloadable source of trusted CAs and CRLs.
 trait TrustSource: fmt::Debug + Send + Sync {
-    /// Returns whether a chain of certificates is trusted at `now`, a time since 1970.
-    fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool;
+    /// Returns `true` if the certificate chain is trusted at time `now` (relative to the Unix epoch).
+    fn accepts_chain(&self, presented: &[CertificateDer<'_>], now: Duration) -> bool;
 }
 
 impl TrustSource for FileValue<Credentials> {
-    fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool {
-        self.now().believes(shown, now)
+    fn accepts_chain(&self, presented: &[CertificateDer<'_>], now: Duration) -> bool {
+        self.now().accepts_chain(presented, now)
     }
 }
 
 impl TrustSource for FileValue<ClientListenerTls> {
-    fn believes(&self, shown: &[CertificateDer<'_>], now: Duration) -> bool {
-        self.now().clients.as_ref().is_some_and(|clients| clients.believes(shown, now))
+    fn accepts_chain(&self, presented: &[CertificateDer<'_>], now: Duration) -> bool {
+        self.now().clients.as_ref().is_some_and(|clients| clients.accepts_chain(presented, now))
     }
 }
 
-/// The role of the other end.
+/// The kind of peer on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PeerRole {
-    /// A node. Another connection replaces this one when this end's files change.
+    /// Another node. The connection is replaced when the local credentials change.
     Node,
-    /// A client, which renews its connections itself.
+    /// An external client, which is responsible for renewing its own connections.
     Client,
-    /// An operator. The connection ends at once when the certificate is trusted no more, whatever calls are open.
+    /// An operator. The connection is closed without a grace period as soon as the certificate is no longer trusted.
     Operator,
 }
 
-/// The certificates that the other end has shown, and the files that decide whether they are trusted.
+/// A peer's certificate chain, retained so that it can be verified again when the CAs or CRLs change.
 #[derive(Debug, Clone)]
 struct PeerTrust {
     files: Arc<dyn TrustSource>,
     changes: watch::Receiver<()>,
-    shown: Vec<CertificateDer<'static>>,
-    other: PeerRole,
+    presented: Vec<CertificateDer<'static>>,
+    role: PeerRole,
 }
 
 impl PeerTrust {
     fn new(
         files: Arc<dyn TrustSource>,
         changes: watch::Receiver<()>,
-        shown: Option<&[CertificateDer<'_>]>,
-        other: PeerRole,
+        presented: Option<&[CertificateDer<'_>]>,
+        role: PeerRole,
     ) -> Option<Self> {
-        let shown = shown.unwrap_or_default().iter().map(|certificate| certificate.clone().into_owned()).collect();
-        Some(Self { files, changes, shown, other })
+        let presented =
+            presented.unwrap_or_default().iter().map(|certificate| certificate.clone().into_owned()).collect();
+        Some(Self { files, changes, presented, role })
     }
 }
 
 impl ConnectionLifetime {
-    /// Returns the life of a client's connection. It takes no more calls once the certificate `expires` (since 1970), or is
-    /// trusted no more.
+    /// Creates the lifetime for a client connection, which stops accepting calls once the certificate expires or is no
+    /// longer trusted. `expires` is relative to the Unix epoch.
     pub(crate) fn client(
         config: &Arc<FileValue<ClientListenerTls>>,
         changes: watch::Receiver<()>,
-        shown: &[CertificateDer<'_>],
+        presented: &[CertificateDer<'_>],
         expires: Duration,
     ) -> Self {
-        let between = PeerTrust::new(config.clone(), changes, Some(shown), PeerRole::Client);
-        Self { no_more: Some(instant(expires)), between, ..Self::default() }
+        let peer_trust = PeerTrust::new(config.clone(), changes, Some(presented), PeerRole::Client);
+        Self { drain: Some(instant(expires)), peer_trust, ..Self::default() }
     }
 
-    /// Returns the life of an operator's connection. It ends once the certificate has expired, or is trusted no more.
-    pub(crate) fn shown(
+    /// Creates the lifetime for an operator connection, which is closed once the certificate expires or is no longer
+    /// trusted.
+    pub(crate) fn operator(
         credentials: &Arc<FileValue<Credentials>>,
         changes: watch::Receiver<()>,
-        shown: Option<&[CertificateDer<'_>]>,
+        presented: Option<&[CertificateDer<'_>]>,
     ) -> Self {
-        let between = PeerTrust::new(credentials.clone(), changes, shown, PeerRole::Operator);
-        Self { over: mutual::expires(shown).map(instant), between, ..Self::default() }
+        let peer_trust = PeerTrust::new(credentials.clone(), changes, presented, PeerRole::Operator);
+        Self { close: mutual::expires(presented).map(instant), peer_trust, ..Self::default() }
     }
 
-    /// Returns the life of a connection between nodes. It lasts while the certificates of both ends are valid, and until
-    /// this end's files change. `now` are the credentials that this end has shown, read after `changes` was created.
-    pub(crate) fn between(
+    /// Creates the lifetime for a node-to-node connection, which lasts until either certificate becomes invalid or the
+    /// local credentials change.
+    ///
+    /// `handshake` is the set of credentials used for the handshake. It must have been loaded after subscribing to
+    /// `changes`, or a reload could be missed.
+    pub(crate) fn node(
         credentials: &Arc<FileValue<Credentials>>,
         changes: watch::Receiver<()>,
-        now: &Credentials,
-        shown: Option<&[CertificateDer<'_>]>,
+        handshake: &Credentials,
+        presented: Option<&[CertificateDer<'_>]>,
     ) -> Self {
-        let expires = mutual::expires(shown).map_or(now.expires, |theirs| theirs.min(now.expires));
-        let no_more = instant(expires);
-        let between = PeerTrust::new(credentials.clone(), changes, shown, PeerRole::Node);
-        Self { renew: None, no_more: Some(no_more), over: Some(no_more + GRACE), between }
+        let expires = mutual::expires(presented).map_or(handshake.expires, |theirs| theirs.min(handshake.expires));
+        let drain = instant(expires);
+        let peer_trust = PeerTrust::new(credentials.clone(), changes, presented, PeerRole::Node);
+        Self { renew: None, drain: Some(drain), close: Some(drain + GRACE), peer_trust }
     }
 
-    /// Waits for the next event. Each event is reported once, but [`LifetimeEvent::Over`] again and again.
+    /// Waits for the next event. [`LifetimeEvent::Close`] is returned repeatedly, while the other events are only
+    /// returned once.
     ///
     /// # Cancel safety
-    /// Safe: no event is lost.
-    pub(crate) async fn passes(&mut self) -> LifetimeEvent {
+    /// This method is cancel safe.
+    pub(crate) async fn next_event(&mut self) -> LifetimeEvent {
         loop {
             let all = [
                 (self.renew, LifetimeEvent::Renew),
-                (self.no_more, LifetimeEvent::NoMore),
-                (self.over, LifetimeEvent::Over),
+                (self.drain, LifetimeEvent::Drain),
+                (self.close, LifetimeEvent::Close),
             ];
-            let next = all.into_iter().filter_map(|(at, passes)| Some((at?, passes))).min_by_key(|(at, _)| *at);
+            let next = all.into_iter().filter_map(|(at, event)| Some((at?, event))).min_by_key(|(at, _)| *at);
             let reached = async {
-                let Some((at, passes)) = next else { return pending().await };
+                let Some((at, event)) = next else { return pending().await };
                 sleep_until(at).await;
-                passes
+                event
             };
             let replaced = async {
-                let Some(between) = &mut self.between else { return pending().await };
-                if between.changes.changed().await.is_err() {
+                let Some(peer_trust) = &mut self.peer_trust else { return pending().await };
+                // Once the sender is gone, there can be no more reloads, and completing here would spin the loop.
+                if peer_trust.changes.changed().await.is_err() {
                     pending().await
                 }
             };
             tokio::select! {
-                passes = reached => {
-                    match passes {
+                event = reached => {
+                    match event {
                         LifetimeEvent::Renew => self.renew = None,
-                        LifetimeEvent::NoMore => {
+                        LifetimeEvent::Drain => {
+                            // A connection that is draining no longer needs to be renewed.
                             self.renew = None;
-                            self.no_more = None;
+                            self.drain = None;
                         }
-                        LifetimeEvent::Over => {}
+                        LifetimeEvent::Close => {}
                     }
-                    return passes;
+                    return event;
                 }
-                () = replaced => self.look(),
+                () = replaced => self.on_reload(),
             }
         }
     }
 
-    /// Handles a change of this node's certificate, or of the certificates that it trusts.
-    fn look(&mut self) {
-        let Some(between) = &self.between else { return };
-        let by = Instant::now() + FIRST + (SPREAD - FIRST).mul_f64(rand::random());
+    /// Reschedules the events after this node's certificate, CAs or CRLs have been reloaded.
+    fn on_reload(&mut self) {
+        let Some(peer_trust) = &self.peer_trust else { return };
+        let deadline = Instant::now() + MIN_RENEW_DELAY + (MAX_RENEW_DELAY - MIN_RENEW_DELAY).mul_f64(rand::random());
         let now = Duration::from_millis(clock::wall().0);
-        let told = self.no_more.is_none();
-        if between.other == PeerRole::Client && told {
-            // The certificate has expired. Calls that began before may finish, whatever changes here.
+        // `drain` is cleared once it has been reported, and is never set for operator connections.
+        let is_draining = self.drain.is_none();
+        if peer_trust.role == PeerRole::Client && is_draining {
+            // The certificate is already invalid and the connection is draining. Let in-flight calls finish regardless
+            // of the reload.
             return;
         }
-        if !between.files.believes(&between.shown, now) {
-            let over = if between.other == PeerRole::Operator { Instant::now() } else { by + GRACE };
-            // This event is reported only once.
-            self.no_more = (!told).then(Instant::now);
-            self.over = Some(self.over.map_or(over, |at| at.min(over)));
-        } else if between.other == PeerRole::Node && !told {
-            self.renew = Some(self.renew.map_or(by, |at| at.min(by)));
+        if !peer_trust.files.accepts_chain(&peer_trust.presented, now) {
+            let close = if peer_trust.role == PeerRole::Operator { Instant::now() } else { deadline + GRACE };
+            // Don't schedule the event again if it has already been reported.
+            self.drain = (!is_draining).then(Instant::now);
+            self.close = Some(self.close.map_or(close, |at| at.min(close)));
+        } else if peer_trust.role == PeerRole::Node && !is_draining {
+            self.renew = Some(self.renew.map_or(deadline, |at| at.min(deadline)));
         }
     }
 }
 
-/// Converts a time since 1970 to an `Instant`. A time in the past becomes now.
+/// Converts a time relative to the Unix epoch into an `Instant`. Times in the past are clamped to now.
 fn instant(at: Duration) -> Instant {
     Instant::now() + at.saturating_sub(Duration::from_millis(clock::wall().0))
 }
@@ -198,36 +210,36 @@ fn instant(at: Duration) -> Instant {
 mod tests {
     use super::*;
 
-    fn since_1970(ahead: u64) -> Duration {
+    fn unix_time(ahead: u64) -> Duration {
         Duration::from_millis(clock::wall().0) + Duration::from_secs(ahead)
     }
 
-    /// Returns the events, and the seconds after which each came. An hour without an event ends the list.
-    async fn passing(mut until: ConnectionLifetime) -> Vec<(u64, LifetimeEvent)> {
-        let began = Instant::now();
+    /// Collects the events and their times in seconds, stopping after an hour without one.
+    async fn collect_events(mut lifetime: ConnectionLifetime) -> Vec<(u64, LifetimeEvent)> {
+        let started_at = Instant::now();
         let mut all = Vec::new();
-        while all.last().is_none_or(|(_, passes)| *passes != LifetimeEvent::Over)
-            && let Ok(passes) = tokio::time::timeout(Duration::from_secs(3600), until.passes()).await
+        while all.last().is_none_or(|(_, event)| *event != LifetimeEvent::Close)
+            && let Ok(event) = tokio::time::timeout(Duration::from_secs(3600), lifetime.next_event()).await
         {
-            all.push(((began.elapsed() + Duration::from_millis(500)).as_secs(), passes));
+            all.push(((started_at.elapsed() + Duration::from_millis(500)).as_secs(), event));
         }
         all
     }
 
     #[tokio::test(start_paused = true)]
-    async fn expiry_events_come_once_and_in_order() {
-        assert_eq!(passing(ConnectionLifetime::default()).await, []);
-        let no_more = |at| ConnectionLifetime { no_more: Some(instant(at)), ..ConnectionLifetime::default() };
-        assert_eq!(passing(no_more(since_1970(60))).await, [(60, LifetimeEvent::NoMore)]);
+    async fn expiry_events_fire_once_and_in_order() {
+        assert_eq!(collect_events(ConnectionLifetime::default()).await, []);
+        let drain = |at| ConnectionLifetime { drain: Some(instant(at)), ..ConnectionLifetime::default() };
+        assert_eq!(collect_events(drain(unix_time(60))).await, [(60, LifetimeEvent::Drain)]);
         let at = Instant::now() + Duration::from_secs(10);
         let soon = at - Duration::from_secs(5);
-        let all = ConnectionLifetime { renew: Some(soon), no_more: Some(at), over: Some(at + GRACE), between: None };
+        let all = ConnectionLifetime { renew: Some(soon), drain: Some(at), close: Some(at + GRACE), peer_trust: None };
         assert_eq!(
-            passing(all).await,
-            [(5, LifetimeEvent::Renew), (10, LifetimeEvent::NoMore), (40, LifetimeEvent::Over)]
+            collect_events(all).await,
+            [(5, LifetimeEvent::Renew), (10, LifetimeEvent::Drain), (40, LifetimeEvent::Close)]
         );
-        let over = ConnectionLifetime { over: Some(at), ..ConnectionLifetime::default() };
-        assert_eq!(passing(over).await, [(0, LifetimeEvent::Over)], "what has passed is now");
-        assert_eq!(passing(no_more(Duration::ZERO)).await, [(0, LifetimeEvent::NoMore)]);
+        let close = ConnectionLifetime { close: Some(at), ..ConnectionLifetime::default() };
+        assert_eq!(collect_events(close).await, [(0, LifetimeEvent::Close)], "past deadlines should fire immediately");
+        assert_eq!(collect_events(drain(Duration::ZERO)).await, [(0, LifetimeEvent::Drain)]);
     }
 }

@@ -1,70 +1,74 @@
-//! The state of a node's certificate and gossip keys, as the node reports it to others.
+//! Status of a node's certificate and gossip keys, as reported to the rest of the cluster.
 
 use std::{sync::Arc, time::Duration};
 
 use outpost_proto::id::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{files::FileFollower, gossip_keys::GossipKeys, node_tls::NodeTls};
+use super::{files::Reloadable, gossip_keys::GossipKeys, node_tls::NodeTls};
 use crate::config::PlaintextGossip;
 
-/// The state of a node's certificate and gossip keys. The default is that of a node without them.
+/// A summary of a node's certificate and gossip keys. The default value describes a node that has neither.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TrustSummary {
-    /// The time at which the node's certificate expires.
+    /// Expiration time of the node's certificate.
     pub(crate) expires: Timestamp,
-    /// The time from which the node's certificate should be replaced.
+    /// Time at which the node's certificate is due for renewal.
     pub(crate) renew: Timestamp,
-    /// The reason why changed files are not in force, or another problem.
+    /// A problem that needs an operator's attention, such as a file that failed to reload.
     pub(crate) problem: Option<String>,
-    /// The ids of the node's gossip keys.
+    /// IDs of the keys in the node's gossip keyring.
     pub(crate) keys: Vec<String>,
 }
 
 impl TrustSummary {
-    pub(crate) fn of(trust: &NodeTls, seal: Option<&GossipKeys>, followed: &[Arc<dyn FileFollower>]) -> Self {
-        /// The most characters of a problem that other nodes see. The node's own log has the rest.
+    pub(crate) fn of(trust: &NodeTls, gossip_keys: Option<&GossipKeys>, watched: &[Arc<dyn Reloadable>]) -> Self {
+        /// Maximum length of the problem reported to other nodes, in characters. The full message is in the local log.
         const MAX_LENGTH: usize = 300;
         let current = trust.credentials.as_ref().map(|credentials| credentials.current());
-        let problem = followed.iter().find_map(|files| files.fault());
-        let problem = problem.map(|problem| format!("can't use changed files: {problem}"));
-        let problem = problem.or_else(|| followed.iter().find_map(|files| files.overdue()));
+        let problem = watched.iter().find_map(|files| files.fault());
+        let problem = problem.map(|problem| format!("failed to reload security files: {problem}"));
+        let problem = problem.or_else(|| watched.iter().find_map(|files| files.overdue()));
         let problem = problem
-            .or_else(|| plaintext_gossip_warning(seal?.plain))
+            .or_else(|| plaintext_gossip_warning(gossip_keys?.plain))
             .map(|problem| problem.chars().take(MAX_LENGTH).collect());
         Self {
             expires: current.as_ref().map(|current| timestamp(current.expires)).unwrap_or_default(),
             renew: current.as_ref().map(|current| timestamp(current.renew)).unwrap_or_default(),
             problem,
-            keys: seal.map(|seal| seal.ring().ids().map(|id| id.to_string()).collect()).unwrap_or_default(),
+            keys: gossip_keys
+                .map(|gossip_keys| gossip_keys.ring().ids().map(|id| id.to_string()).collect())
+                .unwrap_or_default(),
         }
     }
 
-    /// Returns the problems that an operator should fix, at the time `now`.
+    /// Returns the problems that need an operator's attention as of `now`.
     pub(crate) fn problems(&self, node: &NodeId, now: Timestamp) -> Vec<String> {
         let mut problems = Vec::new();
         let left = Duration::from_secs(self.expires.0.saturating_sub(now.0) / 1000);
         if self.expires != Timestamp(0) && now >= self.expires {
-            problems.push(format!("node `{node}`: its certificate has expired, and no node connects to it any more"));
+            problems.push(format!(
+                "node `{node}`: certificate has expired, so other nodes cannot connect to it; renew the certificate"
+            ));
         } else if self.expires != Timestamp(0) && now >= self.renew {
             let left = humantime::format_duration(left);
-            problems.push(format!("node `{node}`: its certificate expires in {left}; put a new one in its place"));
+            problems.push(format!("node `{node}`: certificate expires in {left}; renew it before then"));
         }
         problems.extend(self.problem.iter().map(|problem| format!("node `{node}`: {problem}")));
         problems
     }
 }
 
-fn timestamp(since_1970: Duration) -> Timestamp {
-    Timestamp(u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX))
+fn timestamp(unix_time: Duration) -> Timestamp {
+    Timestamp(u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Returns a warning if a node with gossip keys still accepts or sends unencrypted gossip.
 fn plaintext_gossip_warning(plain: PlaintextGossip) -> Option<String> {
     match plain {
         PlaintextGossip::Reject => None,
-        PlaintextGossip::Accept => Some("gossip that is not sealed is read too (`trust.plaintext_gossip`)".to_owned()),
-        PlaintextGossip::Send => Some("gossip is sent as it is, not sealed (`trust.plaintext_gossip`)".to_owned()),
+        PlaintextGossip::Accept => Some("unencrypted gossip is still accepted (`trust.plaintext_gossip`)".to_owned()),
+        PlaintextGossip::Send => Some("gossip is being sent unencrypted (`trust.plaintext_gossip`)".to_owned()),
     }
 }

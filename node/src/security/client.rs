@@ -1,11 +1,13 @@
-//! The identity of an outside client.
+//! The identity of an external client.
 
 use bytes::Bytes;
 use outpost_proto::cluster::v1 as wire;
 use prost::Message as _;
 
-/// An outside client, by the certificate and the token that it has shown to the node where its call came in. Other metadata
-/// of a client never sets this identity.
+/// The authenticated identity of an external client.
+///
+/// The identity is derived from the TLS certificate and bearer token that the client presented to the ingress node.
+/// Clients cannot set or override it through other metadata.
 ///
 /// ```
 /// fn name(client: &outpost::ClientIdentity) -> Option<&str> {
@@ -17,11 +19,11 @@ use prost::Message as _;
 pub struct ClientIdentity {
     certificate: Option<String>,
     token: Option<Token>,
-    /// The client as other nodes receive it.
+    /// Cached wire encoding, used when a call is forwarded to another node.
     encoded: Bytes,
 }
 
-/// The claims of a valid token. Its signature, issuer, audience and time were checked.
+/// The claims of a JWT whose signature, issuer, audience and validity period have been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     issuer: String,
@@ -34,19 +36,19 @@ impl Token {
         Self { issuer, subject, scopes }
     }
 
-    /// Returns the token's issuer: the claim `iss`.
+    /// Returns the token's issuer (the `iss` claim).
     #[must_use]
     pub fn issuer(&self) -> &str {
         &self.issuer
     }
 
-    /// Returns the token's subject: the claim `sub`.
+    /// Returns the token's subject (the `sub` claim).
     #[must_use]
     pub fn subject(&self) -> &str {
         &self.subject
     }
 
-    /// Returns the token's scopes: the claim that `auth.jwt.scopes_claim` names.
+    /// Returns the token's scopes, taken from the claim configured in `auth.jwt.scopes_claim`.
     #[must_use]
     pub fn scopes(&self) -> &[String] {
         &self.scopes
@@ -54,14 +56,14 @@ impl Token {
 }
 
 impl ClientIdentity {
-    /// Creates a client from the name in its certificate and from its token.
+    /// Creates an identity from a certificate name and a verified token.
     pub(crate) fn new(certificate: Option<String>, token: Option<Token>) -> Self {
-        let told = token.clone().map(|Token { issuer, subject, scopes }| wire::Token { issuer, subject, scopes });
-        let told = wire::Client { certificate: certificate.clone().unwrap_or_default(), token: told };
-        Self { certificate, token, encoded: told.encode_to_vec().into() }
+        let proto = token.clone().map(|Token { issuer, subject, scopes }| wire::Token { issuer, subject, scopes });
+        let proto = wire::Client { certificate: certificate.clone().unwrap_or_default(), token: proto };
+        Self { certificate, token, encoded: proto.encode_to_vec().into() }
     }
 
-    /// Decodes a client that another node has sent. Returns `None` if there is none, or if it is malformed.
+    /// Decodes an identity forwarded by another node. Returns `None` if the input is empty or malformed.
     pub(crate) fn decode(encoded: Bytes) -> Option<Self> {
         if encoded.is_empty() {
             return None;
@@ -71,27 +73,30 @@ impl ClientIdentity {
         Some(Self { certificate: Some(certificate).filter(|name| !name.is_empty()), token, encoded })
     }
 
-    /// Returns a text that tells this client apart from others. Scopes are not in it, since the client's next token may
-    /// have others.
+    /// Returns a string that uniquely identifies this client. Scopes are excluded, because they can differ between
+    /// tokens issued to the same client.
     pub(crate) fn key(&self) -> String {
         let certificate = self.certificate.as_deref().unwrap_or_default();
         let (issuer, subject) = self.token.as_ref().map_or(("", ""), |token| (token.issuer(), token.subject()));
-        // The lengths keep two clients from having the same text.
+        // The length prefixes prevent different identities from producing the same key.
         format!("{}:{certificate}{}:{issuer}{subject}", certificate.len(), issuer.len())
     }
 
-    /// Returns the client as other nodes receive it.
+    /// Returns the wire encoding of this identity.
     pub(crate) fn encoded(&self) -> &Bytes {
         &self.encoded
     }
 
-    /// Returns the name in the client's certificate: its first URI, or else its first DNS name, or else its common name.
+    /// Returns the name in the client's certificate, if it presented one.
+    ///
+    /// This is the first URI in the certificate's subject alternative names, falling back to the first DNS name and
+    /// then to the common name.
     #[must_use]
     pub fn certificate(&self) -> Option<&str> {
         self.certificate.as_deref()
     }
 
-    /// Returns the token that the client has shown.
+    /// Returns the client's verified bearer token, if it sent one.
     #[must_use]
     pub fn token(&self) -> Option<&Token> {
         self.token.as_ref()
@@ -103,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_round_trips_to_the_next_node() {
+    fn identity_round_trips_through_wire_encoding() {
         let token = Token::new("https://id.example".to_owned(), "alice".to_owned(), vec!["refunds".to_owned()]);
         let some = |text: &str| Some(text.to_owned());
         for client in [

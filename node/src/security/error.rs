@@ -1,29 +1,29 @@
-//! Errors of files that hold certificates, keys or rules.
+//! Error type for loading certificates, keys and policies.
 
 use std::{io, path::PathBuf};
 
-/// A file of certificates, keys or rules that can't be used.
+/// Error returned when a certificate, key or policy file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TrustError {
-    /// A file can't be read.
-    #[error("can't read {}, which `{key}` names: {error}", path.display())]
+    /// The file could not be read.
+    #[error("failed to read {} (`{key}`): {error}", path.display())]
     Unreadable {
-        /// The configuration key.
+        /// Name of the setting that refers to the file.
         key: &'static str,
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// The content of a file can't be used.
+    /// The file was read, but its contents are invalid.
     #[error("{} (`{key}`): {problem}", path.display())]
     Invalid {
-        /// The configuration key.
+        /// Name of the setting that refers to the file.
         key: &'static str,
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// The problem, in words.
+        /// Human-readable description of the problem.
         problem: String,
     },
 }

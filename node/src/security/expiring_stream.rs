@@ -1,5 +1,5 @@
-//! A connection that closes itself once a certificate that was shown on it is no longer valid. Neither open calls nor the
-//! other end can keep it open.
+//! A stream wrapper that closes the connection once its certificates are no longer valid, regardless of in-flight calls
+//! or the peer's behavior.
 
 use std::{
     io,
@@ -14,34 +14,39 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::cert_expiry::{ConnectionLifetime, LifetimeEvent};
 
 pin_project! {
-    /// A stream that fails once `going_on` is ready. `going_on` is `None` from then on.
+    /// A stream that fails all reads and writes once its lifetime is over. `expiry` is set to `None` when that
+    /// happens.
     pub(crate) struct ExpiringStream<S> {
         #[pin]
         stream: S,
-        going_on: Option<BoxFuture<'static, ()>>,
+        expiry: Option<BoxFuture<'static, ()>>,
     }
 }
 
 impl<S> ExpiringStream<S> {
-    pub(crate) fn new(stream: S, mut until: ConnectionLifetime) -> Self {
-        let ends = async move { while until.passes().await != LifetimeEvent::Over {} };
-        Self { stream, going_on: Some(ends.boxed()) }
+    pub(crate) fn new(stream: S, mut lifetime: ConnectionLifetime) -> Self {
+        let ends = async move { while lifetime.next_event().await != LifetimeEvent::Close {} };
+        Self { stream, expiry: Some(ends.boxed()) }
     }
 }
 
-fn over() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, "a certificate that was shown is not good any more")
+fn expired_error() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::ConnectionAborted,
+        "connection closed because a certificate has expired or is no longer trusted",
+    )
 }
 
 impl<S: AsyncRead> AsyncRead for ExpiringStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.project();
-        let Some(going_on) = this.going_on else { return Poll::Ready(Err(over())) };
+        let Some(expiry) = this.expiry else { return Poll::Ready(Err(expired_error())) };
         match this.stream.poll_read(cx, buf) {
-            // The owner of a connection always waits for its next bytes, so this is the place to check.
-            Poll::Pending if going_on.poll_unpin(cx).is_ready() => {
-                *this.going_on = None;
-                Poll::Ready(Err(over()))
+            // A connection always has a read pending, so polling the timer here is enough to get woken up when it
+            // expires.
+            Poll::Pending if expiry.poll_unpin(cx).is_ready() => {
+                *this.expiry = None;
+                Poll::Ready(Err(expired_error()))
             }
             read => read,
         }
@@ -50,8 +55,8 @@ impl<S: AsyncRead> AsyncRead for ExpiringStream<S> {
 
 impl<S: AsyncWrite> AsyncWrite for ExpiringStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.going_on.is_none() {
-            return Poll::Ready(Err(over()));
+        if self.expiry.is_none() {
+            return Poll::Ready(Err(expired_error()));
         }
         self.project().stream.poll_write(cx, buf)
     }
@@ -61,8 +66,8 @@ impl<S: AsyncWrite> AsyncWrite for ExpiringStream<S> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.going_on.is_none() {
-            return Poll::Ready(Err(over()));
+        if self.expiry.is_none() {
+            return Poll::Ready(Err(expired_error()));
         }
         self.project().stream.poll_write_vectored(cx, bufs)
     }

@@ -1,4 +1,4 @@
-//! Connects to a service outside the program: TLS, the node's certificate for it, and a bearer token.
+//! Credentials for connecting to external services: trusted CAs, a client certificate and a bearer token.
 
 use std::{
     io,
@@ -22,7 +22,7 @@ use tokio_util::either::Either;
 
 use super::{
     TrustError,
-    files::{File, FileFollower, FileValue},
+    files::{ConfiguredFile, FileValue, Reloadable},
 };
 use crate::{
     config::ExternalSettings,
@@ -34,13 +34,14 @@ const CERTIFICATE: &str = "external.MODULE.certificate";
 const KEY: &str = "external.MODULE.key";
 const TOKEN: &str = "external.MODULE.token_file";
 
-static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+/// The system's root certificates, loaded on first use.
+static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     Arc::new(roots)
 });
 
-/// The credentials for one external module. The default trusts the system's authorities, and shows nothing.
+/// The credentials for one external module. By default, the system CAs are trusted and no certificate or token is sent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExternalTrust {
     files: Option<Arc<FileValue<ExternalCredentials>>>,
@@ -58,15 +59,16 @@ impl ExternalTrust {
     pub(crate) fn load(settings: &ExternalSettings) -> Result<Self, TrustError> {
         let ExternalSettings { ca, certificate, key, token_file, server_name, .. } = settings;
         let named = [(CA, ca), (CERTIFICATE, certificate), (KEY, key), (TOKEN, token_file)];
-        let files = named.into_iter().filter_map(|(key, path)| Some(File::new(key, path.as_ref()?))).collect();
+        let files =
+            named.into_iter().filter_map(|(key, path)| Some(ConfiguredFile::new(key, path.as_ref()?))).collect();
         Ok(Self { files: Some(Arc::new(FileValue::load(files, credentials)?)), server_name: server_name.clone() })
     }
 
-    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
-        self.files.clone().map(|files| files as Arc<dyn FileFollower>)
+    pub(crate) fn watched_files(&self) -> Option<Arc<dyn Reloadable>> {
+        self.files.clone().map(|files| files as Arc<dyn Reloadable>)
     }
 
-    /// Returns the value of the header `authorization`.
+    /// Returns the value for the `authorization` header, if a token is configured.
     pub(crate) fn token(&self) -> Option<HeaderValue> {
         self.files.as_ref()?.now().token.clone()
     }
@@ -75,7 +77,8 @@ impl ExternalTrust {
         self.server_name.clone().unwrap_or_else(|| of.server_name())
     }
 
-    /// Connects to one server of a service. A token never leaves this machine without TLS.
+    /// Connects to one of a service's servers. If a token is configured, plaintext connections are only allowed to
+    /// loopback addresses.
     pub(crate) async fn connect(
         &self,
         of: &Address,
@@ -83,7 +86,9 @@ impl ExternalTrust {
     ) -> io::Result<Either<TcpStream, TlsStream<TcpStream>>> {
         let credentials = self.files.as_ref().map(|files| files.current()).unwrap_or_default();
         if !of.tls && credentials.token.is_some() && !to.ip().is_loopback() {
-            return Err(io::Error::other("a token needs an address with TLS"));
+            return Err(io::Error::other(
+                "refusing to send a bearer token over a plaintext connection; use a TLS address",
+            ));
         }
         let stream = TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
@@ -93,7 +98,10 @@ impl ExternalTrust {
         let roots = match &credentials.roots {
             Some(roots) => Arc::clone(roots),
             None => {
-                disk::blocking(|| Arc::clone(&SYSTEM)).await.map_err(|error| io::Error::other(error.to_string()))?
+                // Loading the system CAs reads from disk on first use.
+                disk::blocking(|| Arc::clone(&SYSTEM_ROOTS))
+                    .await
+                    .map_err(|error| io::Error::other(error.to_string()))?
             }
         };
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
@@ -107,15 +115,15 @@ impl ExternalTrust {
         let name = ServerName::try_from(self.server_name(of)).map_err(io::Error::other)?;
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(Either::Right).map_err(|error| {
             let remedy = match error.to_string().contains("certificate") {
-                true => "see the settings `ca` and `server_name` in [external.MODULE]",
-                false => "a service without TLS has an address with http://, dns+http: or srv+http:",
+                true => "check the `ca` and `server_name` settings in [external.MODULE]",
+                false => "if the service does not use TLS, use an http://, dns+http: or srv+http: address",
             };
-            io::Error::other(format!("TLS failed: {error}; {remedy}"))
+            io::Error::other(format!("TLS handshake failed: {error}; {remedy}"))
         })
     }
 }
 
-fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<ExternalCredentials, TrustError> {
+fn credentials(files: &[ConfiguredFile], contents: &[Vec<u8>]) -> Result<ExternalCredentials, TrustError> {
     let mut all = ExternalCredentials::default();
     let mut chain = Vec::new();
     for (file, content) in files.iter().zip(contents) {
@@ -123,22 +131,23 @@ fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<ExternalCredentia
             CA => {
                 let mut roots = RootCertStore::empty();
                 for root in certificates(file, content)? {
-                    roots.add(root).map_err(|error| file.unusable(error))?;
+                    roots.add(root).map_err(|error| file.invalid(error))?;
                 }
                 all.roots = Some(Arc::new(roots));
             }
             CERTIFICATE => chain = certificates(file, content)?,
             KEY => {
+                // `load` lists the certificate before the key, so `chain` has already been read.
                 let key = PrivateKeyDer::from_pem_slice(content)
-                    .map_err(|_| file.unusable("there is no private key in PEM"))?;
+                    .map_err(|_| file.invalid("no PEM-encoded private key found"))?;
                 let own = CertifiedKey::from_der(chain.clone(), key, &aws_lc_rs::default_provider());
-                all.own = Some(Arc::new(own.map_err(|error| file.unusable(error))?));
+                all.own = Some(Arc::new(own.map_err(|error| file.invalid(error))?));
             }
             _ => {
                 let token = Some(content.trim_ascii()).filter(|token| !token.is_empty());
                 let value = token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", token].concat()).ok());
                 all.token
-                    .insert(value.ok_or_else(|| file.unusable("a token is one line of text"))?)
+                    .insert(value.ok_or_else(|| file.invalid("token file must contain a single line of text"))?)
                     .set_sensitive(true);
             }
         }
@@ -146,8 +155,8 @@ fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<ExternalCredentia
     Ok(all)
 }
 
-/// Parses the certificates of a PEM file, which must have at least one.
-fn certificates(file: &File, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+/// Parses the certificates in a PEM file, returning an error if there are none.
+fn certificates(file: &ConfiguredFile, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TrustError> {
     let read = CertificateDer::pem_slice_iter(content).collect::<Result<Vec<_>, _>>();
-    read.ok().filter(|read| !read.is_empty()).ok_or_else(|| file.unusable("there is no certificate in PEM"))
+    read.ok().filter(|read| !read.is_empty()).ok_or_else(|| file.invalid("no PEM-encoded certificate found"))
 }

@@ -1,9 +1,10 @@
-//! Loads values from files, and loads them again when the files change.
+//! Hot reloading of certificates, keys and policies.
 //!
-//! Automated authorities issue certificates for a day, so a process outlives its certificates. Files are polled, not
-//! watched: this also notices an orchestrator that swaps a symbolic link.
+//! Automated CAs often issue certificates that are valid for only a day, so they have to be reloaded without a restart.
+//! We poll the files instead of using filesystem notifications, because polling also works when an orchestrator updates
+//! them by swapping a symlink.
 //!
-//! **Invariant:** an unusable file never replaces a usable value. The last usable value stays in force, and the problem is
+//! **Invariant:** an invalid file never replaces a valid value. The last valid value stays in use and the error is
 //! reported.
 
 use std::{
@@ -26,26 +27,26 @@ use tokio::{
 use super::TrustError;
 use crate::machine::{clock, disk};
 
-/// The time between two looks at the files.
+/// Interval at which files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most bytes of a file. A bundle of many authorities has a few hundred KiB.
+/// Maximum file size, in bytes. Even a large CA bundle is only a few hundred KiB.
 const MAX_SIZE: u64 = 4 << 20;
 
-/// A file, and the key of the setting that names it.
+/// A file path, along with the name of the setting it came from for use in error messages.
 #[derive(Debug, Clone)]
-pub(crate) struct File {
+pub(crate) struct ConfiguredFile {
     pub(crate) key: &'static str,
     pub(crate) path: PathBuf,
 }
 
-impl File {
+impl ConfiguredFile {
     pub(crate) fn new(key: &'static str, path: &Path) -> Self {
         Self { key, path: path.to_owned() }
     }
 
-    /// Returns the error that the file's content can't be used.
-    pub(crate) fn unusable(&self, problem: impl fmt::Display) -> TrustError {
+    /// Creates an error indicating that the contents of this file are invalid.
+    pub(crate) fn invalid(&self, problem: impl fmt::Display) -> TrustError {
         TrustError::Invalid { key: self.key, path: self.path.clone(), problem: problem.to_string() }
     }
 
@@ -61,58 +62,60 @@ impl File {
 /// Reads a file of at most [`MAX_SIZE`] bytes.
 fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
     if fs::metadata(path)?.len() > MAX_SIZE {
-        return Err(io::Error::other("it is larger than 4 MiB"));
+        return Err(io::Error::other("file exceeds the size limit of 4 MiB"));
     }
     let content = fs::read(path)?;
-    // Some editors on Windows write a byte order mark.
+    // Strip the byte order mark that some Windows editors add.
     Ok(content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content).to_vec())
 }
 
-type Build<T> = Box<dyn Fn(&[File], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync>;
+type Build<T> = Box<dyn Fn(&[ConfiguredFile], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync>;
 
-/// A value that is built from files, and built again when they change.
+/// A value that is loaded from one or more files and rebuilt whenever they change.
 pub(crate) struct FileValue<T> {
-    files: Vec<File>,
+    files: Vec<ConfiguredFile>,
     build: Build<T>,
     current: ArcSwap<T>,
-    read: Mutex<Digests>,
-    /// The version of the current value. It grows by one with each change.
+    read: Mutex<ReloadState>,
+    /// Version of the current value, incremented on each successful reload.
     version: AtomicU64,
     changes: watch::Sender<()>,
     due: Option<Renewal<T>>,
 }
 
-/// The index of a file, and a function for the time (since 1970) at which the file's content should be replaced.
+/// The index of a file that needs periodic renewal, paired with a function that returns when renewal is due (as a
+/// duration since the Unix epoch).
 type Renewal<T> = (usize, fn(&T) -> Option<Duration>);
 
-/// `Debug` shows only the paths: the files may hold secrets.
+/// Only prints the paths, because the contents may be secret.
 impl<T> fmt::Debug for FileValue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.files.iter().map(|file| &file.path)).finish()
     }
 }
 
-struct Digests {
-    /// The digests of the files in force. The content itself is secret, and is not kept.
+struct ReloadState {
+    /// Digests of the files that the current value was built from. We don't retain the contents, since they may be
+    /// secret.
     digests: Vec<blake3::Hash>,
-    /// The digests at the last look, if they are not in force. A change is used only when it was seen twice: a file that is
-    /// written in place is incomplete for a moment, and may look complete.
+    /// File digests from the previous poll, if they differ from those of the current value. A change is only applied
+    /// after it has been seen twice in a row, because a partially written file can still parse successfully.
     seen: Option<Vec<blake3::Hash>>,
-    /// The reason why the files' current content is not in force.
+    /// Error from the last reload, if it failed.
     fault: Option<String>,
-    /// Whether a warning was logged that the value should have been replaced.
+    /// Whether we have already warned that the value is overdue for renewal.
     overdue: bool,
 }
 
 impl<T> FileValue<T> {
     pub(crate) fn load(
-        files: Vec<File>,
-        build: impl Fn(&[File], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync + 'static,
+        files: Vec<ConfiguredFile>,
+        build: impl Fn(&[ConfiguredFile], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync + 'static,
     ) -> Result<Self, TrustError> {
-        let contents = files.iter().map(File::read).collect::<Result<Vec<_>, _>>()?;
+        let contents = files.iter().map(ConfiguredFile::read).collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
             current: ArcSwap::from_pointee(build(&files, &contents)?),
-            read: Mutex::new(Digests { digests: digests(&contents), seen: None, fault: None, overdue: false }),
+            read: Mutex::new(ReloadState { digests: digests(&contents), seen: None, fault: None, overdue: false }),
             files,
             build: Box::new(build),
             version: AtomicU64::new(1),
@@ -121,12 +124,14 @@ impl<T> FileValue<T> {
         })
     }
 
-    /// Sets when the value should be replaced by a newer one. An old value stays in force, and a warning is logged.
+    /// Registers a renewal deadline for the file at index `file`. Once it has passed, a warning is logged but the value
+    /// stays in use.
     pub(crate) fn due(self, file: usize, due: fn(&T) -> Option<Duration>) -> Self {
         Self { due: Some((file, due)), ..self }
     }
 
-    /// Returns the current value for a short use. This costs no reference count.
+    /// Returns a short-lived guard for the current value. Unlike [`current`](Self::current), this avoids updating the
+    /// reference count.
     pub(crate) fn now(&self) -> arc_swap::Guard<Arc<T>> {
         self.current.load()
     }
@@ -135,29 +140,31 @@ impl<T> FileValue<T> {
         self.current.load_full()
     }
 
-    /// Returns the version of the current value, which is never 0. A value that is read afterwards has this version or a
-    /// later one.
+    /// Returns the version of the current value, which is never 0. Any value loaded after this call is at least as new
+    /// as the returned version.
     #[inline]
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Reports changes from now on. Read the current value after this call, or a change may be missed.
+    /// Subscribes to reloads. To avoid missing a change, call this before loading the current value.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Reads the files again.
-    fn look(&self) {
+    /// Polls the files and rebuilds the value if they have changed.
+    fn poll_files(&self) {
         let read = &mut *self.read.lock();
-        let contents = self.files.iter().map(File::read).collect::<Result<Vec<_>, _>>();
+        let contents = self.files.iter().map(ConfiguredFile::read).collect::<Result<Vec<_>, _>>();
         let built = match contents {
             Ok(contents) if digests(&contents) == read.digests => {
+                // The files match the current value, so any pending change or earlier error no longer applies.
                 read.seen = None;
                 read.fault = None;
                 return;
             }
             Ok(contents) if read.seen.as_ref() != Some(&digests(&contents)) => {
+                // The file may still be being written, so wait for the next poll to confirm the change.
                 read.seen = Some(digests(&contents));
                 return;
             }
@@ -169,16 +176,19 @@ impl<T> FileValue<T> {
                 read.digests = digests;
                 read.seen = None;
                 read.fault = None;
+                // Publish the value before bumping the version, so that a reader who sees the new version also sees the
+                // new value.
                 self.current.store(Arc::new(built));
                 self.version.fetch_add(1, Ordering::Release);
                 self.changes.send_replace(());
                 let files: Vec<_> = self.files.iter().map(|file| file.path.display().to_string()).collect();
-                tracing::info!(files = files.join(", "), "put changed files in force");
+                tracing::info!(files = files.join(", "), "reloaded security files");
             }
             Err(error) => {
                 let fault = error.to_string();
+                // The reload is retried on every poll, so only log when the error changes.
                 if read.fault.as_ref() != Some(&fault) {
-                    tracing::error!(error = fault, "can't use changed files; what was in force before stays");
+                    tracing::error!(error = fault, "failed to reload security files; keeping the previous version");
                     read.fault = Some(fault);
                 }
             }
@@ -190,29 +200,30 @@ fn digests(contents: &[Vec<u8>]) -> Vec<blake3::Hash> {
     contents.iter().map(|content| blake3::hash(content)).collect()
 }
 
-/// A value that follows its files.
-pub(crate) trait FileFollower: fmt::Debug + Send + Sync {
-    /// Reads the files again, which blocks. A change is in force from the second look on.
-    fn follow(&self);
+/// A value that can be reloaded from its files.
+pub(crate) trait Reloadable: fmt::Debug + Send + Sync {
+    /// Checks the files for changes, using blocking I/O. A change only takes effect once two consecutive calls have
+    /// seen it.
+    fn reload(&self);
 
-    /// Returns the reason why changed files are not in force, if there is one.
+    /// Returns the error from the last reload, if it failed.
     fn fault(&self) -> Option<String>;
 
-    /// Returns a warning if the value in force should have been replaced by now.
+    /// Returns a warning if the current value is overdue for renewal.
     fn overdue(&self) -> Option<String>;
 }
 
-impl<T: Send + Sync> FileFollower for FileValue<T> {
-    fn follow(&self) {
-        self.look();
+impl<T: Send + Sync> Reloadable for FileValue<T> {
+    fn reload(&self) {
+        self.poll_files();
         let overdue = self.overdue();
-        let told = &mut self.read.lock().overdue;
+        let warned = &mut self.read.lock().overdue;
         if let Some(overdue) = &overdue
-            && !*told
+            && !*warned
         {
             tracing::warn!("{overdue}");
         }
-        *told = overdue.is_some();
+        *warned = overdue.is_some();
     }
 
     fn fault(&self) -> Option<String> {
@@ -227,44 +238,44 @@ impl<T: Send + Sync> FileFollower for FileValue<T> {
             return None;
         }
         let path = file.path.display();
-        Some(format!("{path} (`{}`) should have been replaced by something newer by now; it stays in force", file.key))
+        Some(format!("{path} (`{}`) is out of date but still in use; replace it with a newer version", file.key))
     }
 }
 
-/// Reads files again and again.
-pub(crate) async fn follow(followed: Vec<Arc<dyn FileFollower>>) {
-    if followed.is_empty() {
+/// Periodically checks the given files for changes and reloads them.
+pub(crate) async fn watch_files(watched: Vec<Arc<dyn Reloadable>>) {
+    if watched.is_empty() {
         return;
     }
-    let mut look = interval(POLL_INTERVAL);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        look.tick().await;
-        let followed = followed.clone();
-        let looked = disk::blocking(move || {
-            for files in &followed {
-                files.follow();
+        ticks.tick().await;
+        let watched = watched.clone();
+        let polled = disk::blocking(move || {
+            for files in &watched {
+                files.reload();
             }
         })
         .await;
-        if let Err(error) = looked {
-            tracing::error!(%error, "can't look at files any more");
+        if let Err(error) = polled {
+            tracing::error!(%error, "failed to poll security files; hot reloading is disabled");
             return;
         }
     }
 }
 
-pub(crate) fn warn_if_open(key: &File) {
-    if is_open_to_all(&key.path) {
+pub(crate) fn warn_if_world_readable(key: &ConfiguredFile) {
+    if is_world_readable(&key.path) {
         tracing::warn!(
             file = %key.path.display(),
-            "every user of this machine can read the private key; take that right away (chmod o-r)"
+            "private key file is world-readable; restrict access with `chmod o-r`"
         );
     }
 }
 
-/// Returns whether every user of the machine can read a file.
-pub(crate) fn is_open_to_all(path: &Path) -> bool {
+/// Returns `true` if the file is world-readable.
+pub(crate) fn is_world_readable(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt as _;
     path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0)
 }
@@ -273,91 +284,91 @@ pub(crate) fn is_open_to_all(path: &Path) -> bool {
 mod tests {
     use super::*;
 
-    /// Reads the files as often as a change needs to come into force.
-    fn follow(followed: &dyn FileFollower) {
-        followed.follow();
-        followed.follow();
+    /// Polls twice, which is what it takes for a change to be applied.
+    fn reload(watched: &dyn Reloadable) {
+        watched.reload();
+        watched.reload();
     }
 
-    fn number(files: &[File], contents: &[Vec<u8>]) -> Result<u32, TrustError> {
+    fn number(files: &[ConfiguredFile], contents: &[Vec<u8>]) -> Result<u32, TrustError> {
         let text = String::from_utf8_lossy(&contents[0]);
-        text.trim().parse().map_err(|error: std::num::ParseIntError| files[0].unusable(error.to_string()))
+        text.trim().parse().map_err(|error: std::num::ParseIntError| files[0].invalid(error.to_string()))
     }
 
-    /// Creates a file with a 1 in it.
+    /// Creates and loads a file containing `1`.
     fn one() -> (tempfile::TempDir, PathBuf, FileValue<u32>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
         fs::write(&path, "1").unwrap();
-        let followed = FileValue::load(vec![File::new("a.b", &path)], number).unwrap();
-        (dir, path, followed)
+        let watched = FileValue::load(vec![ConfiguredFile::new("a.b", &path)], number).unwrap();
+        (dir, path, watched)
     }
 
     #[test]
-    fn unusable_file_is_reported_and_old_value_stays() {
+    fn invalid_file_is_reported_and_old_value_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
-        let load = || FileValue::load(vec![File::new("a.b", &path)], number);
+        let load = || FileValue::load(vec![ConfiguredFile::new("a.b", &path)], number);
         let missing = load().err().unwrap().to_string();
         assert!(missing.contains("a.b") && missing.contains("number"), "{missing}");
 
         fs::write(&path, "1").unwrap();
-        let followed = load().unwrap();
+        let watched = load().unwrap();
         fs::write(&path, "x").unwrap();
-        follow(&followed);
-        assert_eq!(*followed.current(), 1);
-        assert!(followed.fault().unwrap().contains("invalid digit"));
+        reload(&watched);
+        assert_eq!(*watched.current(), 1);
+        assert!(watched.fault().unwrap().contains("invalid digit"));
         fs::remove_file(&path).unwrap();
-        follow(&followed);
-        assert_eq!(*followed.current(), 1);
+        reload(&watched);
+        assert_eq!(*watched.current(), 1);
         fs::write(&path, "2").unwrap();
-        follow(&followed);
-        assert_eq!(*followed.current(), 2);
-        assert_eq!(followed.fault(), None);
+        reload(&watched);
+        assert_eq!(*watched.current(), 2);
+        assert_eq!(watched.fault(), None);
     }
 
     #[test]
     fn byte_order_mark_is_ignored() {
-        let (_dir, path, followed) = one();
+        let (_dir, path, watched) = one();
         fs::write(&path, "\u{feff}2").unwrap();
-        follow(&followed);
-        assert_eq!(*followed.current(), 2);
+        reload(&watched);
+        assert_eq!(*watched.current(), 2);
     }
 
     #[test]
-    fn overdue_file_stays_in_force_and_is_reported() {
-        let (_dir, path, followed) = one();
-        assert_eq!(followed.overdue(), None);
-        let followed = followed.due(0, |number| Some(Duration::from_secs(u64::from(*number))));
-        follow(&followed);
-        let told = followed.overdue().unwrap();
-        assert!(told.contains("`a.b`") && told.contains("stays in force"), "{told}");
-        assert_eq!((*followed.current(), followed.fault()), (1, None));
+    fn overdue_file_is_reported_and_stays_in_use() {
+        let (_dir, path, watched) = one();
+        assert_eq!(watched.overdue(), None);
+        let watched = watched.due(0, |number| Some(Duration::from_secs(u64::from(*number))));
+        reload(&watched);
+        let warned = watched.overdue().unwrap();
+        assert!(warned.contains("`a.b`") && warned.contains("still in use"), "{warned}");
+        assert_eq!((*watched.current(), watched.fault()), (1, None));
         fs::write(&path, "4000000000").unwrap();
-        follow(&followed);
-        assert_eq!(followed.overdue(), None);
+        reload(&watched);
+        assert_eq!(watched.overdue(), None);
     }
 
     #[test]
-    fn file_still_being_written_is_not_put_in_force() {
-        let (_dir, path, followed) = one();
-        // Only the first digit is written yet.
+    fn partially_written_file_is_not_loaded() {
+        let (_dir, path, watched) = one();
+        // Simulate a partial write of "23".
         fs::write(&path, "2").unwrap();
-        followed.follow();
+        watched.reload();
         fs::write(&path, "23").unwrap();
-        followed.follow();
-        assert_eq!(*followed.current(), 1);
-        followed.follow();
-        assert_eq!(*followed.current(), 23);
+        watched.reload();
+        assert_eq!(*watched.current(), 1);
+        watched.reload();
+        assert_eq!(*watched.current(), 23);
     }
 
     #[test]
-    fn fault_clears_when_the_file_is_restored() {
-        let (_dir, path, followed) = one();
+    fn reload_error_clears_when_file_is_restored() {
+        let (_dir, path, watched) = one();
         fs::write(&path, "x").unwrap();
-        follow(&followed);
+        reload(&watched);
         fs::write(&path, "1").unwrap();
-        follow(&followed);
-        assert_eq!(followed.fault(), None);
+        reload(&watched);
+        assert_eq!(watched.fault(), None);
     }
 }

@@ -1,21 +1,22 @@
-//! Encrypts gossip, so that nobody without a key can read, change or add to it. Pure: messages to datagrams and back.
+//! Authenticated encryption for gossip. This module converts between messages and datagrams, and performs no I/O.
 //!
 //! ```text
-//! datagram   "OPg1" ‖ key id 4 ‖ nonce 24 ‖ encrypted: head 70 ‖ piece of the message ‖ tag 16
-//! head       boot 8 ‖ counter 8 ‖ seconds 8 ‖ message 8 ‖ piece 1 ‖ pieces 1 ‖ from, to: address 16, port 2, each
+//! datagram   "OPg1" ‖ key ID 4 ‖ nonce 24 ‖ encrypted: header 70 ‖ message fragment ‖ tag 16
+//! header     boot ID 8 ‖ counter 8 ‖ seconds 8 ‖ message 8 ‖ index 1 ‖ count 1 ‖ from, to: address 16, port 2 each
 //! ```
 //!
-//! The cipher is XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03). Its nonces are long enough to be random, so one key can
-//! serve a whole cluster for good.
+//! The cipher is XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03). Its nonces are long enough to be chosen at random, so
+//! an entire cluster can share one key indefinitely.
 //!
-//! Each datagram authenticates the cluster's name and its destination, so it is of no use anywhere else. The pieces of a
-//! message are encrypted one by one, so only the holder of a key can make a node keep pieces in memory.
+//! The cluster name and destination address are authenticated, which prevents a datagram from being redirected to
+//! another node or cluster. Fragments are encrypted individually, so an attacker without a key cannot make a node
+//! buffer them.
 //!
-//! A boot is one start of a node. A window for each boot refuses datagrams that have come before (as in RFC 4303, section
-//! 3.4.3). The first datagram of a new boot has to carry the current time.
+//! Each node picks a random boot ID at startup. Receivers keep a sliding anti-replay window per boot ID (as in RFC
+//! 4303, section 3.4.3), and only accept a new boot ID if the datagram has a recent timestamp.
 //!
-//! **Invariant:** [`Opener::open`] returns only messages that were encrypted with a key of the ring, for this node of this
-//! cluster. It returns each message at most once since this node's start.
+//! **Invariant:** [`GossipDecryptor::open`] only returns messages that were encrypted with a key in the keyring and
+//! addressed to this node in this cluster. Each message is returned at most once per process lifetime.
 
 use std::{
     collections::{BTreeMap, HashMap, hash_map::Entry},
@@ -35,37 +36,40 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const MAGIC: [u8; 4] = *b"OPg1";
-const NONCE: usize = 24;
-const CLEAR: usize = 4 + 4 + NONCE;
-const HEAD: usize = 70;
-const TAG: usize = 16;
-/// The most bytes of a datagram. No network fragments a datagram of this size.
+const NONCE_LEN: usize = 24;
+/// Length of the unencrypted prefix, which consists of the magic bytes, the key ID and the nonce.
+const PREFIX_LEN: usize = 4 + 4 + NONCE_LEN;
+/// Length of an encoded [`DatagramHeader`].
+const HEADER_LEN: usize = 70;
+const TAG_LEN: usize = 16;
+/// Maximum datagram size, in bytes. This is small enough to avoid IP fragmentation.
 const MAX_SIZE: usize = 1200;
-/// The most bytes of a message in one datagram.
-const PIECE: usize = MAX_SIZE - CLEAR - HEAD - TAG;
-/// The most pieces of a message. Chitchat's messages have at most 65,507 bytes.
-const MAX_PIECES: usize = 64;
-/// The number of counters by which a datagram may come late.
+/// Maximum number of message bytes per datagram.
+const MAX_FRAGMENT_SIZE: usize = MAX_SIZE - PREFIX_LEN - HEADER_LEN - TAG_LEN;
+/// Maximum number of fragments per message. Chitchat messages are at most 65,507 bytes.
+const MAX_FRAGMENTS: usize = 64;
+/// Size of the anti-replay window, which limits how far out of order a datagram can arrive.
 const WINDOW: u64 = 1024;
-/// The most seconds between the clocks of two nodes.
-const SKEW: u64 = 60;
-/// The most boots that are remembered.
+/// Maximum allowed clock skew between nodes, in seconds.
+const MAX_SKEW_SECS: u64 = 60;
+/// Maximum number of boot IDs to track.
 const MAX_BOOTS: usize = 4096;
-/// The seconds for which a silent boot is remembered: longer than its datagrams would pass for new.
-const REMEMBERED: u64 = 2 * SKEW + 30;
-/// The seconds for which the missing pieces of a message are awaited.
+/// How long to track an inactive boot ID, in seconds. The ID must be remembered until its datagrams are too old to pass
+/// the timestamp check. Otherwise, they could be replayed.
+const SENDER_TTL_SECS: u64 = 2 * MAX_SKEW_SECS + 30;
+/// How long to wait for the remaining fragments of a message, in seconds.
 const REASSEMBLY_TIMEOUT_SECS: u64 = 2;
-/// The most bytes of incomplete messages.
-const MAX_WAITING: usize = 1 << 20;
-/// The bytes that a missing piece takes.
-const SLOT: usize = size_of::<Option<Vec<u8>>>();
-/// The most incomplete messages of one boot.
+/// Maximum memory used by partially received messages, in bytes.
+const MAX_REASSEMBLY_BYTES: usize = 1 << 20;
+/// Bookkeeping overhead per fragment, in bytes.
+const SLOT_SIZE: usize = size_of::<Option<Vec<u8>>>();
+/// Maximum number of partially received messages per boot ID.
 const MAX_PARTIAL: usize = 64;
 
-/// The keys, as ciphers. The first encrypts, and all of them decrypt.
-pub(crate) struct Ring(Vec<(KeyId, XChaCha20Poly1305)>);
+/// Ciphers for the keys in a keyring. The first is used for encryption, and any of them can be used for decryption.
+pub(crate) struct Keyring(Vec<(KeyId, XChaCha20Poly1305)>);
 
-impl Ring {
+impl Keyring {
     pub(crate) fn new(keys: &[GossipKey]) -> Self {
         Self(keys.iter().map(|key| (key.id(), XChaCha20Poly1305::new(key.bytes().into()))).collect())
     }
@@ -75,7 +79,7 @@ impl Ring {
     }
 }
 
-impl fmt::Debug for Ring {
+impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.ids()).finish()
     }
@@ -83,234 +87,239 @@ impl fmt::Debug for Ring {
 
 /// The encrypted header of a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Head {
+struct DatagramHeader {
     boot: [u8; 8],
     counter: u64,
-    /// The sender's wall clock, in seconds since 1970.
+    /// The sender's wall clock time, in seconds since the Unix epoch.
     seconds: u64,
     message: u64,
-    piece: u8,
-    pieces: u8,
-    /// The address at which the sender is answered.
+    fragment: u8,
+    fragments: u8,
+    /// The address that replies should be sent to.
     from: SocketAddr,
     to: SocketAddr,
 }
 
-fn wide(address: IpAddr) -> Ipv6Addr {
+fn to_ipv6(address: IpAddr) -> Ipv6Addr {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped(),
         IpAddr::V6(address) => address,
     }
 }
 
-impl Head {
+impl DatagramHeader {
     fn write(&self, out: &mut Vec<u8>) {
         out.extend(self.boot);
         for number in [self.counter, self.seconds, self.message] {
             out.extend(number.to_be_bytes());
         }
-        out.extend([self.piece, self.pieces]);
+        out.extend([self.fragment, self.fragments]);
         for address in [self.from, self.to] {
-            out.extend(wide(address.ip()).octets());
+            out.extend(to_ipv6(address.ip()).octets());
             out.extend(address.port().to_be_bytes());
         }
     }
 
-    /// Reads a header. Returns it with the bytes that follow.
-    fn read(opened: &[u8]) -> Option<(Self, &[u8])> {
-        let (mut head, piece) = opened.split_at_checked(HEAD)?;
-        // The fields are in wire order, and add up to `HEAD` bytes, so the getters can't panic.
+    /// Parses a header, returning it along with the remaining bytes.
+    fn read(decrypted: &[u8]) -> Option<(Self, &[u8])> {
+        let (mut head, fragment) = decrypted.split_at_checked(HEADER_LEN)?;
+        // Fields are listed in wire order and add up to `HEADER_LEN` bytes, so the getters cannot panic.
         let head = Self {
             boot: head.get_u64().to_be_bytes(),
             counter: head.get_u64(),
             seconds: head.get_u64(),
             message: head.get_u64(),
-            piece: head.get_u8(),
-            pieces: head.get_u8(),
+            fragment: head.get_u8(),
+            fragments: head.get_u8(),
             from: SocketAddr::new(Ipv6Addr::from(head.get_u128()).to_canonical(), head.get_u16()),
             to: SocketAddr::new(Ipv6Addr::from(head.get_u128()).to_canonical(), head.get_u16()),
         };
-        (head.piece < head.pieces && usize::from(head.pieces) <= MAX_PIECES).then_some((head, piece))
+        (head.fragment < head.fragments && usize::from(head.fragments) <= MAX_FRAGMENTS).then_some((head, fragment))
     }
 }
 
-/// Encrypts the messages of one boot.
+/// Encrypts and fragments outgoing gossip messages.
 #[derive(Debug)]
-pub(crate) struct Sealer {
+pub(crate) struct GossipEncryptor {
     cluster: String,
-    /// The address at which this node is answered.
+    /// This node's reply address.
     own: SocketAddr,
     boot: [u8; 8],
     counter: u64,
     message: u64,
 }
 
-/// A message that is too large to be encrypted.
+/// Error returned when a message exceeds the maximum number of fragments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a message of {0} bytes is too large to be sealed")]
+#[error("gossip message of {0} bytes is too large to encrypt")]
 pub(crate) struct OversizedMessage(usize);
 
-impl Sealer {
-    /// Creates a sealer. `boot` is random, and new at each start.
+impl GossipEncryptor {
+    /// Creates a new encryptor. `boot` must be chosen at random each time the node starts.
     pub(crate) fn new(cluster: &str, own: SocketAddr, boot: [u8; 8]) -> Self {
         Self { cluster: cluster.to_owned(), own, boot, counter: 0, message: 0 }
     }
 
-    /// Encrypts a message as datagrams, at `seconds` of the wall clock. `nonce` returns random bytes, never the same twice.
+    /// Encrypts a message into one or more datagrams.
+    ///
+    /// `seconds` is the current Unix time. `nonce` must return a fresh random value on every call.
     ///
     /// # Errors
-    /// A message that is too large.
+    /// Returns an error if the message is too large.
     pub(crate) fn seal(
         &mut self,
-        ring: &Ring,
+        ring: &Keyring,
         message: &[u8],
         to: SocketAddr,
         seconds: u64,
-        mut nonce: impl FnMut() -> [u8; NONCE],
+        mut nonce: impl FnMut() -> [u8; NONCE_LEN],
     ) -> Result<Vec<Vec<u8>>, OversizedMessage> {
         let too_long = OversizedMessage(message.len());
-        let pieces = u8::try_from(message.len().div_ceil(PIECE).max(1)).ok();
-        let pieces = pieces.filter(|pieces| usize::from(*pieces) <= MAX_PIECES).ok_or(too_long)?;
+        // An empty message still takes one datagram.
+        let fragments = u8::try_from(message.len().div_ceil(MAX_FRAGMENT_SIZE).max(1)).ok();
+        let fragments = fragments.filter(|fragments| usize::from(*fragments) <= MAX_FRAGMENTS).ok_or(too_long)?;
         let (id, cipher) = &ring.0[0];
         self.message += 1;
-        let mut datagrams = Vec::with_capacity(pieces.into());
-        for piece in 0..pieces {
+        let mut datagrams = Vec::with_capacity(fragments.into());
+        for fragment in 0..fragments {
             self.counter += 1;
-            let head = Head {
+            let head = DatagramHeader {
                 boot: self.boot,
                 counter: self.counter,
                 seconds,
                 message: self.message,
-                piece,
-                pieces,
+                fragment,
+                fragments,
                 from: self.own,
                 to,
             };
-            let begin = usize::from(piece) * PIECE;
-            let content = &message[begin..message.len().min(begin + PIECE)];
-            let mut clear = Vec::with_capacity(HEAD + content.len());
+            let begin = usize::from(fragment) * MAX_FRAGMENT_SIZE;
+            let content = &message[begin..message.len().min(begin + MAX_FRAGMENT_SIZE)];
+            let mut clear = Vec::with_capacity(HEADER_LEN + content.len());
             head.write(&mut clear);
             clear.extend_from_slice(content);
             let nonce = nonce();
             let payload = Payload { msg: &clear, aad: &associated(*id, &self.cluster) };
-            let sealed = cipher.encrypt(&XNonce::from(nonce), payload).map_err(|_| too_long)?;
-            datagrams.push([&MAGIC[..], &id.0, &nonce, &sealed].concat());
+            let encrypted = cipher.encrypt(&XNonce::from(nonce), payload).map_err(|_| too_long)?;
+            datagrams.push([&MAGIC[..], &id.0, &nonce, &encrypted].concat());
         }
         Ok(datagrams)
     }
 }
 
+/// Returns the associated data, which binds a datagram to its key ID and cluster.
 fn associated(id: KeyId, cluster: &str) -> Vec<u8> {
     [&MAGIC[..], &id.0, cluster.as_bytes()].concat()
 }
 
-/// The reason why a datagram was dropped.
+/// The reason an incoming datagram was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DropReason {
-    /// The datagram is not encrypted: plain gossip, or a stranger's.
-    NotSealed,
-    /// The datagram's key is not in the ring.
+    /// The datagram is plaintext gossip or unrelated traffic.
+    Unencrypted,
+    /// The datagram was encrypted with a key that is not in the keyring.
     UnknownKey,
-    /// The datagram was changed on its way, or is of another cluster.
-    NotAuthentic,
-    /// The datagram has come before, or is too late to tell.
+    /// Authentication failed because the datagram was tampered with or belongs to a different cluster.
+    AuthFailed,
+    /// The datagram is a duplicate, or is too old for the anti-replay window.
     Replayed,
-    /// The sender's boot is new, but the datagram's time is not now.
-    OldOrClocksDiffer,
-    /// The datagram was sent to another address.
-    ForAnother,
-    /// There is no room for more senders or pieces.
-    TooMany,
-    /// The sender has a key, but does not speak as chitchat does.
-    NotGossip,
+    /// The datagram has an unknown boot ID and a timestamp outside the allowed clock skew.
+    StaleTimestamp,
+    /// The datagram was addressed to a different node.
+    WrongRecipient,
+    /// The limit on tracked senders or buffered fragments was reached.
+    OverCapacity,
+    /// The datagram was decrypted successfully, but is not a valid chitchat message.
+    Malformed,
 }
 
 impl DropReason {
-    /// Describes the reason to an operator.
-    pub(crate) fn why(self) -> &'static str {
+    /// Returns a human-readable description for log messages.
+    pub(crate) fn description(self) -> &'static str {
         match self {
-            Self::NotSealed => "not sealed",
-            Self::UnknownKey => "sealed with an unknown key",
-            Self::NotAuthentic => "not authentic",
+            Self::Unencrypted => "not encrypted",
+            Self::UnknownKey => "encrypted with an unknown key",
+            Self::AuthFailed => "authentication failed",
             Self::Replayed => "replayed",
-            Self::OldOrClocksDiffer => "of another time: replayed, or the nodes' clocks differ",
-            Self::ForAnother => "sent to another address: reflected, or cluster.advertise is not where others send to",
-            Self::TooMany => "too many at a time",
-            Self::NotGossip => "sealed, and no gossip",
+            Self::StaleTimestamp => "stale timestamp (replayed datagram or clock skew)",
+            Self::WrongRecipient => "wrong recipient (reflected datagram or incorrect `cluster.advertise`)",
+            Self::OverCapacity => "too many senders or incomplete messages",
+            Self::Malformed => "malformed gossip message",
         }
     }
 }
 
-/// The numbers of datagrams that were sent, received and dropped.
+/// Counters for sent, received and dropped gossip datagrams.
 #[derive(Debug, Default)]
-pub(crate) struct Datagrams {
+pub(crate) struct DatagramStats {
     pub(crate) sent: AtomicU64,
     pub(crate) received: AtomicU64,
-    /// The received datagrams that were dropped, by reason.
+    /// Number of dropped datagrams, by reason.
     dropped: [AtomicU64; Self::REASONS.len()],
-    clock: Mutex<Option<(Instant, ClockDifference)>>,
+    clock: Mutex<Option<(Instant, ClockSkew)>>,
 }
 
-/// A difference between the clocks of two nodes that is too large for gossip.
+/// A clock difference between this node and a peer that is too large for gossip to work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ClockDifference {
-    /// The address of the other node.
+pub(crate) struct ClockSkew {
+    /// Address of the other node.
     node: SocketAddr,
-    /// The seconds by which the other node's clock is ahead of this node's. Negative if that clock is behind.
+    /// Offset of the other node's clock from ours, in seconds. Positive if its clock is ahead.
     ahead: i64,
 }
 
-impl fmt::Display for ClockDifference {
+impl fmt::Display for ClockSkew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, ahead } = self;
         let by = humantime::format_duration(Duration::from_secs(ahead.unsigned_abs()));
-        let way = if *ahead > 0 { "ahead of" } else { "behind" };
+        let direction = if *ahead > 0 { "ahead of" } else { "behind" };
         write!(
             f,
-            "the clock of the node at {node} is {by} {way} this node's clock, and nodes ignore each other if their clocks \
-             differ by more than {SKEW} s: set both clocks, for example by NTP"
+            "clock on the node at {node} is {by} {direction} this node's clock, which exceeds the maximum skew of \
+             {MAX_SKEW_SECS}s for gossip; synchronize the clocks, for example with NTP"
         )
     }
 }
 
-impl Datagrams {
-    /// The reasons to drop a datagram, with their names in metrics.
+impl DatagramStats {
+    /// All drop reasons and their metric label values.
     pub(crate) const REASONS: [(DropReason, &str); 8] = [
-        (DropReason::NotSealed, "unencrypted"),
+        (DropReason::Unencrypted, "unencrypted"),
         (DropReason::UnknownKey, "unknown_key"),
-        (DropReason::NotAuthentic, "auth_failed"),
+        (DropReason::AuthFailed, "auth_failed"),
         (DropReason::Replayed, "replayed"),
-        (DropReason::OldOrClocksDiffer, "stale_timestamp"),
-        (DropReason::ForAnother, "wrong_recipient"),
-        (DropReason::TooMany, "over_capacity"),
-        (DropReason::NotGossip, "malformed"),
+        (DropReason::StaleTimestamp, "stale_timestamp"),
+        (DropReason::WrongRecipient, "wrong_recipient"),
+        (DropReason::OverCapacity, "over_capacity"),
+        (DropReason::Malformed, "malformed"),
     ];
 
-    pub(crate) fn count_dropped(&self, why: DropReason) {
-        self.dropped[why as usize].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count_dropped(&self, reason: DropReason) {
+        self.dropped[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes that another node's clock differs from this node's.
-    pub(crate) fn tell_clock(&self, difference: ClockDifference) {
+    /// Records excessive clock skew with another node.
+    pub(crate) fn record_clock_skew(&self, difference: ClockSkew) {
         *self.clock.lock() = Some((Instant::now(), difference));
     }
 
-    /// Returns the last difference between clocks, if it was seen within a minute.
-    pub(crate) fn clock_difference(&self) -> Option<ClockDifference> {
+    /// Returns the most recent clock skew, if any was recorded within the last minute.
+    pub(crate) fn clock_difference(&self) -> Option<ClockSkew> {
         let recent = self.clock.lock().filter(|(seen, _)| seen.elapsed() < Duration::from_secs(60));
         recent.map(|(_, difference)| difference)
     }
 
-    pub(crate) fn dropped(&self, why: DropReason) -> u64 {
-        self.dropped[why as usize].load(Ordering::Relaxed)
+    pub(crate) fn dropped(&self, reason: DropReason) -> u64 {
+        self.dropped[reason as usize].load(Ordering::Relaxed)
     }
 }
 
-/// The datagrams that have come from one boot.
-struct Boot {
-    /// The highest counter that has come. `seen` has a bit for this counter and for each below it; bit 0 is the highest.
+/// Anti-replay and reassembly state for one boot ID.
+struct SenderState {
+    /// Highest counter received so far. Bit `n` of `seen` is set if counter `highest - n` has been received.
     highest: u64,
     seen: [u64; (WINDOW / 64) as usize],
+    /// Unix time at which this entry's time to live ([`SENDER_TTL_SECS`]) starts.
     last: u64,
     partial: BTreeMap<u64, PartialMessage>,
 }
@@ -318,15 +327,15 @@ struct Boot {
 struct PartialMessage {
     since: u64,
     bytes: usize,
-    pieces: Vec<Option<Vec<u8>>>,
+    fragments: Vec<Option<Vec<u8>>>,
 }
 
-impl Boot {
+impl SenderState {
     fn new(last: u64) -> Self {
         Self { highest: 0, seen: [0; (WINDOW / 64) as usize], last, partial: BTreeMap::new() }
     }
 
-    /// Returns whether a counter is new, and marks it as seen.
+    /// Marks a counter as seen. Returns `false` if it is a duplicate or falls outside the window.
     fn admit(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             self.shift(counter - self.highest);
@@ -335,6 +344,7 @@ impl Boot {
             return true;
         }
         let back = self.highest - counter;
+        // Counters start at 1, so 0 is never valid.
         if counter == 0 || back >= WINDOW {
             return false;
         }
@@ -345,6 +355,7 @@ impl Boot {
         is_new
     }
 
+    /// Shifts the multi-word `seen` bitmap left by `by` bits.
     fn shift(&mut self, by: u64) {
         let words = usize::try_from(by / 64).unwrap_or(usize::MAX);
         let bits = (by % 64) as u32;
@@ -354,111 +365,119 @@ impl Boot {
         }
     }
 
-    /// Returns the word of the window that is `distance` places before the word `at`, or 0 if there is none.
+    /// Returns the bitmap word at index `at - distance`, or 0 if that is out of range.
     fn word_before(&self, at: usize, distance: usize) -> u64 {
         at.checked_sub(distance).map_or(0, |at| self.seen[at])
     }
 }
 
-/// A decrypted message, and the address at which its sender is answered.
+/// A decrypted message and its sender's reply address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PlainMessage {
     pub(crate) from: SocketAddr,
     pub(crate) message: Vec<u8>,
 }
 
-/// Decrypts the messages of other nodes.
-pub(crate) struct Opener {
+/// Decrypts and reassembles incoming gossip messages.
+pub(crate) struct GossipDecryptor {
     cluster: String,
-    /// The address to which other nodes send.
+    /// This node's advertised address, which incoming datagrams must be addressed to.
     own: SocketAddr,
-    boots: HashMap<[u8; 8], Boot>,
-    /// The bytes that incomplete messages take.
+    boots: HashMap<[u8; 8], SenderState>,
+    /// Memory used by partially received messages, in bytes.
     waiting: usize,
-    /// The time of the last [`forget`](Self::forget), in seconds.
+    /// Unix time of the last call to [`evict_expired`](Self::evict_expired).
     swept: u64,
-    /// The difference between clocks because of which the last datagram was dropped.
-    pub(crate) clock: Option<ClockDifference>,
+    /// The clock skew that caused the last datagram to be dropped, if any.
+    pub(crate) clock: Option<ClockSkew>,
 }
 
-debug_fields!(Opener { waiting });
+debug_fields!(GossipDecryptor { waiting });
 
-impl Opener {
+impl GossipDecryptor {
     pub(crate) fn new(cluster: &str, own: SocketAddr) -> Self {
         Self { cluster: cluster.to_owned(), own, boots: HashMap::new(), waiting: 0, swept: 0, clock: None }
     }
 
-    /// Decrypts a datagram at `now` seconds of the wall clock. Returns the message that the datagram completes, if any.
+    /// Decrypts a datagram, returning the full message if this was its last missing fragment. `now` is the current Unix
+    /// time.
     ///
     /// # Errors
-    /// The reason why the datagram is dropped.
-    pub(crate) fn open(&mut self, ring: &Ring, datagram: &[u8], now: u64) -> Result<Option<PlainMessage>, DropReason> {
+    /// Returns a [`DropReason`] if the datagram must be dropped.
+    pub(crate) fn open(
+        &mut self,
+        ring: &Keyring,
+        datagram: &[u8],
+        now: u64,
+    ) -> Result<Option<PlainMessage>, DropReason> {
         if datagram.len() > MAX_SIZE {
-            return Err(DropReason::NotSealed);
+            return Err(DropReason::Unencrypted);
         }
-        let rest = datagram.strip_prefix(&MAGIC).ok_or(DropReason::NotSealed)?;
-        let (id, rest) = rest.split_first_chunk::<4>().ok_or(DropReason::NotSealed)?;
-        let (nonce, sealed) = rest.split_first_chunk::<NONCE>().ok_or(DropReason::NotSealed)?;
+        let rest = datagram.strip_prefix(&MAGIC).ok_or(DropReason::Unencrypted)?;
+        let (id, rest) = rest.split_first_chunk::<4>().ok_or(DropReason::Unencrypted)?;
+        let (nonce, encrypted) = rest.split_first_chunk::<NONCE_LEN>().ok_or(DropReason::Unencrypted)?;
         let id = KeyId(*id);
         let (_, cipher) = ring.0.iter().find(|(known, _)| *known == id).ok_or(DropReason::UnknownKey)?;
-        let payload = Payload { msg: sealed, aad: &associated(id, &self.cluster) };
-        let opened = cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| DropReason::NotAuthentic)?;
-        let (head, piece) = Head::read(&opened).ok_or(DropReason::NotAuthentic)?;
+        let payload = Payload { msg: encrypted, aad: &associated(id, &self.cluster) };
+        let decrypted = cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| DropReason::AuthFailed)?;
+        let (head, fragment) = DatagramHeader::read(&decrypted).ok_or(DropReason::AuthFailed)?;
         if head.to != SocketAddr::new(self.own.ip().to_canonical(), self.own.port()) {
-            return Err(DropReason::ForAnother);
+            return Err(DropReason::WrongRecipient);
         }
-        self.forget(now);
+        // The datagram is authentic at this point, so only a sender with a key can make us allocate state.
+        self.evict_expired(now);
         let full = self.boots.len() >= MAX_BOOTS;
         let boot = match self.boots.entry(head.boot) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(_) if head.seconds.abs_diff(now) > SKEW => {
+            Entry::Vacant(_) if head.seconds.abs_diff(now) > MAX_SKEW_SECS => {
                 let ahead = i64::try_from(i128::from(head.seconds) - i128::from(now)).unwrap_or(i64::MAX);
-                self.clock = Some(ClockDifference { node: head.from, ahead });
-                return Err(DropReason::OldOrClocksDiffer);
+                self.clock = Some(ClockSkew { node: head.from, ahead });
+                return Err(DropReason::StaleTimestamp);
             }
-            Entry::Vacant(_) if full => return Err(DropReason::TooMany),
-            Entry::Vacant(new) => new.insert(Boot::new(now)),
+            Entry::Vacant(_) if full => return Err(DropReason::OverCapacity),
+            Entry::Vacant(new) => new.insert(SenderState::new(now)),
         };
         if !boot.admit(head.counter) {
             return Err(DropReason::Replayed);
         }
-        // The sender's clock may be ahead. The boot is remembered for as long as its datagrams would pass for new.
-        boot.last = boot.last.max(now).max(head.seconds.min(now + SKEW));
-        if head.pieces == 1 {
-            return Ok(Some(PlainMessage { from: head.from, message: piece.to_vec() }));
+        // The sender's clock may be ahead of ours. Keep tracking the boot ID for as long as this datagram would pass
+        // the timestamp check.
+        boot.last = boot.last.max(now).max(head.seconds.min(now + MAX_SKEW_SECS));
+        if head.fragments == 1 {
+            return Ok(Some(PlainMessage { from: head.from, message: fragment.to_vec() }));
         }
         let is_new = !boot.partial.contains_key(&head.message);
-        let more = piece.len() + if is_new { usize::from(head.pieces) * SLOT } else { 0 };
-        if self.waiting + more > MAX_WAITING || (boot.partial.len() >= MAX_PARTIAL && is_new) {
-            return Err(DropReason::TooMany);
+        let more = fragment.len() + if is_new { usize::from(head.fragments) * SLOT_SIZE } else { 0 };
+        if self.waiting + more > MAX_REASSEMBLY_BYTES || (boot.partial.len() >= MAX_PARTIAL && is_new) {
+            return Err(DropReason::OverCapacity);
         }
-        let pieces = usize::from(head.pieces);
+        let fragments = usize::from(head.fragments);
         let partial = boot.partial.entry(head.message).or_insert_with(|| PartialMessage {
             since: now,
-            bytes: pieces * SLOT,
-            pieces: vec![None; pieces],
+            bytes: fragments * SLOT_SIZE,
+            fragments: vec![None; fragments],
         });
-        let slot = partial.pieces.get_mut(usize::from(head.piece)).filter(|slot| slot.is_none());
-        // The sender has sent this piece before, or contradicts itself about the number of pieces.
-        let Some(slot) = slot else { return Err(DropReason::NotAuthentic) };
-        *slot = Some(piece.to_vec());
-        partial.bytes += piece.len();
+        let slot = partial.fragments.get_mut(usize::from(head.fragment)).filter(|slot| slot.is_none());
+        // The sender either repeated a fragment or changed the fragment count.
+        let Some(slot) = slot else { return Err(DropReason::AuthFailed) };
+        *slot = Some(fragment.to_vec());
+        partial.bytes += fragment.len();
         self.waiting += more;
-        if partial.pieces.iter().any(Option::is_none) {
+        if partial.fragments.iter().any(Option::is_none) {
             return Ok(None);
         }
         let Some(whole) = boot.partial.remove(&head.message) else { return Ok(None) };
         self.waiting -= whole.bytes;
-        let message = whole.pieces.into_iter().flatten().flatten().collect();
+        let message = whole.fragments.into_iter().flatten().flatten().collect();
         Ok(Some(PlainMessage { from: head.from, message }))
     }
 
-    /// Forgets incomplete messages and boots whose time is over.
-    fn forget(&mut self, now: u64) {
+    /// Evicts expired boot IDs and partial messages. This does nothing if it has already run during the same second.
+    fn evict_expired(&mut self, now: u64) {
         if std::mem::replace(&mut self.swept, now) == now {
             return;
         }
-        self.boots.retain(|_, boot| now.saturating_sub(boot.last) <= REMEMBERED);
+        self.boots.retain(|_, boot| now.saturating_sub(boot.last) <= SENDER_TTL_SECS);
         for boot in self.boots.values_mut() {
             boot.partial.retain(|_, partial| now.saturating_sub(partial.since) <= REASSEMBLY_TIMEOUT_SECS);
         }

@@ -1,4 +1,4 @@
-//! The keys that encrypt gossip, loaded again when their file changes.
+//! The node's gossip keyring, which is reloaded when its file changes.
 
 use std::sync::Arc;
 
@@ -6,43 +6,43 @@ use outpost_identity::keyring;
 
 use super::{
     error::TrustError,
-    files::{File, FileFollower, FileValue, warn_if_open},
-    gossip_crypto::{Datagrams, Ring},
+    files::{ConfiguredFile, FileValue, Reloadable, warn_if_world_readable},
+    gossip_crypto::{DatagramStats, Keyring},
 };
 use crate::config::{PlaintextGossip, TrustSettings};
 
-/// The keys that encrypt gossip. Cheap to clone.
+/// A cheaply cloneable handle to the gossip encryption keys.
 #[derive(Debug, Clone)]
 pub(crate) struct GossipKeys {
-    keys: Arc<FileValue<Ring>>,
+    keys: Arc<FileValue<Keyring>>,
     pub(crate) plain: PlaintextGossip,
-    pub(crate) datagrams: Arc<Datagrams>,
+    pub(crate) datagrams: Arc<DatagramStats>,
 }
 
 impl GossipKeys {
-    /// Reads the keyring, if there is one.
+    /// Loads the keyring. Returns `None` if no keyring is configured.
     ///
     /// # Errors
-    /// A file that is no keyring.
+    /// Returns an error if the file is unreadable or is not a valid keyring.
     pub(crate) fn load(settings: &TrustSettings) -> Result<Option<Self>, TrustError> {
         let Some(path) = &settings.gossip_keys else { return Ok(None) };
-        let files = vec![File::new("trust.gossip_keys", path)];
-        warn_if_open(&files[0]);
+        let files = vec![ConfiguredFile::new("trust.gossip_keys", path)];
+        warn_if_world_readable(&files[0]);
         let keys = FileValue::load(files, |files, contents| {
             let text = String::from_utf8_lossy(&contents[0]);
-            let keys = keyring::parse(&text).map_err(|error| files[0].unusable(error))?;
-            Ok(Ring::new(&keys))
+            let keys = keyring::parse(&text).map_err(|error| files[0].invalid(error))?;
+            Ok(Keyring::new(&keys))
         })?;
         Ok(Some(Self { keys: Arc::new(keys), plain: settings.plaintext_gossip, datagrams: Arc::default() }))
     }
 
     /// Returns the current keys.
-    pub(crate) fn ring(&self) -> Arc<Ring> {
+    pub(crate) fn ring(&self) -> Arc<Keyring> {
         self.keys.current()
     }
 
-    /// Returns the keyring's file, to be followed.
-    pub(crate) fn follows(&self) -> Arc<dyn FileFollower> {
-        Arc::clone(&self.keys) as Arc<dyn FileFollower>
+    /// Returns the keyring file to watch for changes.
+    pub(crate) fn watched_files(&self) -> Arc<dyn Reloadable> {
+        Arc::clone(&self.keys) as Arc<dyn Reloadable>
     }
 }

@@ -1,4 +1,4 @@
-//! Connects to other nodes by TLS, with certificates on both sides.
+//! Outgoing mutual TLS connections to other nodes.
 
 use std::{fmt, io, net::SocketAddr, sync::Arc};
 
@@ -16,24 +16,25 @@ use super::{
     cert_expiry::ConnectionLifetime,
     error::TrustError,
     expiring_stream::ExpiringStream,
-    files::{File, FileFollower, FileValue, warn_if_open},
+    files::{ConfiguredFile, FileValue, Reloadable, warn_if_world_readable},
     tls,
 };
 use crate::{
     config::Settings,
-    machine::{Switch, TcpStream},
+    machine::{NetworkSwitch, TcpStream},
 };
 
-/// A connection that this node has made, with or without TLS.
+/// An outgoing connection, which may be plaintext or TLS.
 pub(crate) type Stream = Either<TcpStream, ExpiringStream<TlsStream<TcpStream>>>;
 
-/// The credentials that a node shows to the other nodes of its cluster. Without credentials, a node trusts everybody. Cheap
-/// to clone.
+/// A cheaply cloneable handle to the credentials that a node uses to authenticate with its peers.
+///
+/// If no credentials are configured, connections are plaintext and every peer is trusted.
 #[derive(Clone, Default)]
 pub(crate) struct NodeTls {
     pub(crate) credentials: Option<Arc<FileValue<Credentials>>>,
-    /// The network of a node that the test kit runs.
-    pub(crate) switch: Option<Arc<dyn Switch>>,
+    /// Hook that lets the test kit redirect or block connections.
+    pub(crate) switch: Option<Arc<dyn NetworkSwitch>>,
 }
 
 impl fmt::Debug for NodeTls {
@@ -43,45 +44,48 @@ impl fmt::Debug for NodeTls {
 }
 
 impl NodeTls {
-    /// Reads the files, if there are any.
+    /// Loads the node's credentials, if they are configured.
     ///
     /// # Errors
-    /// An unusable file, or the certificate of another node.
+    /// Returns an error if a file is unreadable or invalid, or if the certificate was issued to a different node.
     pub(crate) fn load(settings: &Settings, cluster: &str) -> Result<Self, TrustError> {
         let trust = &settings.trust;
-        let (Some(certificate), Some(key), Some(authorities)) = (&trust.certificate, &trust.key, &trust.ca) else {
+        let (Some(certificate), Some(key), Some(ca)) = (&trust.certificate, &trust.key, &trust.ca) else {
             return Ok(Self::default());
         };
         let mut files = vec![
-            File::new("trust.certificate", certificate),
-            File::new("trust.key", key),
-            File::new("trust.ca", authorities),
+            ConfiguredFile::new("trust.certificate", certificate),
+            ConfiguredFile::new("trust.key", key),
+            ConfiguredFile::new("trust.ca", ca),
         ];
-        files.extend(trust.crl.as_ref().map(|path| File::new("trust.crl", path)));
-        warn_if_open(&files[1]);
+        files.extend(trust.crl.as_ref().map(|path| ConfiguredFile::new("trust.crl", path)));
+        warn_if_world_readable(&files[1]);
         let cluster = cluster.to_owned();
         let node = settings.node.name.clone();
         let credentials =
             FileValue::load(files, move |files, contents| tls::for_node(files, contents, &cluster, node.as_str()))?;
-        let credentials = credentials.due(3, Credentials::lists_due);
+        // Index 3 is the CRL file, if there is one.
+        let credentials = credentials.due(3, Credentials::crl_next_update);
         Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
     }
 
-    /// Returns the identity in this node's certificate, if there is one.
+    /// Returns the identity in this node's certificate, or `None` if TLS is disabled.
     pub(crate) fn identity(&self) -> Option<Identity> {
         self.credentials.as_ref().map(|credentials| credentials.current().identity.clone())
     }
 
-    /// Returns the files, to be followed, if there are any.
-    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
-        self.credentials.clone().map(|credentials| credentials as Arc<dyn FileFollower>)
+    /// Returns the files to watch for changes, or `None` if TLS is disabled.
+    pub(crate) fn watched_files(&self) -> Option<Arc<dyn Reloadable>> {
+        self.credentials.clone().map(|credentials| credentials as Arc<dyn Reloadable>)
     }
 
-    /// Connects to a node. Without a name in `node`, any node of the cluster will do. Once a certificate on the connection
-    /// is no longer valid, open calls have some time to finish; then the connection closes itself.
+    /// Connects to a node and verifies its identity. If `node` is `None`, any node in the cluster is accepted.
+    ///
+    /// When either side's certificate becomes invalid, the connection is closed automatically after a grace period for
+    /// in-flight calls.
     ///
     /// # Errors
-    /// An error of the system or of TLS, or another peer than the node that is meant.
+    /// Returns an error if the connection or handshake fails, or if the peer is not the expected node.
     pub(crate) async fn connect(
         &self,
         address: SocketAddr,
@@ -89,33 +93,35 @@ impl NodeTls {
     ) -> io::Result<(Stream, ConnectionLifetime)> {
         let stream =
             TcpStream::connect(self.switch.as_ref().map_or(Ok(address), |switch| switch.connect(address))?).await?;
-        // Otherwise a small request would wait for the next one to fill a packet.
+        // Disable Nagle's algorithm so that small requests are sent immediately.
         stream.set_nodelay(true)?;
         let Some(files) = &self.credentials else { return Ok((Either::Left(stream), ConnectionLifetime::default())) };
+        // Subscribe before loading the credentials, so that a reload during the handshake isn't missed.
         let changes = files.changes();
         let credentials = files.current();
         let connector = TlsConnector::from(Arc::clone(&credentials.client));
-        let stream = connector.connect(ServerName::IpAddress(address.ip().into()), stream).await.map_err(in_words)?;
-        let shown = stream.get_ref().1.peer_certificates();
-        let peer = mutual::peer(shown, &credentials.identity).map_err(refused)?;
+        let stream =
+            connector.connect(ServerName::IpAddress(address.ip().into()), stream).await.map_err(explain_tls_error)?;
+        let presented = stream.get_ref().1.peer_certificates();
+        let peer = mutual::peer(presented, &credentials.identity).map_err(permission_denied)?;
         if let Some(node) = node
             && peer.node() != Some(node.as_str())
         {
-            return Err(refused(format!("{peer} is there, and not node `{node}`")));
+            return Err(permission_denied(format!("expected node `{node}`, but the peer certificate is for {peer}")));
         }
         if peer.node().is_none() {
-            return Err(refused(format!("the peer's certificate names {peer}, which is no node")));
+            return Err(permission_denied(format!("expected a node, but the peer certificate is for {peer}")));
         }
-        let until = ConnectionLifetime::between(files, changes, &credentials, shown);
-        Ok((Either::Right(ExpiringStream::new(stream, until.clone())), until))
+        let lifetime = ConnectionLifetime::node(files, changes, &credentials, presented);
+        Ok((Either::Right(ExpiringStream::new(stream, lifetime.clone())), lifetime))
     }
 
-    /// Returns a number that grows with each change of this node's certificate, or of the authorities that it trusts.
+    /// Returns a counter that increases whenever this node's certificate, CAs or CRLs are reloaded.
     pub(crate) fn changes(&self) -> u64 {
         self.credentials.as_ref().map_or(0, |credentials| credentials.version())
     }
 
-    /// Returns a connector for tonic's endpoints, which connects as [`connect`](Self::connect) does.
+    /// Returns a tonic connector that calls [`connect`](Self::connect).
     pub(crate) fn connector(
         &self,
         address: SocketAddr,
@@ -131,35 +137,35 @@ impl NodeTls {
     }
 }
 
-pub(crate) fn refused(problem: String) -> io::Error {
+pub(crate) fn permission_denied(problem: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, problem)
 }
 
-pub(crate) fn in_words(error: io::Error) -> io::Error {
-    mutual::refused(&error).map_or(error, refused)
+pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
+    mutual::handshake_error(&error).map_or(error, permission_denied)
 }
 
-/// The node or operator at the other end of a connection, by its certificate. Requests that come over the connection carry
-/// this value as an extension.
+/// The identity of the node or operator on the other side of a connection. This is added as an extension to every
+/// request on the connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer(pub(crate) Identity);
 
-/// Checks that a request comes from `node`. A node may speak only for itself.
+/// Checks that a request was sent by `node`, which prevents nodes from impersonating each other.
 ///
 /// # Errors
-/// `PERMISSION_DENIED` if the connection is another node's.
-pub(crate) fn speaks_for<T>(request: &Request<T>, node: &str) -> Result<(), Status> {
-    may_speak_for(request.extensions().get::<Peer>(), node)
+/// Returns `PERMISSION_DENIED` if the connection was authenticated with a different identity.
+pub(crate) fn verify_sender<T>(request: &Request<T>, node: &str) -> Result<(), Status> {
+    verify_peer_node(request.extensions().get::<Peer>(), node)
 }
 
-/// Checks a peer as [`speaks_for`] checks a request.
+/// Like [`verify_sender`], but takes the peer instead of a request.
 ///
 /// # Errors
-/// `PERMISSION_DENIED` if the peer is another node.
-pub(crate) fn may_speak_for(peer: Option<&Peer>, node: &str) -> Result<(), Status> {
+/// Returns `PERMISSION_DENIED` if the peer has a different identity.
+pub(crate) fn verify_peer_node(peer: Option<&Peer>, node: &str) -> Result<(), Status> {
     match peer {
         Some(Peer(identity)) if identity.node() != Some(node) => {
-            Err(Status::permission_denied(format!("{identity} can't speak for node `{node}`")))
+            Err(Status::permission_denied(format!("{identity} is not allowed to act on behalf of node `{node}`")))
         }
         _ => Ok(()),
     }

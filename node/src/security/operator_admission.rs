@@ -1,69 +1,72 @@
-//! Admits operators to the admin API.
+//! Operator authentication for the admin API.
 
 use std::sync::Arc;
 
 use super::{
     error::TrustError,
-    files::{File, FileFollower, FileValue},
+    files::{ConfiguredFile, FileValue, Reloadable},
     node_tls::NodeTls,
     operators::{self, Operator, OperatorDenial, Operators},
 };
 use crate::{config::AdminSettings, machine::clock};
 
-/// The rules of the admin API: which operator may do what. Cheap to clone.
+/// A cheaply cloneable handle that authenticates operators and looks up their permissions.
 #[derive(Clone)]
 pub(crate) struct OperatorAdmission {
-    /// Whether callers have to say who they are.
-    named: bool,
+    /// Whether callers are required to authenticate.
+    requires_auth: bool,
     known: Option<Arc<FileValue<Operators>>>,
 }
 
 impl OperatorAdmission {
-    /// Reads the file of operators, if there is one.
+    /// Loads the operators file, if one is configured.
     ///
     /// # Errors
-    /// An unusable file. Without certificates, a file in which no operator has a token is unusable too.
+    /// Returns an error if the file is unreadable or invalid. If TLS is disabled, the file must define at least one
+    /// token.
     pub(crate) fn load(settings: &AdminSettings, trust: &NodeTls) -> Result<Self, TrustError> {
         let certificates = trust.credentials.is_some();
         let mut known = None;
         if let Some(path) = &settings.operators {
-            let files = vec![File::new("admin.operators", path)];
+            let files = vec![ConfiguredFile::new("admin.operators", path)];
             let operators =
                 FileValue::load(files, move |files, contents| parse(&files[0], &contents[0], certificates))?;
             known = Some(Arc::new(operators));
         }
-        Ok(Self { named: certificates || known.is_some(), known })
+        Ok(Self { requires_auth: certificates || known.is_some(), known })
     }
 
-    /// Returns the operator who makes a call, by the certificate or token that was shown.
+    /// Authenticates an operator using the certificate or token they presented.
     ///
     /// # Errors
-    /// A caller who is unknown, or who shows an invalid token.
-    pub(crate) fn admit(&self, shown: operators::ShownCredentials<'_>) -> Result<Operator, OperatorDenial> {
-        match (self.named, shown.token) {
-            (false, None) => Ok(Operator::anyone(shown.from)),
-            _ => Operator::of(shown, self.known.as_ref().map(|known| known.current()).as_deref(), clock::wall()),
+    /// Returns an error if the operator is unknown or the token is invalid.
+    pub(crate) fn admit(&self, presented: operators::PresentedCredentials<'_>) -> Result<Operator, OperatorDenial> {
+        match (self.requires_auth, presented.token) {
+            (false, None) => Ok(Operator::anyone(presented.from)),
+            // A token is checked even if authentication is disabled, so that it is rejected rather than ignored.
+            _ => Operator::of(presented, self.known.as_ref().map(|known| known.current()).as_deref(), clock::wall()),
         }
     }
 
-    /// Returns whether some operator may show a token in place of a certificate.
-    pub(crate) fn takes_tokens(&self) -> bool {
-        self.known.as_ref().is_some_and(|known| known.now().take_tokens())
+    /// Returns `true` if at least one operator can authenticate with a token.
+    pub(crate) fn accepts_tokens(&self) -> bool {
+        self.known.as_ref().is_some_and(|known| known.now().has_tokens())
     }
 
-    /// Returns the file of operators, to be followed, if there is one.
-    pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
-        self.known.clone().map(|known| known as Arc<dyn FileFollower>)
+    /// Returns the operators file to watch for changes, if one is configured.
+    pub(crate) fn watched_files(&self) -> Option<Arc<dyn Reloadable>> {
+        self.known.clone().map(|known| known as Arc<dyn Reloadable>)
     }
 }
 
-/// Parses the file of operators. Unless the node has `certificates`, some operator needs a token.
-fn parse(file: &File, content: &[u8], certificates: bool) -> Result<Operators, TrustError> {
-    let operators = Operators::parse(&String::from_utf8_lossy(content)).map_err(|error| file.unusable(error))?;
-    if !certificates && !operators.take_tokens() {
-        return Err(file.unusable(
-            "without certificates (`trust.certificate`), operators say who they are by tokens, and none has one; \
-             give one a `token_sha256`, which `outpost token generate` prints",
+/// Parses the operators file. If `certificates` is `false`, at least one operator must have a token, since there would
+/// be no other way to authenticate.
+fn parse(file: &ConfiguredFile, content: &[u8], certificates: bool) -> Result<Operators, TrustError> {
+    let operators = Operators::parse(&String::from_utf8_lossy(content)).map_err(|error| file.invalid(error))?;
+    if !certificates && !operators.has_tokens() {
+        return Err(file.invalid(
+            "no operator can authenticate because `trust.certificate` is not set and no tokens are defined; run \
+             `outpost token generate` and add the hash as `token_sha256`",
         ));
     }
     Ok(operators)

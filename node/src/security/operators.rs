@@ -1,17 +1,17 @@
-//! The operators of a cluster and their rights, from the file `admin.operators`. Pure.
+//! Operators and their permissions, as defined in the `admin.operators` file. This module performs no I/O.
 //!
 //! ```toml
-//! [alice]                       # the name in her certificate: .../operator/alice
+//! [alice]                       # name in the certificate: .../operator/alice
 //! scope = "admin"
 //!
 //! [deploy]
 //! scope = "operate"
-//! modules = ["cart", "catalog"] # it may read the others, and not change them
-//! # The operator may show one of these tokens in place of a certificate.
+//! modules = ["cart", "catalog"] # other modules are read-only
+//! # Tokens that the operator can use instead of a certificate.
 //! token_sha256 = ["5d41…ff until 2027-01-31T00:00:00Z"]
 //! ```
 //!
-//! **Invariant:** a token appears neither in the file, nor in the output of `Debug`, nor in an error.
+//! **Invariant:** tokens never appear in the file, in `Debug` output or in error messages.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use std::{
 
 use outpost_identity::{
     is_segment,
-    token::{BadHash, PREFIX, Token, TokenHash},
+    token::{PREFIX, ParseTokenHashError, Token, TokenHash},
 };
 use outpost_proto::{
     id::{ModuleName, ParseTimestampError, Timestamp},
@@ -28,15 +28,15 @@ use outpost_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The scopes of operators. Each scope includes those before it.
+/// An operator's permission level. Each scope includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Scope {
-    /// Reads everything.
+    /// Allows read-only access.
     Read,
-    /// Moves, scales and pins modules; drains, cordons and uncordons nodes.
+    /// Allows moving, scaling and pinning modules, and draining, cordoning and uncordoning nodes.
     Operate,
-    /// Changes the placement as a whole, the voters, and the list of nodes.
+    /// Allows changing the placement, the set of voters and the cluster membership.
     Admin,
 }
 
@@ -51,13 +51,13 @@ impl fmt::Display for Scope {
 }
 
 impl Scope {
-    /// Returns the scope that a method of the admin API needs. An unknown method needs the highest scope.
+    /// Returns the scope required to call an admin API method. Unlisted methods require the highest scope.
     pub(crate) fn of_method(method: &str) -> Self {
         match method {
             "Describe" | "Watch" | "Explain" | "Tree" | "Traffic" | "Events" | "Plan" | "History" | "Audit" => {
                 Self::Read
             }
-            // These two show keys, which are the data of the application.
+            // These are read-only, but they reveal entity keys, which are application data.
             "Top" | "Deliveries" => Self::Operate,
             "Move" | "AbortMove" | "Scale" | "Pin" | "Unpin" | "Drain" | "Cordon" | "RunJob" => Self::Operate,
             _ => Self::Admin,
@@ -65,45 +65,45 @@ impl Scope {
     }
 }
 
-/// The rights of one operator.
+/// The permissions granted to an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rights {
+pub(crate) struct OperatorPermissions {
     scope: Scope,
-    /// The modules that the operator may change; `None` is all.
+    /// Modules that the operator can modify, or `None` for all modules.
     modules: Option<BTreeSet<ModuleName>>,
 }
 
-/// An operator's entry in the file.
+/// An operator's section in the operators file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OperatorEntry {
     scope: Scope,
     modules: Option<BTreeSet<ModuleName>>,
-    /// The hashes of the operator's tokens. There may be several, so that a new token replaces an old one without a gap.
+    /// Hashes of the operator's tokens. Multiple tokens are allowed so that they can be rotated without downtime.
     #[serde(default)]
     token_sha256: Vec<String>,
 }
 
-/// The operators of a file, with their rights and tokens.
+/// A parsed `admin.operators` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Operators {
-    rights: BTreeMap<String, Rights>,
-    /// The known tokens. A token that is shown is compared with all of them, so that the duration reveals nothing.
+    permissions: BTreeMap<String, OperatorPermissions>,
+    /// All configured tokens. Lookups scan the entire list to avoid leaking information through timing.
     tokens: Vec<KnownToken>,
 }
 
-/// The hash of a token, with its owner and its expiry.
+/// A configured token hash, with its owner and optional expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct KnownToken {
     hash: TokenHash,
-    /// The operator who owns the token.
+    /// Name of the operator that the token belongs to.
     operator: String,
-    /// The time from which the token is invalid.
+    /// Time at which the token expires.
     until: Option<Timestamp>,
 }
 
 impl KnownToken {
-    /// Parses `HASH`, or `HASH until TIME`. Errors show nothing of the text: it may be part of a token.
+    /// Parses `HASH` or `HASH until TIME`. Errors never include the input, since it could contain part of a token.
     fn parse(text: &str, operator: &str) -> Result<Self, OperatorsError> {
         let (hash, until) = text.split_once(" until ").map_or((text, None), |(hash, until)| (hash, Some(until)));
         let characters = hash.chars().count();
@@ -115,94 +115,100 @@ impl KnownToken {
     }
 }
 
-/// The reason why a file of operators can't be used.
+/// Error returned when the operators file is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OperatorsError {
-    #[error("line {line} has a token in it; write its hash, and replace the token: whoever has read the file has it")]
+    #[error(
+        "line {line} contains a plaintext token; treat it as compromised, generate a new token, and store only its \
+         hash"
+    )]
     PlainToken { line: usize },
     #[error("{}", .0.to_string().trim_end())]
     Toml(toml::de::Error),
-    #[error(
-        "`{0}` can't name an operator, in a certificate or in the audit log; use letters, digits, dashes, dots and \
-         underscores, and 253 at the most"
-    )]
+    #[error("invalid operator name `{0}`: expected at most 253 letters, digits, dashes, dots or underscores")]
     Name(String),
-    #[error("token_sha256 of `{name}`: {error}; this has {characters} characters")]
-    Hash { name: String, error: BadHash, characters: usize },
-    #[error("token_sha256 of `{name}`: what comes after `until` is {error}")]
+    #[error("`token_sha256` for operator `{name}`: {error} (found {characters} characters)")]
+    Hash { name: String, error: ParseTokenHashError, characters: usize },
+    #[error("invalid expiry time in `token_sha256` for operator `{name}`: {error}")]
     Expiry { name: String, error: ParseTimestampError },
-    #[error("token_sha256 of `{name}`: {hash} is there twice, for `{other}` too; each token is one operator's")]
+    #[error("duplicate token hash {hash} for operator `{name}`: already assigned to `{other}`")]
     DuplicateToken { name: String, hash: TokenHash, other: String },
 }
 
-/// The credentials that a caller shows to a node. The type has no `Debug`, since it holds a token.
-pub(crate) struct ShownCredentials<'a> {
-    /// The operator's name in the certificate of the connection.
+/// The credentials presented with an admin API request. This deliberately doesn't implement `Debug`, because it can
+/// contain a token.
+pub(crate) struct PresentedCredentials<'a> {
+    /// Operator name from the connection's certificate.
     pub(crate) certificate: Option<&'a str>,
-    /// The text that was sent as a token, valid or not.
+    /// The unvalidated bearer token.
     pub(crate) token: Option<&'a str>,
-    /// Whether nobody else could read the token on its way: it came by TLS, or from this machine.
+    /// Whether the request arrived over TLS or from the local machine, so that the token could not have been
+    /// intercepted.
     pub(crate) private: bool,
-    /// The address that the connection comes from.
+    /// Remote address of the connection.
     pub(crate) from: String,
 }
 
-/// A caller of the admin API.
+/// A caller of the admin API, along with their permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Operator {
-    /// The operator's name; `None` where callers need not say who they are.
+    /// Name of the operator, or `None` if authentication is disabled.
     pub(crate) name: Option<String>,
-    /// The address that the connection comes from.
+    /// Remote address of the connection.
     pub(crate) from: String,
-    rights: Rights,
+    permissions: OperatorPermissions,
 }
 
-/// The reason why a caller could not be identified.
+/// Error returned when an operator cannot be authenticated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Stranger {
+pub(crate) enum OperatorAuthError {
     #[error(
-        "the request has no credentials; send an operator's token (metadata `authorization: Bearer TOKEN`, or \
-         `--token-file` of the tool) or certificate"
+        "missing credentials; provide an operator certificate or token (`--token-file` in the CLI, or an \
+         `authorization: Bearer TOKEN` header)"
     )]
-    ShowsNothing,
-    #[error("metadata `authorization` is not one `Bearer TOKEN`, with a token such as `outpost token generate` prints")]
+    MissingCredentials,
+    #[error(
+        "malformed `authorization` header: expected a single `Bearer TOKEN` with a token from `outpost token generate`"
+    )]
     Malformed,
-    #[error("no operator of this node has this token; check `token_sha256` in the file of `admin.operators`")]
+    #[error("unknown operator token; check `token_sha256` in the `admin.operators` file")]
     UnknownToken,
-    #[error("the token of operator `{operator}` expired at {until}; use a new one")]
+    #[error("token for operator `{operator}` expired at {until}; use a new token")]
     ExpiredToken { operator: String, until: Timestamp },
-    #[error("the token was sent in plain text, so replace it; send tokens only by TLS or from the same machine")]
-    Plain,
+    #[error(
+        "token was sent over an unencrypted connection and should be rotated; use TLS or connect from the same machine"
+    )]
+    InsecureTransport,
 }
 
-/// The reason why a caller may not make a call.
+/// Error returned when an admin API request is denied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OperatorDenial {
     #[error("{0}")]
-    Stranger(#[from] Stranger),
-    #[error("operator `{0}` is not listed in the file of `admin.operators`")]
+    Unauthenticated(#[from] OperatorAuthError),
+    #[error("operator `{0}` is not listed in the `admin.operators` file")]
     Unknown(String),
-    #[error("operator `{name}` has scope `{has}`, and this needs `{needs}`")]
+    #[error("this operation requires scope `{needs}`, but operator `{name}` has scope `{has}`")]
     Scope { name: String, has: Scope, needs: Scope },
-    #[error("operator `{name}` may not change module `{module}`, only {}", list(.only))]
+    #[error("operator `{name}` is not allowed to modify module `{module}` (allowed modules: {})", list(.only))]
     Module { name: String, module: ModuleName, only: BTreeSet<ModuleName> },
-    #[error("operator `{name}` may only change {}, and this concerns more than that", list(.only))]
-    Wide { name: String, only: BTreeSet<ModuleName> },
+    #[error("operator `{name}` is not allowed to make cluster-wide changes (allowed modules: {})", list(.only))]
+    ClusterWide { name: String, only: BTreeSet<ModuleName> },
 }
 
 fn list(modules: &BTreeSet<ModuleName>) -> String {
     if modules.is_empty() { "none".to_owned() } else { names(modules) }
 }
 
-const ALL: Rights = Rights { scope: Scope::Admin, modules: None };
+const ALL: OperatorPermissions = OperatorPermissions { scope: Scope::Admin, modules: None };
 
 impl Operators {
-    /// Parses a file of operators.
+    /// Parses an operators file from TOML.
     ///
     /// # Errors
-    /// A description of the problem, and where it is.
+    /// Returns an error if the file is malformed, contains a plaintext token, or lists the same hash twice.
     pub(crate) fn parse(text: &str) -> Result<Self, OperatorsError> {
-        // This check comes first, since errors of TOML quote the line that they are about.
+        // Check for tokens before parsing, because TOML errors quote the offending line and would leak them.
         if let Some(line) = text.lines().position(|line| line.contains(PREFIX)) {
             return Err(OperatorsError::PlainToken { line: line + 1 });
         }
@@ -223,26 +229,26 @@ impl Operators {
                 }
                 operators.tokens.push(known);
             }
-            operators.rights.insert(name, Rights { scope, modules });
+            operators.permissions.insert(name, OperatorPermissions { scope, modules });
         }
         Ok(operators)
     }
 
-    /// Returns whether some operator may show a token.
-    pub(crate) fn take_tokens(&self) -> bool {
+    /// Returns `true` if at least one operator has a token.
+    pub(crate) fn has_tokens(&self) -> bool {
         !self.tokens.is_empty()
     }
 
-    /// Returns the token with this hash. Compares all tokens, even after a match.
+    /// Looks up a token by hash. To avoid a timing side channel, this doesn't stop at the first match.
     fn known(&self, hash: TokenHash) -> Option<&KnownToken> {
         self.tokens.iter().fold(None, |found, known| if known.hash == hash { Some(known) } else { found })
     }
 
-    /// Returns the owner of a token.
-    fn owner(&self, hash: TokenHash, now: Timestamp) -> Result<&str, Stranger> {
-        match self.known(hash).ok_or(Stranger::UnknownToken)? {
+    /// Returns the name of the operator that a token belongs to, provided it has not expired.
+    fn owner(&self, hash: TokenHash, now: Timestamp) -> Result<&str, OperatorAuthError> {
+        match self.known(hash).ok_or(OperatorAuthError::UnknownToken)? {
             KnownToken { operator, until: Some(until), .. } if *until <= now => {
-                Err(Stranger::ExpiredToken { operator: operator.clone(), until: *until })
+                Err(OperatorAuthError::ExpiredToken { operator: operator.clone(), until: *until })
             }
             known => Ok(&known.operator),
         }
@@ -250,70 +256,72 @@ impl Operators {
 }
 
 impl Operator {
-    /// Returns a caller that need not say who it is, and may do everything.
+    /// Returns an anonymous operator with full permissions, for use when authentication is disabled.
     pub(crate) fn anyone(from: String) -> Self {
-        Self { name: None, from, rights: ALL }
+        Self { name: None, from, permissions: ALL }
     }
 
-    /// Returns the operator who makes a call.
+    /// Authenticates an operator and looks up their permissions.
     ///
-    /// A token decides, if one is shown, even beside a valid certificate: whoever shows a token means it, and has to learn
-    /// that it is invalid. Without a list of operators, each operator's certificate gives all rights.
+    /// A token takes precedence over a certificate, so that an invalid token is reported rather than silently ignored.
+    /// If there is no operators file, any operator certificate grants full permissions.
     ///
     /// # Errors
-    /// A caller who can't be identified, or who is not in the list.
+    /// Returns an error if authentication fails or the operator is not listed in `known`.
     pub(crate) fn of(
-        shown: ShownCredentials<'_>,
+        presented: PresentedCredentials<'_>,
         known: Option<&Operators>,
         now: Timestamp,
     ) -> Result<Self, OperatorDenial> {
-        let ShownCredentials { certificate, token, private, from } = shown;
+        let PresentedCredentials { certificate, token, private, from } = presented;
         let name = match (token, certificate) {
-            (Some(_), _) if !private => return Err(Stranger::Plain.into()),
+            (Some(_), _) if !private => return Err(OperatorAuthError::InsecureTransport.into()),
             (Some(text), _) => {
-                let token: Token = text.parse().map_err(|_| Stranger::Malformed)?;
-                known.ok_or(Stranger::UnknownToken)?.owner(token.hash(), now)?
+                let token: Token = text.parse().map_err(|_| OperatorAuthError::Malformed)?;
+                known.ok_or(OperatorAuthError::UnknownToken)?.owner(token.hash(), now)?
             }
             (None, Some(name)) => name,
-            (None, None) => return Err(Stranger::ShowsNothing.into()),
+            (None, None) => return Err(OperatorAuthError::MissingCredentials.into()),
         };
-        let rights = match known {
+        let permissions = match known {
             None => ALL,
-            Some(known) => known.rights.get(name).cloned().ok_or_else(|| OperatorDenial::Unknown(name.to_owned()))?,
+            Some(known) => {
+                known.permissions.get(name).cloned().ok_or_else(|| OperatorDenial::Unknown(name.to_owned()))?
+            }
         };
-        Ok(Self { name: Some(name.to_owned()), from, rights })
+        Ok(Self { name: Some(name.to_owned()), from, permissions })
     }
 
     fn name(&self) -> String {
         self.name.clone().unwrap_or_default()
     }
 
-    /// Checks that the operator may call a method.
+    /// Checks that the operator is allowed to call an admin API method.
     ///
     /// # Errors
-    /// The operator's scope is too low.
+    /// Returns an error if the method requires a higher scope.
     pub(crate) fn may_call(&self, method: &str) -> Result<(), OperatorDenial> {
         self.needs(Scope::of_method(method))
     }
 
-    /// Checks that the operator has a scope.
+    /// Checks that the operator has at least the given scope.
     ///
     /// # Errors
-    /// The operator's scope is too low.
+    /// Returns an error if the operator's scope is lower.
     pub(crate) fn needs(&self, needs: Scope) -> Result<(), OperatorDenial> {
-        if self.rights.scope >= needs {
+        if self.permissions.scope >= needs {
             Ok(())
         } else {
-            Err(OperatorDenial::Scope { name: self.name(), has: self.rights.scope, needs })
+            Err(OperatorDenial::Scope { name: self.name(), has: self.permissions.scope, needs })
         }
     }
 
-    /// Checks that the operator may change a module.
+    /// Checks that the operator is allowed to modify a module.
     ///
     /// # Errors
-    /// The operator may change only other modules.
+    /// Returns an error if the operator is restricted to other modules.
     pub(crate) fn may_change(&self, module: &ModuleName) -> Result<(), OperatorDenial> {
-        match &self.rights.modules {
+        match &self.permissions.modules {
             Some(only) if !only.contains(module.module()) => {
                 Err(OperatorDenial::Module { name: self.name(), module: module.clone(), only: only.clone() })
             }
@@ -321,14 +329,15 @@ impl Operator {
         }
     }
 
-    /// Checks that the operator may change something that concerns all modules: a node, or the placement as a whole.
+    /// Checks that the operator is allowed to make changes that affect all modules, such as draining a node or applying
+    /// a placement.
     ///
     /// # Errors
-    /// The operator may change only some modules.
+    /// Returns an error if the operator is restricted to specific modules.
     pub(crate) fn may_change_all(&self) -> Result<(), OperatorDenial> {
-        match &self.rights.modules {
+        match &self.permissions.modules {
             None => Ok(()),
-            Some(only) => Err(OperatorDenial::Wide { name: self.name(), only: only.clone() }),
+            Some(only) => Err(OperatorDenial::ClusterWide { name: self.name(), only: only.clone() }),
         }
     }
 }
@@ -348,8 +357,8 @@ mod tests {
         scope = \"read\"
     ";
 
-    fn certificate(name: &str) -> ShownCredentials<'_> {
-        ShownCredentials { certificate: Some(name), token: None, private: true, from: "127.0.0.1:1".to_owned() }
+    fn certificate(name: &str) -> PresentedCredentials<'_> {
+        PresentedCredentials { certificate: Some(name), token: None, private: true, from: "127.0.0.1:1".to_owned() }
     }
 
     fn operator(name: &str) -> Result<Operator, OperatorDenial> {
@@ -365,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn operator_may_call_what_its_scope_allows() {
+    fn scope_determines_allowed_methods() {
         let all = ["Watch", "Plan", "Move", "Drain", "Apply", "RemoveNode", "SetVoters", "Rollback", "Unheard"];
         let may = |name: &str| {
             let operator = operator(name).unwrap();
@@ -376,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn operator_may_be_limited_to_some_modules() {
+    fn operator_can_be_restricted_to_specific_modules() {
         let deploy = operator("deploy").unwrap();
         assert_eq!(deploy.may_change(&module("cart")), Ok(()));
         let refused = deploy.may_change(&module("payment")).unwrap_err().to_string();
@@ -384,13 +393,13 @@ mod tests {
         assert!(deploy.may_change_all().is_err());
         let none = Operators::parse("[x]\nscope = \"operate\"\nmodules = []").unwrap();
         let none = Operator::of(certificate("x"), Some(&none), NOW).unwrap();
-        assert!(none.may_change(&module("cart")).is_err(), "no module is not all of them");
+        assert!(none.may_change(&module("cart")).is_err(), "an empty list should not allow any module");
         let alice = operator("alice").unwrap();
         assert_eq!((alice.may_change(&module("payment")), alice.may_change_all()), (Ok(()), Ok(())));
     }
 
     #[test]
-    fn operator_certificate_allows_everything_without_a_list() {
+    fn certificate_grants_full_access_without_operators_file() {
         let named = Operator::of(certificate("eve"), None, NOW).unwrap();
         assert_eq!(named.may_call("RemoveNode"), Ok(()));
         assert_eq!(Operator::anyone(String::new()).may_call("RemoveNode"), Ok(()));
@@ -402,36 +411,40 @@ mod tests {
         let next = token(2);
         let hashes = format!("token_sha256 = [\"{}\", \"{}\"]", ci.hash(), next.hash());
         let known = Operators::parse(&format!("{FILE}[ci]\nscope = \"operate\"\n{hashes}")).unwrap();
-        assert!(known.take_tokens() && !Operators::parse(FILE).unwrap().take_tokens());
+        assert!(known.has_tokens() && !Operators::parse(FILE).unwrap().has_tokens());
         let [ci, next, other] = [ci, next, token(3)].map(|token| token.secret());
-        let shown = |token| ShownCredentials { token, certificate: None, ..certificate("") };
-        let asks = |shown, known| Operator::of(shown, known, NOW).map(|operator| operator.name());
+        let presented = |token| PresentedCredentials { token, certificate: None, ..certificate("") };
+        let authenticate = |presented, known| Operator::of(presented, known, NOW).map(|operator| operator.name());
         for token in [&ci, &next] {
-            assert_eq!(asks(shown(Some(token)), Some(&known)).unwrap(), "ci");
+            assert_eq!(authenticate(presented(Some(token)), Some(&known)).unwrap(), "ci");
             assert_eq!(
-                asks(ShownCredentials { token: Some(token), ..certificate("alice") }, Some(&known)).unwrap(),
+                authenticate(PresentedCredentials { token: Some(token), ..certificate("alice") }, Some(&known))
+                    .unwrap(),
                 "ci"
             );
         }
-        let stranger = |shown, known| match Operator::of(shown, known, NOW) {
-            Err(OperatorDenial::Stranger(stranger)) => stranger,
+        let auth_error = |presented, known| match Operator::of(presented, known, NOW) {
+            Err(OperatorDenial::Unauthenticated(auth_error)) => auth_error,
             other => panic!("{other:?}"),
         };
-        // The certificate alone would be valid.
+        // An unknown token is rejected even though the certificate is valid.
         assert_eq!(
-            stranger(ShownCredentials { token: Some(&other), ..certificate("alice") }, Some(&known)),
-            Stranger::UnknownToken
+            auth_error(PresentedCredentials { token: Some(&other), ..certificate("alice") }, Some(&known)),
+            OperatorAuthError::UnknownToken
         );
-        assert_eq!(stranger(shown(Some(&other)), None), Stranger::UnknownToken);
+        assert_eq!(auth_error(presented(Some(&other)), None), OperatorAuthError::UnknownToken);
         for text in ["", &ci[1..], &ci[..ci.len() - 1]] {
             assert_eq!(
-                stranger(ShownCredentials { token: Some(text), ..certificate("alice") }, Some(&known)),
-                Stranger::Malformed
+                auth_error(PresentedCredentials { token: Some(text), ..certificate("alice") }, Some(&known)),
+                OperatorAuthError::Malformed
             );
         }
-        assert_eq!(stranger(ShownCredentials { private: false, ..shown(Some(&ci)) }, Some(&known)), Stranger::Plain);
-        assert_eq!(stranger(shown(None), Some(&known)), Stranger::ShowsNothing);
-        let read = Operator::of(shown(Some(&ci)), Some(&known), NOW).unwrap();
+        assert_eq!(
+            auth_error(PresentedCredentials { private: false, ..presented(Some(&ci)) }, Some(&known)),
+            OperatorAuthError::InsecureTransport
+        );
+        assert_eq!(auth_error(presented(None), Some(&known)), OperatorAuthError::MissingCredentials);
+        let read = Operator::of(presented(Some(&ci)), Some(&known), NOW).unwrap();
         assert_eq!((read.may_call("Cordon"), read.may_call("RemoveNode").is_err()), (Ok(()), true));
     }
 
@@ -446,50 +459,47 @@ mod tests {
         );
         let known = Operators::parse(&format!("[ci]\nscope = \"read\"\n{hashes}")).unwrap();
         let [old, new] = [old, new].map(|token| token.secret());
-        let shown = |token| ShownCredentials { token: Some(token), ..certificate("ci") };
-        assert_eq!(Operator::of(shown(&new), Some(&known), NOW).unwrap().name(), "ci");
-        let refused = Operator::of(shown(&old), Some(&known), NOW).unwrap_err();
-        assert_eq!(refused.to_string(), "the token of operator `ci` expired at 2027-01-15T08:00:00Z; use a new one");
-        assert!(known.take_tokens(), "there may be another one");
+        let presented = |token| PresentedCredentials { token: Some(token), ..certificate("ci") };
+        assert_eq!(Operator::of(presented(&new), Some(&known), NOW).unwrap().name(), "ci");
+        let refused = Operator::of(presented(&old), Some(&known), NOW).unwrap_err();
+        assert_eq!(refused.to_string(), "token for operator `ci` expired at 2027-01-15T08:00:00Z; use a new token");
+        assert!(known.has_tokens(), "token authentication should stay enabled");
     }
 
     #[test]
-    fn no_error_shows_what_may_be_a_token() {
+    fn parse_errors_never_leak_tokens() {
         let secret = token(0xab).secret();
         let hash = token(1).hash();
         for (text, part) in [
-            (format!("# {secret}\n"), "line 1 has a token in it"),
-            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{secret}\"]"), "line 3 has a token in it"),
-            (
-                format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{}\"]", &secret[15..]),
-                "`ci`: the hash of a token is 64",
-            ),
-            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{hash}\", \"{hash}\"]"), "for `ci` too"),
+            (format!("# {secret}\n"), "line 1 contains a plaintext token"),
+            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{secret}\"]"), "line 3 contains a plaintext token"),
+            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{}\"]", &secret[15..]), "`ci`: invalid token hash"),
+            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{hash}\", \"{hash}\"]"), "already assigned to `ci`"),
             (
                 format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{hash} until {}\"]", &secret[15..]),
-                "not a time in UTC",
+                "invalid expiry time",
             ),
-            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{hash} till 2027\"]"), "this has 74 characters"),
+            (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{hash} till 2027\"]"), "found 74 characters"),
         ] {
             let error = Operators::parse(&text).unwrap_err().to_string();
-            assert!(error.contains(part) && !error.contains("abab"), "{part} in {error}");
+            assert!(error.contains(part) && !error.contains("abab"), "expected `{part}` and no token in `{error}`");
         }
     }
 
     #[test]
-    fn file_error_names_the_place_of_the_fault() {
+    fn parse_errors_report_their_location() {
         for (text, part) in [
             ("[alice]\nscope = \"root\"", "line 2"),
             ("[alice]\nscope = \"read\"\nmodule = [\"cart\"]", "line 3"),
             ("[alice]\nscope = \"read\"\nmodules = [\"Cart!\"]", "Cart!"),
             ("[alice]", "scope"),
-            ("[\"al ice\"]\nscope = \"read\"", "`al ice` can't name"),
+            ("[\"al ice\"]\nscope = \"read\"", "invalid operator name `al ice`"),
             ("[alice]\nscope = \"read\"\ntoken_sha256 = \"00\"", "line 3"),
-            ("[alice]\nscope = \"read\"\ntoken_sha256 = [\"00\"]", "this has 2 characters"),
+            ("[alice]\nscope = \"read\"\ntoken_sha256 = [\"00\"]", "found 2 characters"),
             ("alice", "line 1"),
         ] {
             let error = Operators::parse(text).unwrap_err().to_string();
-            assert!(error.contains(part), "{part} in {error}");
+            assert!(error.contains(part), "expected `{part}` in `{error}`");
         }
     }
 }

@@ -1,21 +1,22 @@
 //! The set of methods that a module has declared public.
 //!
-//! **Invariant (INV-16):** a client reaches only the methods in this set. The caller policy can narrow it, but never widen it.
+//! **Invariant (INV-16):** clients can only call methods in this set. The caller policy can restrict it further, but
+//! can never extend it.
 
 use std::collections::HashSet;
 
-/// The method name that stands for every method of a service whose descriptors are unknown.
+/// Wildcard method name, used for services whose descriptors are unavailable.
 const ANY_METHOD: &str = "*";
 
-/// The methods of one module that clients may call. The default has none.
+/// The set of a module's methods that clients are allowed to call. Empty by default.
 ///
-/// This is an allowlist even for a module that is public as a whole. During a rollout, a node forwards calls to newer nodes,
-/// and must not expose an internal method just because its own version does not know it.
+/// This is an allowlist even if the entire module is public. During a rolling upgrade, a node can forward calls to
+/// newer nodes, and it must not expose an internal method just because that method doesn't exist in its own version.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PublicMethods(HashSet<String, foldhash::fast::FixedState>);
 
 impl PublicMethods {
-    /// Adds a method by its path: `/shop.v1.Cart/Add`.
+    /// Adds a method by its full path, such as `/shop.v1.Cart/Add`.
     pub(crate) fn add(&mut self, path: String) {
         self.0.insert(path);
     }
@@ -32,7 +33,7 @@ impl PublicMethods {
         path.rsplit_once('/').is_some_and(|(service, _)| self.0.contains(&format!("{service}/{ANY_METHOD}")))
     }
 
-    /// Returns the paths, sorted. A service without descriptors appears as `/shop.v1.Cart/*`.
+    /// Returns the method paths in sorted order. A service without descriptors is listed as `/shop.v1.Cart/*`.
     pub(crate) fn paths(&self) -> Vec<String> {
         let mut paths: Vec<String> = self.0.iter().cloned().collect();
         paths.sort();

@@ -1,4 +1,4 @@
-//! A certificate authority for tests, and the certificates that it issues.
+//! A certificate authority for unit tests.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -39,22 +39,22 @@ impl TestCa {
         fs::read_to_string(self.dir.path().join(name)).unwrap()
     }
 
-    /// Issues a certificate and a key for a node. They replace the files that the node may have.
-    pub(crate) fn issue(&self, node: &str, good_for: Duration) -> [Option<PathBuf>; 2] {
+    /// Issues a certificate and key for a node, overwriting any existing files.
+    pub(crate) fn issue(&self, node: &str, valid_for: Duration) -> [Option<PathBuf>; 2] {
         let mut params = CertificateParams::default();
         let uri = format!("spiffe://example.org/outpost/shop/node/{node}");
         params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.serial_number = Some(serial(node));
         let now = std::time::SystemTime::UNIX_EPOCH + Duration::from_millis(clock::wall().0);
-        params.not_after = (now + good_for).into();
+        params.not_after = (now + valid_for).into();
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
         [self.write(&format!("{node}.pem"), &certificate), self.write(&format!("{node}.key"), &key.serialize_pem())]
     }
 
-    /// Revokes the certificates of these nodes, and no others, in the list that all nodes follow.
-    pub(crate) fn revoke(&self, nodes: &[&str], good_for: Duration) {
+    /// Replaces the shared CRL with one that revokes exactly the given nodes.
+    pub(crate) fn revoke(&self, nodes: &[&str], valid_for: Duration) {
         let now = std::time::SystemTime::UNIX_EPOCH + Duration::from_millis(clock::wall().0);
         let revoked = |node: &&str| RevokedCertParams {
             serial_number: serial(node),
@@ -64,7 +64,7 @@ impl TestCa {
         };
         let list = CertificateRevocationListParams {
             this_update: (now - Duration::from_secs(60)).into(),
-            next_update: (now + good_for).into(),
+            next_update: (now + valid_for).into(),
             crl_number: SerialNumber::from(1),
             issuing_distribution_point: None,
             revoked_certs: nodes.iter().map(revoked).collect(),
@@ -73,16 +73,16 @@ impl TestCa {
         self.write("crl.pem", &list.signed_by(&self.issuer).unwrap().pem().unwrap());
     }
 
-    /// Returns the credentials of a node that trusts this authority.
+    /// Returns credentials for a node that trusts this CA.
     pub(crate) fn trust(&self, node: &str) -> NodeTls {
         self.trust_for(node, Duration::from_secs(86_400))
     }
 
-    /// Returns the credentials of a node, with a certificate that is valid for `good_for`.
-    pub(crate) fn trust_for(&self, node: &str, good_for: Duration) -> NodeTls {
+    /// Returns credentials for a node whose certificate is valid for `valid_for`.
+    pub(crate) fn trust_for(&self, node: &str, valid_for: Duration) -> NodeTls {
         let mut settings = Settings::default();
         settings.node.name = NodeId::parse(node).unwrap();
-        [settings.trust.certificate, settings.trust.key] = self.issue(node, good_for);
+        [settings.trust.certificate, settings.trust.key] = self.issue(node, valid_for);
         settings.trust.ca = self.write("ca.pem", &self.pem);
         settings.trust.crl = Some(self.dir.path().join("crl.pem")).filter(|lists| lists.exists());
         NodeTls::load(&settings, "shop").unwrap()
@@ -94,11 +94,11 @@ fn serial(node: &str) -> SerialNumber {
     SerialNumber::from_slice(&blake3::hash(node.as_bytes()).as_bytes()[..16])
 }
 
-/// Puts the current content of the files in force.
-pub(crate) fn follow(trust: &NodeTls) {
-    let follows = trust.follows().unwrap();
-    for _look in 0..2 {
-        follows.follow();
+/// Reloads the node's credentials and asserts that the reload succeeded.
+pub(crate) fn reload(trust: &NodeTls) {
+    let watched_files = trust.watched_files().unwrap();
+    for _poll in 0..2 {
+        watched_files.reload();
     }
-    assert_eq!(follows.fault(), None);
+    assert_eq!(watched_files.fault(), None);
 }

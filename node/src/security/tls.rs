@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use outpost_identity::mutual::{self, Clients, Credentials, Part};
+use outpost_identity::mutual::{self, ClientVerifier, Credentials, CredentialsPart};
 use tokio_rustls::rustls::{
     ServerConfig,
     crypto::aws_lc_rs,
@@ -10,87 +10,89 @@ use tokio_rustls::rustls::{
     server::{NoServerSessionStorage, WebPkiClientVerifier},
 };
 
-use super::{TrustError, files::File};
+use super::{TrustError, files::ConfiguredFile};
 use crate::machine::clock;
 
-/// The TLS configuration of a listener for clients.
+/// TLS configuration for the client-facing listener.
 pub(crate) struct ClientListenerTls {
     pub(crate) config: Arc<ServerConfig>,
-    /// The check of clients' certificates, if clients are asked for them.
-    pub(crate) clients: Option<Clients>,
-    /// The time, since 1970, at which the listener's certificate expires, if it is known.
+    /// Client certificate verifier, or `None` if client certificates are not requested.
+    pub(crate) clients: Option<ClientVerifier>,
+    /// The listener certificate's expiration time as a duration since the Unix epoch, if known.
     pub(crate) expires: Option<Duration>,
 }
 
-/// Builds the configuration of a listener for clients.
+/// Builds the TLS configuration for the client-facing listener.
 ///
-/// The files are a certificate and its key. The third file, if there is one, holds the authorities that sign clients'
-/// certificates. Clients are then asked for a certificate, and have to show one if it is `required`. The fourth file, if
-/// there is one, lists the certificates that were revoked.
+/// `files` contains the certificate chain and the private key, optionally followed by a client CA bundle and a CRL
+/// file. If a CA bundle is given, clients are asked for a certificate, and `required` controls whether they must
+/// present one.
 pub(crate) fn for_clients(
-    files: &[File],
+    files: &[ConfiguredFile],
     contents: &[Vec<u8>],
     required: bool,
 ) -> Result<ClientListenerTls, TrustError> {
     let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
-    let chain = chain.map_err(|error| files[0].unusable(format!("{error}; a chain of certificates is needed")))?;
+    let chain = chain.map_err(|error| files[0].invalid(format!("expected a PEM certificate chain: {error}")))?;
     if chain.is_empty() {
-        return Err(files[0].unusable("there is no certificate in PEM"));
+        return Err(files[0].invalid("no PEM-encoded certificate found"));
     }
-    let expires = mutual::shown(&chain).ok().map(|shown| shown.expires);
+    let expires = mutual::client_certificate(&chain).ok().map(|presented| presented.expires);
     let key = PrivateKeyDer::from_pem_slice(&contents[1])
-        .map_err(|error| files[1].unusable(format!("{error}; a private key in PEM is needed")))?;
+        .map_err(|error| files[1].invalid(format!("expected a PEM-encoded private key: {error}")))?;
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let clients = contents.get(2).map(|authorities| {
-        let revocations = contents.get(3).map(Vec::as_slice);
-        Clients::from_pem(authorities, revocations, Arc::clone(&provider), required).map_err(|bad| {
-            let file = if bad.part == Part::Revocations { &files[3] } else { &files[2] };
-            file.unusable(bad.problem)
+    let clients = contents.get(2).map(|ca| {
+        let crl = contents.get(3).map(Vec::as_slice);
+        ClientVerifier::from_pem(ca, crl, Arc::clone(&provider), required).map_err(|bad| {
+            let file = if bad.part == CredentialsPart::Revocations { &files[3] } else { &files[2] };
+            file.invalid(bad.problem)
         })
     });
     let clients = clients.transpose()?;
-    let asked = clients.as_ref().map(|clients| Arc::clone(&clients.verifier));
-    let verifier = asked.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
+    let client_verifier = clients.as_ref().map(|clients| Arc::clone(&clients.verifier));
+    let verifier = client_verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.and_then(|config| config.with_client_cert_verifier(verifier).with_single_cert(chain, key));
     let mut config = config.map_err(|error| {
         let certificate = files[0].path.display();
-        files[1].unusable(format!("it does not go with the certificate {certificate}: {error}"))
+        files[1].invalid(format!("private key does not match the certificate {certificate}: {error}"))
     })?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     if clients.is_some() {
-        // Certificates are not checked again when a session is resumed.
+        // Disable session resumption, because a resumed session skips certificate verification.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
     Ok(ClientListenerTls { config: Arc::new(config), clients, expires })
 }
 
-/// Builds the credentials that a node shows to the other nodes of its cluster. The files are its certificate, its key and
-/// the trusted authorities. The fourth file, if there is one, lists the certificates that were revoked.
+/// Builds the credentials that a node uses to authenticate with its peers.
+///
+/// `files` contains the certificate chain, the private key and the CA bundle, optionally followed by a CRL file.
 pub(crate) fn for_node(
-    files: &[File],
+    files: &[ConfiguredFile],
     contents: &[Vec<u8>],
     cluster: &str,
     node: &str,
 ) -> Result<Credentials, TrustError> {
     let now = Duration::from_millis(clock::wall().0);
-    let [certificate, key, authorities] = [0, 1, 2].map(|part| contents[part].as_slice());
-    let revocations = contents.get(3).map(Vec::as_slice);
-    let credentials = Credentials::with_revocations(certificate, key, authorities, revocations, now);
+    let [certificate, key, ca] = [0, 1, 2].map(|part| contents[part].as_slice());
+    let crl = contents.get(3).map(Vec::as_slice);
+    let credentials = Credentials::with_revocations(certificate, key, ca, crl, now);
     let credentials = credentials.map_err(|bad| {
         let file = match bad.part {
-            Part::Certificate => &files[0],
-            Part::Key => &files[1],
-            Part::Authorities => &files[2],
-            Part::Revocations => &files[3],
+            CredentialsPart::Certificate => &files[0],
+            CredentialsPart::Key => &files[1],
+            CredentialsPart::TrustAnchors => &files[2],
+            CredentialsPart::Revocations => &files[3],
         };
-        file.unusable(bad.problem)
+        file.invalid(bad.problem)
     })?;
     let identity = &credentials.identity;
     if identity.cluster != cluster || identity.node() != Some(node) {
-        return Err(files[0].unusable(format!(
-            "it is for {identity}, and this is node `{node}` of cluster `{cluster}`; make one with `outpost ca issue`"
+        return Err(files[0].invalid(format!(
+            "certificate is for {identity}, but this is node `{node}` in cluster `{cluster}`; issue a matching one \
+             with `outpost ca issue`"
         )));
     }
     Ok(credentials)

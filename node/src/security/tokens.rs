@@ -1,7 +1,8 @@
-//! Checks the tokens of clients: JSON Web Tokens (RFC 7519), by the keys of a JWK Set (RFC 7517).
+//! Validation of client JSON Web Tokens (RFC 7519) against a JWK Set (RFC 7517).
 //!
-//! The node's settings choose the algorithms, not the sender of a token (RFC 8725, section 3.1), and each key is used only
-//! with its own algorithms. Tokens that were checked are remembered, since checking a signature takes longer than a call.
+//! The allowed algorithms come from the node's configuration rather than from the token (RFC 8725, section 3.1), and
+//! each key is only used with the algorithms it is intended for. Valid tokens are cached, because verifying a signature
+//! takes longer than a typical call.
 
 use std::{
     fmt,
@@ -25,92 +26,93 @@ use serde_json::{Map, Number, Value};
 use super::client::{ClientIdentity, Token};
 use crate::config::{JwtSettings, TokenAlgorithm};
 
-/// The most keys of a file.
+/// Maximum number of keys in a JWK Set.
 const MAX_KEYS: usize = 64;
-/// The most keys that are tried for one token. Anybody can send a token that does not name its key.
-const MAX_TRIED: usize = 4;
-/// The most tokens that are remembered.
-const MAX_SEEN: NonZeroUsize = NonZeroUsize::new(10_000).expect("it is not zero");
-/// The most bytes of names in a token, since the names travel with each call.
-const MAX_NAMES: usize = 2 << 10;
+/// Maximum number of keys to try per token. This limits the work that an attacker can cause by sending tokens without a
+/// key ID.
+const MAX_KEYS_TRIED: usize = 4;
+/// Capacity of the cache of validated tokens.
+const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(10_000).expect("the capacity is nonzero");
+/// Maximum combined size of a token's issuer, subject and scopes, in bytes. These are attached to every call.
+const MAX_IDENTITY_SIZE: usize = 2 << 10;
 
-/// The keys and rules by which tokens are checked.
-pub(crate) struct Tokens {
-    keys: Vec<Key>,
+/// Validates JWTs against the configured keys, issuer and audiences.
+pub(crate) struct JwtValidator {
+    keys: Vec<VerificationKey>,
     issuer: String,
     audiences: Vec<String>,
     algorithms: Vec<Algorithm>,
     leeway: Duration,
     scopes_claim: String,
-    /// The tokens that were checked, by their hashes.
-    seen: Mutex<LruCache<blake3::Hash, ValidToken>>,
+    /// Cache of validated tokens, keyed by hash.
+    cache: Mutex<LruCache<blake3::Hash, ValidToken>>,
 }
 
-/// The times at which a token is valid, and the client who shows it.
-type ValidToken = (Times, Arc<ClientIdentity>);
+/// A verified token's validity period and client identity.
+type ValidToken = (ValidityPeriod, Arc<ClientIdentity>);
 
-struct Key {
+struct VerificationKey {
     id: Option<String>,
-    /// The algorithms that the key may be used with.
+    /// Algorithms that this key can be used with.
     algorithms: Vec<Algorithm>,
     key: DecodingKey,
 }
 
-/// The validity of a token, in seconds since 1970.
+/// The validity period of a token, in seconds since the Unix epoch.
 #[derive(Debug, Clone, Copy)]
-struct Times {
+struct ValidityPeriod {
     expires: f64,
     not_before: f64,
 }
 
-impl Times {
-    fn check(self, now: Duration, leeway: Duration) -> Result<(), BadToken> {
+impl ValidityPeriod {
+    fn check(self, now: Duration, leeway: Duration) -> Result<(), JwtError> {
         let now = now.as_secs_f64();
         let leeway = leeway.as_secs_f64();
-        // RFC 7519, section 4.1.4: a token is invalid on or after its expiry.
+        // A token must be rejected on or after its expiration time (RFC 7519, section 4.1.4).
         if now >= self.expires + leeway {
-            return Err(BadToken::Expired);
+            return Err(JwtError::Expired);
         }
         if now + leeway < self.not_before {
-            return Err(BadToken::NotYet);
+            return Err(JwtError::NotYetValid);
         }
         Ok(())
     }
 }
 
-/// The reason why a token is refused. It holds nothing of the token.
+/// Error returned when a JWT is rejected. It never contains any part of the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BadToken {
-    #[error("the token is no JSON Web Token")]
-    NotAToken,
-    #[error("the token's signature algorithm is not accepted (`auth.jwt.algorithms`)")]
+pub(crate) enum JwtError {
+    #[error("bearer token is not a valid JWT")]
+    Malformed,
+    #[error("token signature algorithm is not allowed by `auth.jwt.algorithms`")]
     Algorithm,
-    #[error("none of the keys in `auth.jwt.keys` has signed the token")]
+    #[error("token signature does not match any key in `auth.jwt.keys`")]
     Signature,
-    #[error("the token is not of the issuer that is believed (`auth.jwt.issuer`)")]
+    #[error("token issuer does not match `auth.jwt.issuer`")]
     Issuer,
-    #[error("the token is for another audience (`auth.jwt.audiences`)")]
+    #[error("token audience does not match `auth.jwt.audiences`")]
     Audience,
-    #[error("the token has expired")]
+    #[error("token has expired")]
     Expired,
-    #[error("the token is not valid yet")]
-    NotYet,
-    #[error("the token lacks one of the claims `iss`, `sub`, `aud` and `exp`, or they are of the wrong type")]
+    #[error("token is not valid yet")]
+    NotYetValid,
+    #[error("token has missing or invalid claims; `iss`, `sub`, `aud` and `exp` are required")]
     Claims,
-    #[error("the token's issuer, subject and scopes are longer than 2 KiB together")]
+    #[error("token issuer, subject and scopes exceed the combined limit of 2 KiB")]
     TooLong,
 }
 
-/// The reason why a JWK Set can't be used.
+/// Error returned when a JWK Set is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeySetError {
-    #[error("{0}; a JWK Set is needed: {{\"keys\": [...]}} (RFC 7517)")]
+    #[error("invalid JWK Set: {0}; expected {{\"keys\": [...]}} as defined in RFC 7517")]
     Json(serde_json::Error),
-    #[error("it has {0} keys, and {MAX_KEYS} are the most")]
+    #[error("JWK Set contains {0} keys, which exceeds the limit of {MAX_KEYS}")]
     TooManyKeys(usize),
-    #[error("none of its keys is for signatures by {}", .algorithms.join(", "))]
+    #[error("JWK Set contains no signing key for any of the allowed algorithms ({})", .algorithms.join(", "))]
     NoUsableKey { algorithms: Vec<String> },
-    #[error("key {}: {error}", .id.as_deref().unwrap_or("without a name"))]
+    #[error("invalid key {} in JWK Set: {error}", .id.as_deref().unwrap_or("without a `kid`"))]
     InvalidKey { id: Option<String>, error: jsonwebtoken::errors::Error },
 }
 
@@ -125,7 +127,7 @@ struct Claims {
     others: Map<String, Value>,
 }
 
-/// RFC 7519, section 4.1.3: one audience may stand without a list.
+/// The `aud` claim, which can be either a single string or an array (RFC 7519, section 4.1.3).
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Audience {
@@ -133,56 +135,57 @@ enum Audience {
     Many(Vec<String>),
 }
 
-/// The header of a token, as far as it counts.
+/// The JWT header fields that are relevant to validation.
 #[derive(Debug, Deserialize)]
 struct Header {
     #[serde(deserialize_with = "algorithm")]
     alg: Algorithm,
     kid: Option<String>,
-    /// Extensions that the receiver must understand. There are none that this file understands.
+    /// Critical extensions. We don't support any, so a token that has this field is rejected.
     crit: Option<Value>,
 }
 
 impl Header {
-    /// Reads the header of a token without its signature.
-    fn of(message: &str) -> Result<Self, BadToken> {
-        let (header, _) = message.split_once('.').ok_or(BadToken::NotAToken)?;
-        let header = BASE64URL_NOPAD.decode(header.as_bytes()).map_err(|_| BadToken::NotAToken)?;
-        let header: Self = serde_json::from_slice(&header).map_err(|_| BadToken::NotAToken)?;
-        if header.crit.is_some() { Err(BadToken::NotAToken) } else { Ok(header) }
+    /// Parses the header from the signed portion of a token (`header.payload`).
+    fn of(message: &str) -> Result<Self, JwtError> {
+        let (header, _) = message.split_once('.').ok_or(JwtError::Malformed)?;
+        let header = BASE64URL_NOPAD.decode(header.as_bytes()).map_err(|_| JwtError::Malformed)?;
+        let header: Self = serde_json::from_slice(&header).map_err(|_| JwtError::Malformed)?;
+        if header.crit.is_some() { Err(JwtError::Malformed) } else { Ok(header) }
     }
 }
 
-/// Reads the name of an algorithm. RFC 9864 calls `EdDSA` with the curve Ed25519 by the curve's name.
+/// Deserializes an algorithm name, accepting `Ed25519` as an alias for `EdDSA` (RFC 9864).
 fn algorithm<'de, D: Deserializer<'de>>(name: D) -> Result<Algorithm, D::Error> {
     let name = String::deserialize(name)?;
     if name == "Ed25519" { Ok(Algorithm::EdDSA) } else { name.parse().map_err(D::Error::custom) }
 }
 
-impl fmt::Debug for Tokens {
+impl fmt::Debug for JwtValidator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys: Vec<_> = self.keys.iter().map(|key| &key.id).collect();
-        f.debug_struct("Tokens").field("issuer", &self.issuer).field("keys", &keys).finish_non_exhaustive()
+        f.debug_struct("JwtValidator").field("issuer", &self.issuer).field("keys", &keys).finish_non_exhaustive()
     }
 }
 
-impl Tokens {
-    /// Reads a JWK Set.
+impl JwtValidator {
+    /// Creates a validator from a JSON-encoded JWK Set.
     ///
     /// # Errors
-    /// A description of the problem.
+    /// Returns an error if the set is malformed, is too large, or contains no usable keys.
     pub(crate) fn new(set: &[u8], settings: &JwtSettings) -> Result<Self, KeySetError> {
         static PROVIDER: Once = Once::new();
         PROVIDER.call_once(|| {
-            // This fails if the application has chosen a provider before, which is as good.
+            // This only fails if the application has already installed a provider, in which case we use that one.
             let _ = aws_lc::DEFAULT_PROVIDER.install_default();
         });
         let set: JwkSet = serde_json::from_slice(set).map_err(KeySetError::Json)?;
         if set.keys.len() > MAX_KEYS {
             return Err(KeySetError::TooManyKeys(set.keys.len()));
         }
-        let algorithms = settings.algorithms.iter().map(|algorithm| by(*algorithm)).collect::<Vec<_>>();
-        let keys = set.keys.iter().filter_map(|jwk| Key::of(jwk, &algorithms)).collect::<Result<Vec<_>, _>>()?;
+        let algorithms = settings.algorithms.iter().map(|algorithm| to_jwt_algorithm(*algorithm)).collect::<Vec<_>>();
+        let keys =
+            set.keys.iter().filter_map(|jwk| VerificationKey::of(jwk, &algorithms)).collect::<Result<Vec<_>, _>>()?;
         if keys.is_empty() {
             let algorithms = algorithms.iter().map(|algorithm| format!("{algorithm:?}")).collect();
             return Err(KeySetError::NoUsableKey { algorithms });
@@ -194,75 +197,79 @@ impl Tokens {
             algorithms,
             leeway: settings.leeway.get(),
             scopes_claim: settings.scopes_claim.clone(),
-            seen: Mutex::new(LruCache::new(MAX_SEEN)),
+            cache: Mutex::new(LruCache::new(CACHE_CAPACITY)),
         })
     }
 
-    /// Checks a token at `now`, a time since 1970.
+    /// Validates a token at time `now` (relative to the Unix epoch) and returns the client's identity.
     ///
     /// # Errors
-    /// The reason why the token is refused.
-    pub(crate) fn check(&self, token: &str, now: Duration) -> Result<Arc<ClientIdentity>, BadToken> {
+    /// Returns [`JwtError`] if the token is invalid or has expired.
+    pub(crate) fn check(&self, token: &str, now: Duration) -> Result<Arc<ClientIdentity>, JwtError> {
         let hash = blake3::hash(token.as_bytes());
-        let known = self.seen.lock().get(&hash).cloned();
+        // Release the lock right away, so that it isn't held while a signature is verified.
+        let known = self.cache.lock().get(&hash).cloned();
         if let Some((times, client)) = known {
+            // A cached token may have expired since it was verified.
             times.check(now, self.leeway)?;
             return Ok(client);
         }
         let (times, client) = self.verify(token)?;
         times.check(now, self.leeway)?;
-        self.seen.lock().put(hash, (times, Arc::clone(&client)));
+        // Only valid tokens are cached, so an attacker cannot evict entries by sending garbage.
+        self.cache.lock().put(hash, (times, Arc::clone(&client)));
         Ok(client)
     }
 
-    /// Checks everything but the times.
-    fn verify(&self, token: &str) -> Result<ValidToken, BadToken> {
-        let (message, signature) = token.rsplit_once('.').ok_or(BadToken::NotAToken)?;
+    /// Verifies the signature and all claims except the validity period.
+    fn verify(&self, token: &str) -> Result<ValidToken, JwtError> {
+        let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
         let header = Header::of(message)?;
         if !self.algorithms.contains(&header.alg) {
-            return Err(BadToken::Algorithm);
+            return Err(JwtError::Algorithm);
         }
-        for key in self.keys.iter().filter(|key| key.fits(&header)).take(MAX_TRIED) {
-            if verify(signature, message.as_bytes(), &key.key, header.alg).map_err(|_| BadToken::NotAToken)? {
-                return self.read(insecure_decode_claims(token).map_err(|_| BadToken::Claims)?);
+        for key in self.keys.iter().filter(|key| key.fits(&header)).take(MAX_KEYS_TRIED) {
+            if verify(signature, message.as_bytes(), &key.key, header.alg).map_err(|_| JwtError::Malformed)? {
+                // Decoding without verification is safe here, because the signature has just been checked.
+                return self.read(insecure_decode_claims(token).map_err(|_| JwtError::Claims)?);
             }
         }
-        Err(BadToken::Signature)
+        Err(JwtError::Signature)
     }
 
-    /// Checks the claims of a token whose signature is right.
-    fn read(&self, Claims { iss, sub, aud, exp, nbf, others }: Claims) -> Result<ValidToken, BadToken> {
+    /// Validates the claims of a token whose signature has been verified.
+    fn read(&self, Claims { iss, sub, aud, exp, nbf, others }: Claims) -> Result<ValidToken, JwtError> {
         if iss != self.issuer {
-            return Err(BadToken::Issuer);
+            return Err(JwtError::Issuer);
         }
         let audiences = match &aud {
             Audience::One(audience) => std::slice::from_ref(audience),
             Audience::Many(audiences) => audiences,
         };
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
-            return Err(BadToken::Audience);
+            return Err(JwtError::Audience);
         }
-        let times = Times { expires: seconds(exp)?, not_before: nbf.map_or(Ok(0.0), seconds)? };
+        let times = ValidityPeriod { expires: seconds(exp)?, not_before: nbf.map_or(Ok(0.0), seconds)? };
         let scopes: Vec<String> = match others.get(&self.scopes_claim) {
-            // RFC 8693, section 4.2: spaces separate the scopes.
+            // Scopes are space-separated (RFC 8693, section 4.2).
             Some(Value::String(scopes)) => scopes.split_ascii_whitespace().map(ToOwned::to_owned).collect(),
             Some(Value::Array(scopes)) => scopes.iter().filter_map(Value::as_str).map(ToOwned::to_owned).collect(),
             _ => Vec::new(),
         };
-        // Each scope takes a few more bytes on the wire.
+        // Account for the Protobuf tag and length of each scope.
         let length: usize = scopes.iter().map(|scope| scope.len() + 2).sum::<usize>() + iss.len() + sub.len();
-        if length > MAX_NAMES {
-            return Err(BadToken::TooLong);
+        if length > MAX_IDENTITY_SIZE {
+            return Err(JwtError::TooLong);
         }
         Ok((times, Arc::new(ClientIdentity::new(None, Some(Token::new(iss, sub, scopes))))))
     }
 }
 
-fn seconds(number: Number) -> Result<f64, BadToken> {
-    number.as_f64().filter(|seconds| seconds.is_finite()).ok_or(BadToken::Claims)
+fn seconds(number: Number) -> Result<f64, JwtError> {
+    number.as_f64().filter(|seconds| seconds.is_finite()).ok_or(JwtError::Claims)
 }
 
-fn by(algorithm: TokenAlgorithm) -> Algorithm {
+fn to_jwt_algorithm(algorithm: TokenAlgorithm) -> Algorithm {
     match algorithm {
         TokenAlgorithm::ES256 => Algorithm::ES256,
         TokenAlgorithm::ES384 => Algorithm::ES384,
@@ -276,14 +283,14 @@ fn by(algorithm: TokenAlgorithm) -> Algorithm {
     }
 }
 
-impl Key {
-    /// Returns whether this key may have signed a token with this header.
+impl VerificationKey {
+    /// Returns `true` if this key is a candidate for verifying a token with the given header.
     fn fits(&self, header: &Header) -> bool {
         let is_named = header.kid.is_none() || self.id.is_none() || self.id == header.kid;
         is_named && self.algorithms.contains(&header.alg)
     }
 
-    /// Reads a key. Returns `None` if the key is not for signatures that are accepted here.
+    /// Converts a JWK. Returns `None` if it is not a signing key for one of the `accepted` algorithms.
     fn of(jwk: &Jwk, accepted: &[Algorithm]) -> Option<Result<Self, KeySetError>> {
         if jwk.common.public_key_use.as_ref().is_some_and(|usage| *usage != PublicKeyUse::Signature) {
             return None;
@@ -296,16 +303,19 @@ impl Key {
                 _ => return None,
             },
             AlgorithmParameters::OctetKeyPair(_) => AlgorithmFamily::Ed.algorithms(),
-            // Secret keys are refused, too: whoever can check with a secret key can also sign with it.
+            // This also skips symmetric keys, since anyone who can verify with one can also forge tokens.
             _ => return None,
         };
-        // The library does not know the name `Ed25519`. A key of that kind has only one algorithm.
+        // `jsonwebtoken` parses `Ed25519` as an unknown algorithm. We can ignore that, because these keys only support
+        // one algorithm.
         let is_edwards = matches!(jwk.algorithm, AlgorithmParameters::OctetKeyPair(_));
-        let said = jwk.common.key_algorithm.filter(|said| !(is_edwards && *said == KeyAlgorithm::UNKNOWN_ALGORITHM));
-        let said = said.map(|algorithm| format!("{algorithm:?}"));
+        let declared =
+            jwk.common.key_algorithm.filter(|declared| !(is_edwards && *declared == KeyAlgorithm::UNKNOWN_ALGORITHM));
+        let declared = declared.map(|algorithm| format!("{algorithm:?}"));
         let mut algorithms = own.to_vec();
         algorithms.retain(|algorithm| {
-            accepted.contains(algorithm) && said.as_ref().is_none_or(|said| *said == format!("{algorithm:?}"))
+            accepted.contains(algorithm)
+                && declared.as_ref().is_none_or(|declared| *declared == format!("{algorithm:?}"))
         });
         if algorithms.is_empty() {
             return None;

@@ -1,8 +1,9 @@
-//! Serves the operator's API, `outpost.admin.v1.Admin`, on its own listener: for this machine, or for holders of a
-//! certificate.
+//! The admin API (`outpost.admin.v1.Admin`), which is served on a dedicated listener to local clients and authenticated
+//! operators.
 //!
-//! Every node answers from what it knows, and forwards changes to the leader. A request is checked here, against the
-//! same facts that the leader plans with. The log then accepts the change only if nobody was faster.
+//! Any node can serve the API. Reads use the node's local state, and writes are forwarded to the leader. Writes are
+//! validated locally against the same inputs that the leader's scheduler uses, and then committed with a
+//! compare-and-set so that concurrent changes are detected.
 
 mod causes;
 mod entities;
@@ -18,9 +19,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use outpost_placement::{
-    Assignment, AssignmentChange, Claim, Command, Count, Document, Format, Hosting, JobChange, Kind, KindName,
-    ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Rejection, Spec, State, StateClass,
-    document, scheduler,
+    Assignment, AssignmentChange, Command, Document, Format, Hosting, HostingKind, JobChange, KindName,
+    ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, OwnershipClaim, Pin, Proposal, Rejection,
+    ReplicaCount, Spec, State, StateClass, document, scheduler,
 };
 use outpost_proto::{
     admin::v1::{
@@ -43,57 +44,62 @@ use tonic::{Request, Response, Status};
 
 use super::{
     reports,
-    view::{Facts, View},
+    view::{ClusterHandle, NodeInfo},
 };
 use crate::{
     consensus::{LeaseView, ProposeError, view},
-    link::external::Externals,
+    link::external::ExternalModules,
     security::{Operator, OperatorDenial},
 };
 use entities::RecentImports;
 use error::{AbortError, AdminError, MoveError};
 
-/// Minimum time between two views of the cluster in a stream.
+/// Minimum interval between two updates on a `Watch` stream.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of names that an error suggests or lists.
-const NAMED: usize = 20;
-/// Maximum length of a reason and of an operator's name, in bytes: every node keeps both.
+/// Maximum number of known names to list in a "not found" error.
+const MAX_SUGGESTIONS: usize = 20;
+/// Maximum length in bytes of an audit entry's author and reason, both of which are replicated to every node.
 const MAX_TEXT: usize = 1024;
 
-pub(crate) fn server(facts: Arc<Facts>, view: View, externals: Arc<Externals>) -> AdminServer<impl Admin> {
-    AdminServer::new(Operators { facts, view, externals, imports: RecentImports::default() })
+pub(crate) fn server(
+    node_info: Arc<NodeInfo>,
+    view: ClusterHandle,
+    externals: Arc<ExternalModules>,
+) -> AdminServer<impl Admin> {
+    AdminServer::new(AdminService { node_info, view, externals, imports: RecentImports::default() })
 }
 
-/// Returns the cluster as operators see it.
-pub(crate) fn seen(view: &View) -> proto::Cluster {
+/// Returns this node's current view of the cluster, as reported by the admin API.
+pub(crate) fn cluster_status(view: &ClusterHandle) -> proto::Cluster {
     let state = Arc::clone(&view.log.state().borrow());
     let members = Arc::clone(&view.members.borrow());
     let leadership = view.log.leadership().borrow().clone();
     render::cluster(view, &state, &members, &leadership)
 }
 
-struct Operators {
-    facts: Arc<Facts>,
-    view: View,
-    externals: Arc<Externals>,
+/// Implementation of the admin gRPC service.
+struct AdminService {
+    node_info: Arc<NodeInfo>,
+    view: ClusterHandle,
+    externals: Arc<ExternalModules>,
     imports: RecentImports,
 }
 
-/// The action that fulfills a request to move a module.
+/// The action needed to fulfill a move request.
 enum MoveStep {
-    /// The module is already there.
+    /// The module is already on the target node.
     Stay,
-    /// The module is already on its way there.
+    /// The module is already moving to the target node, so the caller should follow that move.
     Follow { move_id: u64 },
-    /// The command begins the move.
+    /// The move must be started by proposing this command.
     Propose(Box<Command>),
-    /// The module is replicated. `expect` is the version of its assignment.
+    /// The module is replicated and must be made exclusive. `expect` is the expected version of its assignment.
     MakeExclusive { expect: u64 },
 }
 
 type ResponseStream<T> = stream::BoxStream<'static, Result<T, Status>>;
 
-impl Operators {
+impl AdminService {
     fn state(&self) -> Arc<State> {
         Arc::clone(&self.view.log.state().borrow())
     }
@@ -102,51 +108,75 @@ impl Operators {
         self.view.log.clock().now()
     }
 
-    /// Runs `look` on the facts that the scheduler plans with. `spec` may differ from the one in force.
-    fn with_facts<T>(&self, state: &State, spec: &Spec, look: impl FnOnce(&scheduler::Facts<'_>) -> T) -> T {
+    /// Calls `f` with the scheduler's inputs for `spec`, which does not have to be the current spec.
+    fn with_scheduling_info<T>(
+        &self,
+        state: &State,
+        spec: &Spec,
+        f: impl FnOnce(&scheduler::SchedulingInfo<'_>) -> T,
+    ) -> T {
         let members = Arc::clone(&self.view.members.borrow());
-        let heard = self.view.heard(state).for_operators(state, &members, &self.view.me);
-        let heard = LeaseView { applied_by_all: state.index, ..heard };
-        look(&view::facts(state, spec, &members, &heard, &self.view.versions, self.now(), self.view.limits))
+        let lease_view = self.view.lease_view(state).for_operators(state, &members, &self.view.me);
+        let lease_view = LeaseView { applied_by_all: state.index, ..lease_view };
+        f(&view::scheduling_info(state, spec, &members, &lease_view, &self.view.versions, self.now(), self.view.limits))
     }
 
-    /// Proposes a command. `by` is the name that the tool claims. It counts only if the operator has not proved a name.
-    async fn propose(&self, asker: &Operator, by: String, command: Command) -> Result<u64, AdminError> {
-        let (kind, text) = told(&command);
-        self.record(asker, kind, text, Proposal::new(self.now(), by, command)).await
+    /// Proposes a command and returns its log index.
+    ///
+    /// `author` is the author name supplied by the client. It is only used if the operator has no authenticated name.
+    async fn propose(&self, operator: &Operator, author: String, command: Command) -> Result<u64, AdminError> {
+        let (kind, text) = audit_entry(&command);
+        self.record(operator, kind, text, Proposal::new(self.now(), author, command)).await
     }
 
-    /// Proposes a command, and answers with its index in the log.
-    async fn carry_out(&self, asker: &Operator, by: String, command: Command) -> Result<Response<Changed>, Status> {
-        Ok(self.changed(self.propose(asker, by, command).await?))
+    /// Proposes a command and builds the `Changed` response for it.
+    async fn execute(
+        &self,
+        operator: &Operator,
+        author: String,
+        command: Command,
+    ) -> Result<Response<Changed>, Status> {
+        Ok(self.changed(self.propose(operator, author, command).await?))
     }
 
-    /// Makes a proposal in an operator's name, with an entry of this kind and text in the audit log.
-    async fn record(&self, asker: &Operator, kind: &str, text: String, proposal: Proposal) -> Result<u64, AdminError> {
-        let by = match &asker.name {
+    /// Submits a proposal on behalf of an operator, along with an audit log entry of the given `kind` and `text`.
+    async fn record(
+        &self,
+        operator: &Operator,
+        kind: &str,
+        text: String,
+        proposal: Proposal,
+    ) -> Result<u64, AdminError> {
+        let author = match &operator.name {
             Some(name) => name.clone(),
-            None if proposal.by.is_empty() => format!("operator at {}", self.view.me),
-            None => proposal.by.clone(),
+            None if proposal.author.is_empty() => format!("operator at {}", self.view.me),
+            None => proposal.author.clone(),
         };
-        let asked = OperatorRequest {
+        let operator_request = OperatorRequest {
             id: rand::random(),
             node: self.view.me.to_string(),
-            from: asker.from.clone(),
+            from: operator.from.clone(),
             kind: kind.to_owned(),
             text,
         };
-        for (what, text) in [("who asks", &by), ("the reason", &asked.text)] {
+        for (what, text) in [("author", &author), ("reason", &operator_request.text)] {
             if text.len() > MAX_TEXT {
                 return Err(AdminError::TooLong { what, bytes: text.len() });
             }
         }
-        Ok(self.view.log.propose(Proposal { asked: Some(asked), by, ..proposal }).await??)
+        Ok(self.view.log.propose(Proposal { operator_request: Some(operator_request), author, ..proposal }).await??)
     }
 
-    /// Adds a notice about an operator's request to the log, and to the audit log.
-    async fn announce(&self, asker: &Operator, by: String, notice: Notice) -> Result<u64, AdminError> {
+    /// Records an operator request as a notice in both the cluster log and the audit log.
+    async fn announce(&self, operator: &Operator, author: String, notice: Notice) -> Result<u64, AdminError> {
         let Notice { kind, text, .. } = notice.clone();
-        self.record(asker, &kind, text, Proposal { by, ..Proposal::of_notice(self.now(), &self.view.me, notice) }).await
+        self.record(
+            operator,
+            &kind,
+            text,
+            Proposal { author, ..Proposal::from_notice(self.now(), &self.view.me, notice) },
+        )
+        .await
     }
 
     fn module<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a ModuleDeclaration), AdminError> {
@@ -156,19 +186,19 @@ impl Operators {
         let declared = state.declared();
         let found = ModuleName::parse(name).ok().and_then(|name| Some((name.clone(), *declared.get(&name)?)));
         found.ok_or_else(|| {
-            let known = declared.keys().take(NAMED).map(ToString::to_string).collect();
-            AdminError::NoModule { name: name.to_owned(), known }
+            let known = declared.keys().take(MAX_SUGGESTIONS).map(ToString::to_string).collect();
+            AdminError::ModuleNotFound { name: name.to_owned(), known }
         })
     }
 
-    /// Finds a module that the operator may change.
-    fn module_for(&self, asker: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
+    /// Looks up a module and checks that the operator is allowed to change it.
+    fn module_for(&self, operator: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
         let (module, _) = self.module(state, name)?;
-        asker.may_change(&module)?;
+        operator.may_change(&module)?;
         Ok(module)
     }
 
-    /// Finds a module, or one of its shards.
+    /// Looks up a module or, if `name` has the form `module/shard`, one of its shards.
     fn shard<'a>(&self, state: &'a State, name: &str) -> Result<(ModuleName, &'a ModuleDeclaration), AdminError> {
         let Some((module, _)) = name.split_once('/') else { return self.module(state, name) };
         let (_, declared) = self.module(state, module)?;
@@ -177,24 +207,24 @@ impl Operators {
             shards.iter().find(|(shard, _)| shard.as_str() == name).map(|(shard, _)| ((*shard).clone(), declared));
         found.ok_or_else(|| {
             let known = if shards.is_empty() {
-                "no shards".to_owned()
+                "none".to_owned()
             } else {
                 abbreviate(shards.iter().map(|(it, _)| it.as_str()))
             };
-            AdminError::NoShard { name: name.to_owned(), known }
+            AdminError::ShardNotFound { name: name.to_owned(), known }
         })
     }
 
-    /// Checks that a module or a shard may be on a node, and returns the node's process.
+    /// Checks that a module or shard can be placed on `node`, and returns the node's current incarnation.
     fn target(
         &self,
         state: &State,
         module: &ModuleName,
         node: &NodeId,
-        lose_state: bool,
+        discard_state: bool,
     ) -> Result<Incarnation, MoveError> {
-        if state.class(module) == StateClass::Fixed && !lose_state {
-            return Err(MoveError::FixedState);
+        if state.class(module) == StateClass::Fixed && !discard_state {
+            return Err(MoveError::StateNotTransferable);
         }
         let (_, spec) = state.spec();
         if let Some(pin) =
@@ -208,7 +238,7 @@ impl Operators {
         }
     }
 
-    /// Decides how a module of the program gets to a node.
+    /// Determines how to move a non-external module to `node`.
     fn plan_move(
         &self,
         state: &State,
@@ -218,10 +248,10 @@ impl Operators {
     ) -> Result<MoveStep, MoveError> {
         if state.shards.is_split(module.as_str()) {
             if request.check_index.is_some() {
-                return Err(MoveError::IndexOfShards);
+                return Err(MoveError::CheckIndexOnShardedModule);
             }
             let to = self.target(state, module, node, request.discard_state)?;
-            let moves = shards::gather(state, module, &to, &request.reason)?;
+            let moves = shards::move_all(state, module, &to, &request.reason)?;
             return Ok(if moves.is_empty() { MoveStep::Stay } else { MoveStep::Propose(Command::Batch(moves).into()) });
         }
         let assignment = state.assignments.get(module).ok_or(MoveError::NotPlaced)?;
@@ -234,7 +264,7 @@ impl Operators {
             Hosting::External { .. } => return Err(MoveError::Returning),
         };
         if let Some(moving) = assignment.movement() {
-            // An operator who asks again, having lost the answer or the patience, wants to follow this move.
+            // Treat a repeated request (after a lost response or a timeout) as a request to follow the existing move.
             if moving.to.node == *node && moving.is_chosen() {
                 return Ok(MoveStep::Follow { move_id: moving.id });
             }
@@ -247,39 +277,41 @@ impl Operators {
             return Err(MoveError::NotServing(owner.node.clone()));
         }
         let to = self.target(state, module, node, request.discard_state)?;
-        let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
-        let why = request.reason.clone();
-        let command = Command::Assignment { module: module.clone(), expect: assignment.version, change, why };
+        let change = AssignmentChange::StartMove { to, cause: MoveCause::Operator };
+        let reason = request.reason.clone();
+        let command = Command::Assignment { module: module.clone(), expect: assignment.version, change, reason };
         Ok(MoveStep::Propose(command.into()))
     }
 
-    /// Returns the scheduler's reason why a module may not be on a node.
+    /// Returns the scheduler's reason why `node` is ineligible to host `module`, or `None` if it is eligible.
     fn obstacle(&self, state: &State, spec: &Spec, module: &ModuleName, node: &NodeId) -> Option<String> {
-        let explained = self.with_facts(state, spec, |facts| scheduler::explain(facts, module))?;
+        let explained = self.with_scheduling_info(state, spec, |info| scheduler::explain(info, module))?;
         explained.nodes.into_iter().find(|verdict| verdict.node == *node && !verdict.eligible).map(|it| it.reason)
     }
 
     fn node(&self, state: &State, name: &str) -> Result<NodeId, AdminError> {
         let found = NodeId::parse(name).ok().filter(|node| state.nodes.contains_key(node));
         found.ok_or_else(|| {
-            let known = state.nodes.keys().take(NAMED).map(ToString::to_string).collect();
-            AdminError::NoNode { name: name.to_owned(), known }
+            let known = state.nodes.keys().take(MAX_SUGGESTIONS).map(ToString::to_string).collect();
+            AdminError::NodeNotFound { name: name.to_owned(), known }
         })
     }
 
-    /// Checks whether a document can be put in force now.
+    /// Validates a placement document against the current cluster state.
     fn check(&self, state: &State, document: &Document) -> Result<(), AdminError> {
-        let faults = self.with_facts(state, &document.spec, |facts| document::check(document, facts));
+        let faults = self.with_scheduling_info(state, &document.spec, |info| document::check(document, info));
         if faults.is_empty() { Ok(()) } else { Err(AdminError::Faults(faults)) }
     }
 
-    /// Puts a changed spec in force, if it is valid.
+    /// Applies `edit` to the current placement spec, validates the result and commits it.
+    ///
+    /// If `check_index` is set, the request fails unless it matches the current placement version.
     async fn change(
         &self,
         check_index: Option<u64>,
-        asker: &Operator,
-        by: String,
-        why: String,
+        operator: &Operator,
+        author: String,
+        reason: String,
         edit: impl FnOnce(&State, Spec) -> Result<Document, AdminError>,
     ) -> Result<Response<Changed>, Status> {
         let state = self.state();
@@ -291,22 +323,27 @@ impl Operators {
         }
         let document = edit(&state, spec.clone())?;
         self.check(&state, &document)?;
+        // Don't create a new placement version if nothing changed, so that repeating a request is harmless.
         if document.spec == *spec {
             return Ok(Response::new(Changed { index: state.index, placement: version, changed: false }));
         }
-        let index = self.propose(asker, by, Command::SetSpec { expect: version, spec: document.spec, why }).await?;
+        let index =
+            self.propose(operator, author, Command::SetSpec { expect: version, spec: document.spec, reason }).await?;
         Ok(Response::new(Changed { index, placement: version + 1, changed: true }))
     }
 
-    /// Waits for the end of a move that the entry `index` gives up. Once the target is ready, only the source knows
+    /// Waits for a move to finish after a request to abort it has been committed at log index `index`.
+    ///
+    /// Committing the abort does not guarantee that it takes effect: once the target is ready, only the source knows
     /// whether it has already released the module.
-    async fn given_up(&self, module: &ModuleName, move_id: u64, index: u64) -> Result<(), AdminError> {
+    async fn wait_for_abort(&self, module: &ModuleName, move_id: u64, index: u64) -> Result<(), AdminError> {
         let mut states = self.view.log.state();
         let over = states.wait_for(|state| {
             let movement = state.assignments.get(module).and_then(Assignment::movement);
             state.index >= index && movement.is_none_or(|movement| movement.id != move_id)
         });
         let state = over.await.map_err(|_| ended())?;
+        // The move is over. Its outcome is the first later event that is neither a notice nor an intermediate step.
         let mut since =
             state.events.iter().filter(|event| event.index > move_id && event.module.as_ref() == Some(module));
         let end = since
@@ -314,7 +351,7 @@ impl Operators {
         let problem = match end {
             Some(event) if event.kind == "move-aborted" => return Ok(()),
             Some(event) => AbortError::TooLate { event: event.text.clone() },
-            None => AbortError::LongEnded,
+            None => AbortError::AlreadyFinished,
         };
         Err(AdminError::CannotAbort { module: module.clone(), problem })
     }
@@ -329,74 +366,77 @@ impl Operators {
 }
 
 fn ended() -> AdminError {
-    ProposeError::Ended("the node stops".to_owned()).into()
+    ProposeError::Ended("the node is shutting down".to_owned()).into()
 }
 
-/// Returns the operator who asks, whom [`guard`] has identified.
-fn asker<T>(request: &Request<T>) -> Result<Operator, AdminError> {
+/// Returns the operator that [`guard`] authenticated for this request.
+fn operator<T>(request: &Request<T>) -> Result<Operator, AdminError> {
     let known = request.extensions().get::<Operator>().cloned();
     known.ok_or_else(|| OperatorDenial::Unknown(String::new()).into())
 }
 
-/// Returns the operator who asks, if that operator may change all modules.
-fn asker_for_all<T>(request: &Request<T>) -> Result<Operator, AdminError> {
-    let asker = asker(request)?;
-    asker.may_change_all()?;
-    Ok(asker)
+/// Returns the authenticated operator, or an error if their access is restricted to specific modules.
+fn unrestricted_operator<T>(request: &Request<T>) -> Result<Operator, AdminError> {
+    let operator = operator(request)?;
+    operator.may_change_all()?;
+    Ok(operator)
 }
 
-/// Appends an operator's reason to a text, if there is a reason.
-fn with_reason(text: String, why: &str) -> String {
-    if why.is_empty() { text } else { format!("{text}: {why}") }
+/// Appends the operator's reason to `text`, unless the reason is empty.
+fn with_reason(text: String, reason: &str) -> String {
+    if reason.is_empty() { text } else { format!("{text}: {reason}") }
 }
 
-/// Returns the kind of an operator's command, and a description, for the audit log.
-fn told(command: &Command) -> (&'static str, String) {
+/// Returns the kind and description under which a command is recorded in the audit log.
+fn audit_entry(command: &Command) -> (&'static str, String) {
     match command {
-        Command::SetSpec { expect, why, .. } => {
-            ("placement", with_reason(format!("placement version {}", expect + 1), why))
+        Command::SetSpec { expect, reason, .. } => {
+            ("placement", with_reason(format!("placement version {}", expect + 1), reason))
         }
-        Command::Assignment { module, change: AssignmentChange::BeginMove { to, .. }, why, .. } => {
-            ("move", with_reason(format!("{module} to {}", to.node), why))
+        Command::Assignment { module, change: AssignmentChange::StartMove { to, .. }, reason, .. } => {
+            ("move", with_reason(format!("{module} to {}", to.node), reason))
         }
-        Command::Assignment { module, change: AssignmentChange::Recall(_), why, .. } => {
-            ("move", with_reason(format!("{module} back into the program"), why))
+        Command::Assignment { module, change: AssignmentChange::Recall(_), reason, .. } => {
+            ("move", with_reason(format!("{module} back into the cluster"), reason))
         }
-        Command::Assignment { module, why, .. } => ("abort-move", with_reason(format!("{module} stays"), why)),
+        Command::Assignment { module, reason, .. } => {
+            ("abort-move", with_reason(format!("abort move of {module}"), reason))
+        }
         Command::Split(split) => ("split", format!("{} into {} shards", split.module, split.count)),
-        Command::Batch(moves) => {
-            ("move", format!("{} shards, such as {}", moves.len(), moves.first().map(told).unwrap_or_default().1))
-        }
-        Command::Drain { node, why, .. } => ("drain", with_reason(node.to_string(), why)),
+        Command::Batch(moves) => (
+            "move",
+            format!("{} shards, including {}", moves.len(), moves.first().map(audit_entry).unwrap_or_default().1),
+        ),
+        Command::Drain { node, reason, .. } => ("drain", with_reason(node.to_string(), reason)),
         Command::Cordon { node, cordoned } => (if *cordoned { "cordon" } else { "uncordon" }, node.to_string()),
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::AdoptStore { id } => ("adopt", format!("store {id}")),
         Command::Job { module, name, .. } => ("run", format!("job {name} of {module}")),
-        Command::Forget(node) => ("remove-node", node.to_string()),
-        Command::SetVoters { count: 0 } => ("voters", "as many as the cluster chooses".to_owned()),
-        Command::SetVoters { count } => ("voters", format!("{count} nodes vote")),
-        // Operators can't give these commands.
-        Command::Found { .. }
+        Command::RemoveNode(node) => ("remove-node", node.to_string()),
+        Command::SetVoters { count: 0 } => ("voters", "set voter count to auto".to_owned()),
+        Command::SetVoters { count } => ("voters", format!("set voter count to {count}")),
+        // These commands are never issued by operators.
+        Command::CreateCluster { .. }
         | Command::Register(_)
-        | Command::PassTrial(_)
+        | Command::PassStateCheck(_)
         | Command::Leave(_)
         | Command::Expire(_)
-        | Command::ReachStore { .. }
+        | Command::ReportStore { .. }
         | Command::Notice(_) => ("other", String::new()),
     }
 }
 
 fn parse(document: Option<proto::Document>) -> Result<Document, AdminError> {
     let proto::Document { text, format, name } = document.unwrap_or_default();
-    let format = Format::parse(&format).ok_or(AdminError::NoFormat(format))?;
+    let format = Format::parse(&format).ok_or(AdminError::UnknownFormat(format))?;
     let name = if name.is_empty() { "placement".to_owned() } else { name };
     document::read(&text, format, &name).map_err(AdminError::Faults)
 }
 
 #[tonic::async_trait]
-impl Admin for Operators {
+impl Admin for AdminService {
     async fn describe(&self, _: Request<DescribeRequest>) -> Result<Response<DescribeResponse>, Status> {
-        Ok(Response::new(self.facts.describe()))
+        Ok(Response::new(self.node_info.describe()))
     }
 
     type WatchStream = ResponseStream<proto::Cluster>;
@@ -406,21 +446,21 @@ impl Admin for Operators {
         let watched = (view.log.state(), view.members.clone(), view.log.leadership(), view, true);
         let clusters = stream::unfold(watched, |(mut state, mut members, mut leadership, view, first)| async move {
             if !first {
-                // The log ends with the node.
+                // The state channel only closes when the node shuts down, which also ends the stream.
                 tokio::select! {
                     changed = state.changed() => changed.ok()?,
                     Ok(()) = members.changed() => {}
                     Ok(()) = leadership.changed() => {}
                 }
-                // Changes that come together are sent together.
+                // Coalesce a burst of changes into a single update.
                 sleep(MIN_INTERVAL).await;
             }
-            // Each channel is read and released before the next one. A task that held several of them could deadlock
-            // with one that takes them in another order.
+            // Release each borrow before taking the next one. Holding several at once could deadlock with a task that
+            // acquires them in a different order.
             let known = Arc::clone(&state.borrow_and_update());
-            let there = Arc::clone(&members.borrow_and_update());
-            let leads = leadership.borrow_and_update().clone();
-            let cluster = render::cluster(&view, &known, &there, &leads);
+            let live = Arc::clone(&members.borrow_and_update());
+            let leader_info = leadership.borrow_and_update().clone();
+            let cluster = render::cluster(&view, &known, &live, &leader_info);
             Some((Ok(cluster), (state, members, leadership, view, false)))
         });
         Ok(Response::new(clusters.boxed()))
@@ -431,14 +471,16 @@ impl Admin for Operators {
         let state = self.state();
         let (module, _) = self.shard(&state, &name)?;
         let (_, spec) = state.spec();
-        let explained = self.with_facts(&state, spec, |facts| scheduler::explain(facts, &module));
+        let explained = self.with_scheduling_info(&state, spec, |info| scheduler::explain(info, &module));
         let Some(mut explained) = explained else {
-            return Err(AdminError::NoModule { name, known: Vec::new() }.into());
+            return Err(AdminError::ModuleNotFound { name, known: Vec::new() }.into());
         };
         let members = Arc::clone(&self.view.members.borrow());
         let is_sharded = state.programs().any(|program| program.get(&module).is_some_and(|it| it.sharding.is_some()));
         if is_sharded && !state.shards.is_split(&name) {
-            explained.rules.push(format!("registered as sharded, and whole until `outpost module split {module}`"));
+            explained
+                .rules
+                .push(format!("registered as sharded but not split yet; run `outpost module split {module}`"));
         }
         let leadership = self.view.log.leadership().borrow().clone();
         let cluster = render::cluster(&self.view, &state, &members, &leadership);
@@ -446,42 +488,42 @@ impl Admin for Operators {
         if let Some(it) = explanation.module.as_ref().filter(|it| it.kind == TARGET && it.moving_to.is_empty()) {
             explanation.nodes = external::verdicts(&module, &members);
             if spec.external(&module).is_none() {
-                explanation.rules.push(format!("address = {} (settings)", it.address));
+                explanation.rules.push(format!("address = {} (from configuration)", it.address));
             }
         }
         Ok(Response::new(explanation))
     }
 
     async fn tree(&self, _: Request<TreeRequest>) -> Result<Response<TreeResponse>, Status> {
-        Ok(Response::new(reports::tree(&self.facts, &self.view).await))
+        Ok(Response::new(reports::tree(&self.node_info, &self.view).await))
     }
 
     async fn traffic(&self, _: Request<TrafficRequest>) -> Result<Response<TrafficResponse>, Status> {
-        Ok(Response::new(reports::traffic(&self.facts, &self.view).await))
+        Ok(Response::new(reports::traffic(&self.node_info, &self.view).await))
     }
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
-        self.module_for(&asker(&request)?, &self.state(), &request.get_ref().module)?;
-        Ok(Response::new(reports::top(&self.facts, &self.view, request.get_ref()).await))
+        self.module_for(&operator(&request)?, &self.state(), &request.get_ref().module)?;
+        Ok(Response::new(reports::top(&self.node_info, &self.view, request.get_ref()).await))
     }
 
     async fn deliveries(&self, request: Request<DeliveriesRequest>) -> Result<Response<DeliveriesResponse>, Status> {
-        Ok(Response::new(self.list_deliveries(&asker(&request)?, request.get_ref()).await?))
+        Ok(Response::new(self.list_deliveries(&operator(&request)?, request.get_ref()).await?))
     }
 
     async fn entities(&self, request: Request<EntitiesRequest>) -> Result<Response<EntitiesResponse>, Status> {
-        Ok(Response::new(self.read_entities(&asker(&request)?, request.get_ref()).await?))
+        Ok(Response::new(self.read_entities(&operator(&request)?, request.get_ref()).await?))
     }
 
     async fn put_entities(
         &self,
         request: Request<PutEntitiesRequest>,
     ) -> Result<Response<PutEntitiesResponse>, Status> {
-        Ok(Response::new(self.write_entities(&asker(&request)?, request.get_ref()).await?))
+        Ok(Response::new(self.write_entities(&operator(&request)?, request.get_ref()).await?))
     }
 
     async fn split(&self, request: Request<SplitRequest>) -> Result<Response<SplitResponse>, Status> {
-        Ok(Response::new(self.split_and_wait(&asker(&request)?, request.into_inner()).await?))
+        Ok(Response::new(self.split_and_wait(&operator(&request)?, request.into_inner()).await?))
     }
 
     type EventsStream = ResponseStream<proto::Event>;
@@ -489,8 +531,8 @@ impl Admin for Operators {
     async fn events(&self, request: Request<EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {
         let EventsRequest { after, follow } = request.into_inner();
         let view = self.view.clone();
-        let seen = (view.log.state(), view.members.clone(), after, None::<BTreeMap<ModuleName, proto::Event>>);
-        let later = stream::unfold(seen, move |(mut state, mut members, after, phases)| {
+        let initial = (view.log.state(), view.members.clone(), after, None::<BTreeMap<ModuleName, proto::Event>>);
+        let later = stream::unfold(initial, move |(mut state, mut members, after, phases)| {
             let leadership = view.log.leadership();
             let clock = view.log.clock().clone();
             async move {
@@ -498,7 +540,7 @@ impl Admin for Operators {
                     if !follow {
                         return None;
                     }
-                    // The log ends with the node.
+                    // The state channel only closes when the node shuts down, which also ends the stream.
                     tokio::select! {
                         changed = state.changed() => changed.ok()?,
                         Ok(()) = members.changed() => {}
@@ -508,10 +550,11 @@ impl Admin for Operators {
                 let events = known.events.iter().filter(|event| event.index > after);
                 let mut events: Vec<_> = events.map(|it| render::event(it)).collect();
                 let after = known.events.back().map_or(after, |last| last.index.max(after));
+                // Some move phases have no log entry, so we synthesize an event whenever the phase changes.
                 let mut now = BTreeMap::new();
                 if follow {
-                    let there = Arc::clone(&members.borrow_and_update());
-                    now = render::phases(&known, &there, &leadership.borrow());
+                    let live = Arc::clone(&members.borrow_and_update());
+                    now = render::phases(&known, &live, &leadership.borrow());
                     let before = phases.unwrap_or_default();
                     let new = now.iter().filter(|(module, phase)| before.get(*module) != Some(*phase));
                     let index = known.index;
@@ -530,12 +573,12 @@ impl Admin for Operators {
         let (version, spec) = state.spec();
         self.check(&state, &document)?;
         let members = Arc::clone(&self.view.members.borrow());
-        let View { versions, limits, .. } = &self.view;
-        let (foreseen, rest) = view::foresee(&state, &document.spec, &members, versions, self.now(), *limits);
+        let ClusterHandle { versions, limits, .. } = &self.view;
+        let (forecast, rest) = view::forecast(&state, &document.spec, &members, versions, self.now(), *limits);
         Ok(Response::new(PlanResponse {
             index: version,
             rules: document::diff(spec, &document.spec),
-            changes: summary::changes(&foreseen.into_iter().map(render::foreseen).collect::<Vec<_>>()),
+            changes: summary::changes(&forecast.into_iter().map(render::forecast).collect::<Vec<_>>()),
             unplaced: summary::unplaced(
                 &rest.unplaced.into_iter().chain(rest.misplaced).map(render::unmet).collect::<Vec<_>>(),
             ),
@@ -543,9 +586,9 @@ impl Admin for Operators {
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let ApplyRequest { document, check_index, author: by, reason: why } = request.into_inner();
-        self.change(check_index, &asker, by, why, |_, _| parse(document)).await
+        let operator = unrestricted_operator(&request)?;
+        let ApplyRequest { document, check_index, author, reason } = request.into_inner();
+        self.change(check_index, &operator, author, reason, |_, _| parse(document)).await
     }
 
     async fn history(&self, _: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {
@@ -554,15 +597,15 @@ impl Admin for Operators {
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let RollbackRequest { version, check_index, author: by, reason: why } = request.into_inner();
-        let why = if why.is_empty() { format!("back to version {version}") } else { why };
-        self.change(check_index, &asker, by, why, |state, _| {
+        let operator = unrestricted_operator(&request)?;
+        let RollbackRequest { version, check_index, author, reason } = request.into_inner();
+        let reason = if reason.is_empty() { format!("roll back to version {version}") } else { reason };
+        self.change(check_index, &operator, author, reason, |state, _| {
             let spec = match version {
                 0 => Some(Spec::default()),
                 version => state.specs.iter().find(|known| known.version == version).map(|known| known.spec.clone()),
             };
-            let spec = spec.ok_or_else(|| AdminError::NoVersion {
+            let spec = spec.ok_or_else(|| AdminError::VersionNotFound {
                 version,
                 first: state.specs.front().map_or(0, |oldest| oldest.version),
                 last: state.spec().0,
@@ -573,18 +616,18 @@ impl Admin for Operators {
     }
 
     async fn scale(&self, request: Request<ScaleRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        let ScaleRequest { module, replicas, check_index, author: by, reason: why } = request.into_inner();
+        let operator = operator(&request)?;
+        let ScaleRequest { module, replicas, check_index, author, reason } = request.into_inner();
         let count = match replicas {
-            0 => Count::Every,
-            replicas => Count::Exactly(u16::try_from(replicas).unwrap_or(u16::MAX)),
+            0 => ReplicaCount::Every,
+            replicas => ReplicaCount::Exactly(u16::try_from(replicas).unwrap_or(u16::MAX)),
         };
-        let why = if why.is_empty() { format!("scale {module} to {count}") } else { why };
-        self.change(check_index, &asker, by, why, |state, mut spec| {
-            let module = self.module_for(&asker, state, &module)?;
+        let reason = if reason.is_empty() { format!("scale {module} to {count}") } else { reason };
+        self.change(check_index, &operator, author, reason, |state, mut spec| {
+            let module = self.module_for(&operator, state, &module)?;
             let rules = spec.modules.entry(module.clone()).or_default();
             if matches!(rules.kind, Some(KindName::External | KindName::Pool)) {
-                return Err(AdminError::NoReplicas(module));
+                return Err(AdminError::NotScalable(module));
             }
             rules.kind = Some(KindName::Replicated);
             rules.replicas = Some(count);
@@ -594,15 +637,15 @@ impl Admin for Operators {
     }
 
     async fn pin(&self, request: Request<PinRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        let PinRequest { module, node, reason, ttl_seconds, check_index, author: by } = request.into_inner();
+        let operator = operator(&request)?;
+        let PinRequest { module, node, reason, ttl_seconds, check_index, author } = request.into_inner();
         if reason.trim().is_empty() {
-            return Err(AdminError::NoReason.into());
+            return Err(AdminError::MissingReason.into());
         }
         let expires =
             (ttl_seconds > 0).then(|| Timestamp(self.now().0.saturating_add(ttl_seconds.saturating_mul(1000))));
-        self.change(check_index, &asker, by, format!("pin {module} to {node}: {reason}"), |state, mut spec| {
-            let module = self.module_for(&asker, state, &module)?;
+        self.change(check_index, &operator, author, format!("pin {module} to {node}: {reason}"), |state, mut spec| {
+            let module = self.module_for(&operator, state, &module)?;
             let node = self.node(state, &node)?;
             spec.modules.entry(module).or_default().pin = Some(Pin { node, reason, expires });
             Ok(Document::of("pin", spec))
@@ -611,13 +654,14 @@ impl Admin for Operators {
     }
 
     async fn unpin(&self, request: Request<UnpinRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        let UnpinRequest { module, check_index, author: by, reason: why } = request.into_inner();
-        let why = if why.is_empty() { format!("unpin {module}") } else { why };
-        self.change(check_index, &asker, by, why, |state, mut spec| {
-            let module = self.module_for(&asker, state, &module)?;
+        let operator = operator(&request)?;
+        let UnpinRequest { module, check_index, author, reason } = request.into_inner();
+        let reason = if reason.is_empty() { format!("unpin {module}") } else { reason };
+        self.change(check_index, &operator, author, reason, |state, mut spec| {
+            let module = self.module_for(&operator, state, &module)?;
             if let Some(rules) = spec.modules.get_mut(&module) {
                 rules.pin = None;
+                // Drop the entry if it is now empty, so that pinning and unpinning restores the original spec.
                 if *rules == Default::default() {
                     spec.modules.remove(&module);
                 }
@@ -628,23 +672,24 @@ impl Admin for Operators {
     }
 
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
+        let operator = operator(&request)?;
         let request = request.into_inner();
-        let MoveRequest { module, node, check_index, author: by, .. } = request.clone();
+        let MoveRequest { module, node, check_index, author, .. } = request.clone();
         let state = self.state();
         let (module, declared) = self.shard(&state, &module)?;
-        asker.may_change(&module)?;
+        operator.may_change(&module)?;
         if let Some((expected, current)) = check_index.zip(state.assignments.get(&module).map(|it| it.version))
             && expected != current
         {
             return Err(AdminError::ModuleChanged { module, expected, current }.into());
         }
+        // A node can have the same name as the external target. The node wins unless an address is given.
         if node == TARGET && (!request.address.is_empty() || self.node(&state, TARGET).is_err()) {
-            return self.move_out(&asker, module, request).await;
+            return self.move_out(&operator, module, request).await;
         }
         let node = self.node(&state, &node)?;
-        if state.spec().1.external(&module).is_some() || declared.kind == Kind::External {
-            return self.move_in(&asker, module, node, request).await;
+        if state.spec().1.external(&module).is_some() || declared.kind == HostingKind::External {
+            return self.move_in(&operator, module, node, request).await;
         }
         let step = self.plan_move(&state, &module, &node, &request);
         match step.map_err(|problem| AdminError::cannot_move(&module, &node, problem))? {
@@ -652,34 +697,35 @@ impl Admin for Operators {
             MoveStep::Follow { move_id } => {
                 Ok(Response::new(Changed { index: move_id, placement: state.spec().0, changed: false }))
             }
-            MoveStep::Propose(command) => self.carry_out(&asker, by, *command).await,
-            MoveStep::MakeExclusive { expect } => self.move_replicas(&asker, &module, &node, expect, request).await,
+            MoveStep::Propose(command) => self.execute(&operator, author, *command).await,
+            MoveStep::MakeExclusive { expect } => self.move_replicas(&operator, &module, &node, expect, request).await,
         }
     }
 
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        let AbortMoveRequest { module, mut move_id, author: by, reason: why } = request.into_inner();
+        let operator = operator(&request)?;
+        let AbortMoveRequest { module, mut move_id, author, reason } = request.into_inner();
         let mut states = self.view.log.state();
-        let mut asked = false;
-        let mut elsewhere = true;
+        let mut already_proposed = false;
+        let mut may_be_behind = true;
         loop {
             let state = Arc::clone(&states.borrow_and_update());
             let (module, _) = self.shard(&state, &module)?;
-            asker.may_change(&module)?;
+            operator.may_change(&module)?;
             let assignment = state.assignments.get(&module);
-            // The move may have begun at another node, and may not be known here yet.
-            let ahead = elsewhere && move_id > state.index;
+            // The move may have been started through another node, and our copy of the log may not include it yet.
+            let ahead = may_be_behind && move_id > state.index;
             let expect = match assignment.and_then(Assignment::movement) {
-                // The log refuses this version, and reports the current one. Only then is it known whether the move
-                // exists.
+                // Propose a version that is certain to be rejected. The rejection carries the current version, and once
+                // we have caught up to it we know whether the move exists.
                 _ if ahead => u64::MAX,
+                // An ID of 0 means the current move. Remember its ID so that a retry can't abort a later move.
                 Some(moving) if move_id == 0 || move_id == moving.id => {
                     move_id = moving.id;
                     assignment.map_or(0, |assignment| assignment.version)
                 }
-                _ if asked => {
-                    self.given_up(&module, move_id, 0).await?;
+                _ if already_proposed => {
+                    self.wait_for_abort(&module, move_id, 0).await?;
                     return Ok(self.changed(state.index));
                 }
                 other => {
@@ -695,23 +741,23 @@ impl Admin for Operators {
                 module: module.clone(),
                 expect,
                 change: AssignmentChange::AbortMove,
-                why: why.clone(),
+                reason: reason.clone(),
             };
-            match self.propose(&asker, by.clone(), command).await {
+            match self.propose(&operator, author.clone(), command).await {
                 Ok(index) => {
-                    self.given_up(&module, move_id, index).await?;
+                    self.wait_for_abort(&module, move_id, index).await?;
                     return Ok(self.changed(index));
                 }
-                // The assignment has changed. Its target may have become ready: then it is the same move, and can still
-                // be given up. Or the answer to an earlier request was lost, and the operator asks again. Or there is
-                // no such move.
+                // The assignment changed concurrently, so catch up and try again. Either the target became ready (in
+                // which case the move can still be aborted), or an earlier abort succeeded and its response was lost,
+                // or the move does not exist.
                 Err(AdminError::CommandRejected(Rejection::AssignmentChanged { current, .. })) => {
                     let caught_up = states.wait_for(|state| {
                         state.assignments.get(&module).is_none_or(|assignment| assignment.version >= current)
                     });
                     caught_up.await.map_err(|_| ended())?;
-                    asked = !ahead && current > expect;
-                    elsewhere = false;
+                    already_proposed = !ahead && current > expect;
+                    may_be_behind = false;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -719,12 +765,13 @@ impl Admin for Operators {
     }
 
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let DrainRequest { node, author: by, reason: why, discard_state: lose_state } = request.into_inner();
+        let operator = unrestricted_operator(&request)?;
+        let DrainRequest { node, author, reason, discard_state } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
         let known = &state.nodes[&node];
-        if known.draining && (known.lets_go || !lose_state) {
+        // Repeating a drain is a no-op, unless the new request additionally allows state to be discarded.
+        if known.draining && (known.may_discard_state || !discard_state) {
             return Ok(self.unchanged(&state));
         }
         let hosted = state.assignments.iter().filter(|(module, assignment)| {
@@ -732,95 +779,99 @@ impl Admin for Operators {
         });
         let mut modules: Vec<ModuleName> =
             hosted.filter_map(|(name, _)| ModuleName::parse(name.module()).ok()).collect();
+        // Shard names were mapped to their module's name above, so a sharded module can appear several times.
         modules.dedup();
-        if !modules.is_empty() && !lose_state {
-            return Err(AdminError::WouldLose { node, modules }.into());
+        if !modules.is_empty() && !discard_state {
+            return Err(AdminError::WouldLoseState { node, modules }.into());
         }
-        self.carry_out(&asker, by, Command::Drain { node, why, lose_state }).await
+        self.execute(&operator, author, Command::Drain { node, reason, discard_state }).await
     }
 
     async fn cordon(&self, request: Request<CordonRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let CordonRequest { node, cordoned, author: by } = request.into_inner();
+        let operator = unrestricted_operator(&request)?;
+        let CordonRequest { node, cordoned, author } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
         let known = &state.nodes[&node];
+        // Uncordoning also ends a drain, so it is not a no-op for a node that is draining.
         if known.cordoned == cordoned && (cordoned || !known.draining) {
             return Ok(self.unchanged(&state));
         }
-        self.carry_out(&asker, by, Command::Cordon { node, cordoned }).await
+        self.execute(&operator, author, Command::Cordon { node, cordoned }).await
     }
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let RemoveNodeRequest { node, author: by } = request.into_inner();
+        let operator = unrestricted_operator(&request)?;
+        let RemoveNodeRequest { node, author } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
-        let heard = self.view.heard(&state);
+        let lease_view = self.view.lease_view(&state);
+        // Gossip can still report a node as alive for a short time after it has exited.
         let gone = state.nodes[&node].left
-            || state.incarnation(&node).is_some_and(|incarnation: Incarnation| heard.ended.contains(&incarnation));
+            || state.incarnation(&node).is_some_and(|incarnation: Incarnation| lease_view.ended.contains(&incarnation));
         let alive = self.view.members.borrow().get(&node).is_some_and(|member| member.alive);
         if alive && !gone {
             return Err(AdminError::StillAlive(node).into());
         }
-        self.carry_out(&asker, by, Command::Forget(node)).await
+        self.execute(&operator, author, Command::RemoveNode(node)).await
     }
 
     async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        let AdoptRequest { module, from, author: by } = request.into_inner();
+        let operator = operator(&request)?;
+        let AdoptRequest { module, from, author } = request.into_inner();
         let state = self.state();
-        let module = self.module_for(&asker, &state, &module)?;
-        if !Claim::is_owner(&from) {
-            return Err(AdminError::NoCluster(from).into());
+        let module = self.module_for(&operator, &state, &module)?;
+        if !OwnershipClaim::is_owner(&from) {
+            return Err(AdminError::InvalidClusterId(from).into());
         }
         let claim = state.claim(&module);
         if claim.owner == from || claim.replaces.contains(&from) {
             return Ok(self.unchanged(&state));
         }
-        self.carry_out(&asker, by, Command::Adopt { module, from }).await
+        self.execute(&operator, author, Command::Adopt { module, from }).await
     }
 
     async fn adopt_store(&self, request: Request<AdoptStoreRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let AdoptStoreRequest { id, author: by } = request.into_inner();
+        let operator = unrestricted_operator(&request)?;
+        let AdoptStoreRequest { id, author } = request.into_inner();
         let state = self.state();
         if state.store.as_ref().is_some_and(|store| store.id == id) {
             return Ok(self.unchanged(&state));
         }
-        self.carry_out(&asker, by, Command::AdoptStore { id }).await
+        self.execute(&operator, author, Command::AdoptStore { id }).await
     }
 
     async fn change_deliveries(
         &self,
         request: Request<ChangeDeliveriesRequest>,
     ) -> Result<Response<ChangeDeliveriesResponse>, Status> {
-        let asker = asker(&request)?;
+        let operator = operator(&request)?;
         let request = request.into_inner();
-        let module = self.module_for(&asker, &self.state(), &request.module)?;
+        let module = self.module_for(&operator, &self.state(), &request.module)?;
         let (kind, what) = match request.action() {
-            Action::Retry => ("deliveries-retried", "retry the dead letters"),
-            Action::Discard => ("deliveries-discarded", "discard the dead letters"),
+            Action::Retry => ("deliveries-retried", "retry dead letters"),
+            Action::Discard => ("deliveries-discarded", "discard dead letters"),
             Action::DiscardPending => ("deliveries-discarded", "discard all pending deliveries"),
         };
-        let mut text = format!("an operator asks to {what}");
+        let mut text = format!("operator requested to {what}");
         let DeliveryFilter { kind: of_kind, name, key } = request.filter.clone().unwrap_or_default();
-        for (words, value) in [("of kind", of_kind), ("named", name), ("of entity", key)] {
+        for (words, value) in [("of kind", of_kind), ("named", name), ("for entity", key)] {
             if !value.is_empty() {
                 text += &format!(" {words} {value:?}");
             }
         }
         text += &format!(" in {module}");
         let text = with_reason(text, &request.reason);
-        self.announce(&asker, request.author.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
-        Ok(Response::new(reports::change_deliveries(&self.facts, &self.view, &request).await))
+        // Record the request first, so that deliveries are never changed without an audit log entry.
+        self.announce(&operator, request.author.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
+        Ok(Response::new(reports::change_deliveries(&self.node_info, &self.view, &request).await))
     }
 
     async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker(&request)?;
-        let RunJobRequest { module, name, author: by } = request.into_inner();
-        let module = self.module_for(&asker, &self.state(), &module)?;
-        self.carry_out(&asker, by, Command::Job { module, name, change: JobChange::Request }).await
+        let operator = operator(&request)?;
+        let RunJobRequest { module, name, author } = request.into_inner();
+        let module = self.module_for(&operator, &self.state(), &module)?;
+        self.execute(&operator, author, Command::Job { module, name, change: JobChange::Request }).await
     }
 
     async fn audit(&self, _: Request<AuditRequest>) -> Result<Response<AuditResponse>, Status> {
@@ -832,11 +883,11 @@ impl Admin for Operators {
     }
 
     async fn set_voters(&self, request: Request<SetVotersRequest>) -> Result<Response<Changed>, Status> {
-        let asker = asker_for_all(&request)?;
-        let SetVotersRequest { count, author: by } = request.into_inner();
+        let operator = unrestricted_operator(&request)?;
+        let SetVotersRequest { count, author } = request.into_inner();
         if !matches!(count, 0 | 1 | 3 | 5) {
-            return Err(AdminError::BadVoters(count).into());
+            return Err(AdminError::InvalidVoterCount(count).into());
         }
-        self.carry_out(&asker, by, Command::SetVoters { count }).await
+        self.execute(&operator, author, Command::SetVoters { count }).await
     }
 }

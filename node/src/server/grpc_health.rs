@@ -1,4 +1,4 @@
-//! Answers `grpc.health.v1.Health` at the ingress, for gRPC clients and balancers.
+//! The `grpc.health.v1.Health` service, which the ingress exposes to gRPC clients and load balancers.
 
 use futures_util::{
     StreamExt as _,
@@ -13,13 +13,15 @@ use tonic_health::{
     server::{HealthReporter, HealthService},
 };
 
-/// tonic's health service, with one difference: a client that watches an unknown service gets `SERVICE_UNKNOWN` in an open
-/// stream, as the [protocol](https://github.com/grpc/grpc/blob/master/doc/health-checking.md) demands.
+/// A wrapper around tonic's health service that handles `Watch` calls for unknown services.
+///
+/// Instead of failing the call, it sends `SERVICE_UNKNOWN` and keeps the stream open, as required by the [health
+/// checking protocol](https://github.com/grpc/grpc/blob/master/doc/health-checking.md).
 #[derive(Debug)]
 pub(crate) struct GrpcHealth(HealthService);
 
 impl GrpcHealth {
-    /// Makes the service that serves what `reporter` reports.
+    /// Creates a health server that reports the statuses set through `reporter`.
     pub(crate) fn server(reporter: &HealthReporter) -> HealthServer<Self> {
         HealthServer::new(Self(HealthService::from_health_reporter(reporter.clone())))
     }
@@ -36,7 +38,7 @@ impl Health for GrpcHealth {
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         match self.0.watch(request).await {
             Ok(known) => Ok(known.map(|statuses| statuses.boxed())),
-            // A node's services do not change, so an unknown service stays unknown.
+            // The set of services is fixed at startup, so this status never needs to be updated.
             Err(status) if status.code() == Code::NotFound => {
                 let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
                 Ok(Response::new(stream::iter([Ok(unknown)]).chain(stream::pending()).boxed()))

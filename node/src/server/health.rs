@@ -1,10 +1,11 @@
-//! Answers an orchestrator's probes: whether the process is alive, and whether it serves clients. Orchestrators speak
-//! plain HTTP. A gRPC client asks `grpc.health.v1.Health` at the ingress instead.
+//! HTTP liveness (`/livez`) and readiness (`/readyz`) probes for orchestrators such as Kubernetes.
 //!
-//! A probe gets one word and can change nothing, so it needs neither TLS nor a right.
+//! gRPC clients should use the `grpc.health.v1.Health` service on the ingress instead.
 //!
-//! **Invariant:** liveness never depends on other nodes, nor on the progress of the start, because a restart would not
-//! help. There is one exception: if the cluster is lost for good, a restart is the remedy.
+//! Probes are read-only and return only a short status message, so they require neither TLS nor authentication.
+//!
+//! **Invariant:** liveness never depends on other nodes or on startup progress, because restarting the node would not
+//! help. The one exception is a permanently lost cluster, where a restart is the way to recover.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -13,85 +14,89 @@ use outpost_proto::text::names;
 use tokio::sync::watch;
 
 use super::{
-    Facts,
+    NodeInfo,
     plain_http::{self, PlainResponse},
 };
 use crate::machine::TcpListener;
 
-/// Time limit for a request and its answer.
+/// Timeout for reading a probe request and writing its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The progress of a node.
+/// The lifecycle phase of a node, as reported by the health probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// The node looks for its cluster, or waits for one.
+pub(crate) enum NodePhase {
+    /// The node is discovering its cluster or waiting for one to be created.
     Joining,
-    /// The node belongs to its cluster, and its first modules are about to start.
+    /// The node has joined its cluster and is starting its initial modules.
     Starting,
-    /// The node takes calls, but fewer nodes vote than should in a cluster of this size.
-    AwaitsVoters,
-    /// The node knows where modules are, and takes calls.
+    /// The node is accepting calls, but the cluster has too few voters for its size.
+    AwaitingVoters,
+    /// The node has a routing table and is accepting calls.
     Serving,
-    /// A module keeps failing here and has not left, while another node does better.
+    /// A module that is still hosted on this node keeps failing here, but is healthier on another node.
     Failing,
-    /// The node's cluster is lost for good.
-    Stranded {
+    /// The node's cluster is permanently lost.
+    ClusterLost {
         restart_helps: bool,
     },
     Stopping,
 }
 
-impl Phase {
-    /// Returns why clients should not be sent here, or `None` if they should.
+impl NodePhase {
+    /// Returns the reason the node should not receive traffic, or `None` if it is ready.
     fn unready(self) -> Option<&'static str> {
         match self {
             Self::Joining => Some("the node has not joined its cluster yet\n"),
             Self::Starting => Some("the node's modules are starting\n"),
-            Self::AwaitsVoters => Some("the cluster is choosing its voters: see `outpost cluster voters`\n"),
-            Self::Failing => Some("a module keeps failing on this node: see `outpost module tree`\n"),
+            Self::AwaitingVoters => Some("waiting for the cluster to add voters; see `outpost cluster voters`\n"),
+            Self::Failing => Some("a module is failing repeatedly on this node; see `outpost module tree`\n"),
             Self::Serving => None,
-            Self::Stranded { .. } => Some("the placement log of its cluster is lost: see `outpost status`\n"),
+            Self::ClusterLost { .. } => Some("the cluster's placement log has been lost; see `outpost status`\n"),
             Self::Stopping => Some("shutting down\n"),
         }
     }
 }
 
-/// Answers probes until the future is dropped.
-pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>, facts: Arc<Facts>) {
-    plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, move |asked: Parts| {
-        ready(respond(&asked.method, asked.uri.path(), *phase.borrow(), readiness_problem(&facts)))
+/// Serves health probes until the returned future is dropped.
+pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<NodePhase>, node_info: Arc<NodeInfo>) {
+    plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, move |request: Parts| {
+        ready(respond(&request.method, request.uri.path(), *phase.borrow(), readiness_problem(&node_info)))
     })
     .await;
 }
 
-/// Returns why a rollout must not go on to the next node. Errors are left out, since anyone can read the response.
-fn readiness_problem(facts: &Facts) -> Option<String> {
-    if facts.reads_state.get().is_some() {
-        return facts.unready.lock().as_ref().map(|unready| match &unready.module {
-            Some(module) => format!("module `{module}` has not started on this node: see `outpost status`\n"),
-            None => "this node can't use the cluster's store: see `outpost status`\n".to_owned(),
+/// Returns the reason a rolling update should not proceed past this node, if any.
+///
+/// Error details are omitted because the endpoint is unauthenticated.
+fn readiness_problem(node_info: &NodeInfo) -> Option<String> {
+    if node_info.state_check_passed.get().is_some() {
+        return node_info.unready.lock().as_ref().map(|unready| match &unready.module {
+            Some(module) => format!("module `{module}` has not started on this node; see `outpost status`\n"),
+            None => "this node cannot use the cluster's store; see `outpost status`\n".to_owned(),
         });
     }
-    let modules = names(facts.unreadable().map(|supervisor| supervisor.module()));
-    Some(match facts.unreadable().next() {
-        None => "this version tries to read the state of the other nodes\n".to_owned(),
-        Some(_) => format!("this version can't read the state of {modules}: see `outpost status`\n"),
+    let modules = names(node_info.unreadable().map(|supervisor| supervisor.module()));
+    Some(match node_info.unreadable().next() {
+        None => "checking that this version can read the state of the running version\n".to_owned(),
+        Some(_) => format!("this version cannot read the state of {modules}; see `outpost status`\n"),
     })
 }
 
-fn respond(method: &Method, path: &str, phase: Phase, readiness_problem: Option<String>) -> PlainResponse {
+fn respond(method: &Method, path: &str, phase: NodePhase, readiness_problem: Option<String>) -> PlainResponse {
     match (method, path) {
         (&Method::GET | &Method::HEAD, "/livez") => match phase {
-            Phase::Stranded { restart_helps: true } => {
+            NodePhase::ClusterLost { restart_helps: true } => {
                 PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, phase.unready().unwrap_or_default())
             }
             _ => PlainResponse::text(StatusCode::OK, "ok\n"),
         },
         (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready().map(str::to_owned).or(readiness_problem) {
             None => PlainResponse::text(StatusCode::OK, "ok\n"),
-            Some(why) => PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, why),
+            Some(reason) => PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason),
         },
-        (_, "/livez" | "/readyz") => PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "ask by GET\n"),
+        (_, "/livez" | "/readyz") => {
+            PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET\n")
+        }
         _ => PlainResponse::text(StatusCode::NOT_FOUND, "not found; use /livez or /readyz\n"),
     }
 }
@@ -102,21 +107,27 @@ mod tests {
 
     #[test]
     fn liveness_and_readiness_depend_on_the_phase() {
-        for phase in [Phase::Joining, Phase::Starting, Phase::AwaitsVoters, Phase::Serving, Phase::Stopping] {
-            let ready = if phase == Phase::Serving { 200 } else { 503 };
+        for phase in [
+            NodePhase::Joining,
+            NodePhase::Starting,
+            NodePhase::AwaitingVoters,
+            NodePhase::Serving,
+            NodePhase::Stopping,
+        ] {
+            let ready = if phase == NodePhase::Serving { 200 } else { 503 };
             assert_eq!(respond(&Method::GET, "/livez", phase, None).status, 200, "{phase:?}");
             assert_eq!(respond(&Method::GET, "/readyz", phase, None).status, ready, "{phase:?}");
         }
         for (restart_helps, alive) in [(true, 503), (false, 200)] {
-            let phase = Phase::Stranded { restart_helps };
+            let phase = NodePhase::ClusterLost { restart_helps };
             assert_eq!(
                 respond(&Method::GET, "/livez", phase, None).status,
                 alive,
-                "it is to be restarted only where that helps"
+                "liveness should fail only if a restart would help"
             );
             assert_eq!(respond(&Method::GET, "/readyz", phase, None).status, 503);
         }
-        assert_eq!(respond(&Method::POST, "/livez", Phase::Serving, None).status, 405);
-        assert_eq!(respond(&Method::GET, "/", Phase::Serving, None).status, 404);
+        assert_eq!(respond(&Method::POST, "/livez", NodePhase::Serving, None).status, 405);
+        assert_eq!(respond(&Method::GET, "/", NodePhase::Serving, None).status, 404);
     }
 }

@@ -1,9 +1,9 @@
-//! Accepts connections and serves their calls: by gRPC, by gRPC-Web, as JSON, and the requests of web modules.
+//! The ingress listener, which accepts connections and serves gRPC, gRPC-Web, JSON and web module requests.
 //!
 //! ```text
-//! accept ─▶ TLS ─▶ preface ─▶ HTTP ─▶ front ─┬─ gRPC ──────────────────┬─▶ policy ─▶ intake ─▶ slot
-//! (cap)   (timeout) (timeout) (limits)       ├─ gRPC-Web, JSON ─▶ CORS ┤           (size, time, memory)
-//!                                            └─ web modules ───────────┘
+//! accept ─▶ TLS ─▶ preface ─▶ HTTP ─▶ frontend ─┬─ gRPC ──────────────────┬─▶ policy ─▶ intake ─▶ slot
+//! (cap)   (timeout) (timeout) (limits)          ├─ gRPC-Web, JSON ─▶ CORS ┤           (size, time, memory)
+//!                                               └─ web modules ───────────┘
 //! ```
 
 mod calls;
@@ -11,7 +11,7 @@ mod client_admission;
 mod connection;
 mod early_response;
 mod forwarded;
-mod front;
+mod frontend;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod head_timer;
@@ -43,111 +43,117 @@ use crate::{
     security::Acceptor,
 };
 use client_admission::accept;
-use connection::Connection;
-pub(crate) use front::Front;
+use connection::ConnectionContext;
+pub(crate) use frontend::Frontend;
 pub(crate) use intake::Intake;
 
-/// When no call is in flight and no connection has carried anything for this long, a stop closes the remaining
-/// connections.
+/// How long all connections must be idle, with no calls in flight, before graceful shutdown closes them.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
-/// A listener that accepts connections until it is told to stop.
-pub(crate) struct Server {
+/// Handle to a running ingress listener.
+pub(crate) struct IngressServer {
     pub(crate) address: SocketAddr,
     pub(crate) connections: Arc<AtomicUsize>,
-    /// The number of reads from clients, and of writes to them.
-    moved: Arc<AtomicUsize>,
-    front: Front,
-    /// Cancelled when no more connections are to be admitted.
+    /// Number of socket reads and writes across all connections, used to detect idleness during shutdown.
+    io_count: Arc<AtomicUsize>,
+    frontend: Frontend,
+    /// Cancelled to stop accepting new connections.
     stopping: CancellationToken,
-    /// Cancelled when the remaining calls are to be cut off. Then their connections are closed.
-    cut: CancellationToken,
-    cut_passing: CancellationToken,
-    /// The streams of responses whose modules are elsewhere.
-    passing: TaskTracker,
-    /// The accept loop, which owns the connections. Dropping the server ends both.
+    /// Cancelled to abort the remaining calls and then close their connections.
+    abort: CancellationToken,
+    /// Cancelled to abort only the streams in `proxied`.
+    abort_proxied: CancellationToken,
+    /// Tracks response streams that are proxied from modules on other nodes.
+    proxied: TaskTracker,
+    /// The accept loop, which owns the connection tasks. Dropping the server aborts all of them.
     running: JoinSet<()>,
 }
 
-debug_fields!(Server { address });
+debug_fields!(IngressServer { address });
 
-impl Server {
-    /// Serves a listener that is already bound, on the current runtime. With `runtimes`, that is the runtime for control,
-    /// and a connection moves to the workers with its first request for anything else.
+impl IngressServer {
+    /// Starts serving an already bound listener on the current runtime.
+    ///
+    /// If `runtimes` is provided, the current runtime must be the control runtime. Each connection starts there and
+    /// moves to the worker runtime on its first non-control request.
     pub(crate) fn start(
         listener: TcpListener,
         tls: Option<Acceptor>,
-        front: Front,
+        frontend: Frontend,
         settings: &IngressSettings,
         runtimes: Option<Runtimes>,
     ) -> Self {
-        let address = listener.local_addr().expect("a listening socket has an address");
+        let address = listener.local_addr().expect("a bound listener always has a local address");
         let stopping = CancellationToken::new();
-        let cut = CancellationToken::new();
-        let cut_passing = CancellationToken::new();
-        let passing = TaskTracker::new();
+        let abort = CancellationToken::new();
+        let abort_proxied = CancellationToken::new();
+        let proxied = TaskTracker::new();
         let connections = Arc::new(AtomicUsize::new(0));
-        let moved = Arc::new(AtomicUsize::new(0));
-        let connection = Connection {
-            moved: Arc::clone(&moved),
+        let io_count = Arc::new(AtomicUsize::new(0));
+        let connection = ConnectionContext {
+            io_count: Arc::clone(&io_count),
             settings: Arc::new(settings.clone()),
             tls,
-            front: front.clone(),
+            frontend: frontend.clone(),
             port_closed: CancellationToken::new(),
-            cut: cut.clone(),
-            cut_passing: cut_passing.clone(),
-            passing: passing.clone(),
+            abort: abort.clone(),
+            abort_proxied: abort_proxied.clone(),
+            proxied: proxied.clone(),
             refusals: Arc::default(),
             runtimes,
         };
         let mut running = JoinSet::new();
         running.spawn(accept(listener, connection, Arc::clone(&connections), stopping.clone()).boxed());
-        Self { address, connections, moved, front, stopping, cut, cut_passing, passing, running }
+        Self { address, connections, io_count, frontend, stopping, abort, abort_proxied, proxied, running }
     }
 
-    /// Stops admitting connections, lets calls in flight finish until the deadline, then closes the remaining
-    /// connections. Returns the number of calls that were cut off.
+    /// Gracefully shuts down the server and returns the number of calls that were cancelled.
+    ///
+    /// Stops accepting connections, waits until `deadline` for in-flight calls to complete, and then closes the
+    /// remaining connections.
     pub(crate) async fn stop(mut self, deadline: Instant) -> usize {
         let left = self.finish(deadline).await;
         self.end().await;
         left
     }
 
-    /// Stops admitting connections, and lets calls in flight finish until the deadline. Returns the number of calls
-    /// that did not.
+    /// Stops accepting connections and waits until `deadline` for in-flight calls to complete. Returns the number of
+    /// calls that are still running.
     ///
-    /// A client that has heard of the end closes its connection, or lets the node close it, once its calls are over.
-    /// The node does not wait for other clients: it returns when no call is in flight and nothing was read or written
-    /// for a while.
+    /// A well-behaved client closes its connection (or lets the node close it) once it has been notified of the
+    /// shutdown and its calls have completed. Other clients could delay shutdown, so this method also returns once no
+    /// calls are in flight and all connections have been idle for [`IDLE_TIME`].
     pub(crate) async fn finish(&mut self, deadline: Instant) -> usize {
         self.stopping.cancel();
-        let calls = self.front.calls();
-        let mut moved = self.moved.load(Ordering::Relaxed);
+        let calls = self.frontend.calls();
+        let mut io_count = self.io_count.load(Ordering::Relaxed);
         loop {
             let quiet = Instant::now() + IDLE_TIME;
             if tokio::time::timeout_at(quiet.min(deadline), ended(&mut self.running)).await.is_ok() {
                 return 0;
             }
-            let before = std::mem::replace(&mut moved, self.moved.load(Ordering::Relaxed));
-            // A stream that was cut off is still there if its client does not read.
-            let ended = if self.cut_passing.is_cancelled() { self.passing.len() } else { 0 };
+            let before = std::mem::replace(&mut io_count, self.io_count.load(Ordering::Relaxed));
+            // A cancelled stream stays tracked for as long as its client is not reading, so don't wait for it.
+            let ended = if self.abort_proxied.is_cancelled() { self.proxied.len() } else { 0 };
             let left = calls.len().saturating_sub(ended);
-            if Instant::now() >= deadline || (left == 0 && moved == before) {
+            if Instant::now() >= deadline || (left == 0 && io_count == before) {
                 return left;
             }
         }
     }
 
-    /// Returns a signal that ends the streams of responses whose modules are elsewhere. They may be endless, and their
-    /// callers can open them again at another node.
-    pub(crate) fn passing_streams(&self) -> CancellationToken {
-        self.cut_passing.clone()
+    /// Returns a token that cancels response streams proxied from modules on other nodes.
+    ///
+    /// These streams may never end on their own, and clients can reopen them through another node.
+    pub(crate) fn proxied_streams(&self) -> CancellationToken {
+        self.abort_proxied.clone()
     }
 
-    /// Cuts off the remaining calls, each with a status, and closes the remaining connections.
+    /// Fails the remaining calls with an error status and closes all connections.
     pub(crate) async fn end(mut self) {
-        self.cut.cancel();
-        // A connection whose module blocks its thread can't be dropped. It ends with the process.
+        self.abort.cancel();
+        // A connection task cannot be dropped while a module is blocking its thread, so bound the wait and leave such
+        // tasks to process exit.
         let _ = tokio::time::timeout(IDLE_TIME, ended(&mut self.running)).await;
     }
 }

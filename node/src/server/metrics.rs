@@ -1,16 +1,16 @@
-//! Serves a node's metrics to Prometheus: `GET /metrics`, if `metrics.listen` is set.
+//! The Prometheus endpoint, which is served at `GET /metrics` if `metrics.listen` is set.
 //!
 //! ```text
-//! counted where it happens (gates, links, policy, log) ─┐
-//! known anyhow (leases, gossip, placement, files) ──────┴─▶ read when asked ─▶ prometheus-client ─▶ OpenMetrics
+//! counters (gates, links, policy, log) ──────────────┐
+//! existing state (leases, gossip, placement, files) ─┴─▶ read on scrape ─▶ prometheus-client ─▶ OpenMetrics
 //! ```
 //!
-//! Without requests, metrics cost nothing: no task runs for them, and nothing is counted that could be read. A page
-//! costs a plan of the placement, as `outpost status` does. So one page is made at a time, and all requests within a
-//! second get the same page. Every metric is in `docs/metrics.md`, and a test compares the two.
+//! Metrics are collected on demand: there is no background task, and values that can be derived from existing state are
+//! not tracked separately. Like `outpost status`, a scrape runs the scheduler, so scrapes are serialized and their
+//! output is cached for one second. Every metric must be documented in `docs/metrics.md`, which is enforced by a test.
 //!
-//! **Invariant:** a label is a constant, a name from the program, or a node's name. It never comes from a caller,
-//! because callers could then fill the memory of the monitoring.
+//! **Invariant:** label values are constants, names defined by the application, or node names. They never come from
+//! callers, who could otherwise overwhelm the monitoring system with unbounded cardinality.
 
 mod broadcast;
 mod kinds;
@@ -41,71 +41,72 @@ use prometheus_client::{
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{
-    admin::seen,
-    ingress::{Intake, web::sockets::Sockets},
+    admin::cluster_status,
+    ingress::{Intake, web::sockets::SocketTracker},
     plain_http::{self, PlainResponse},
-    view::{Facts, View},
+    view::{ClusterHandle, NodeInfo},
 };
 use crate::{
-    broadcast::hub::Hub,
-    call::module::ModuleFacts,
-    consensus::Role,
-    host::shard::Usage,
+    broadcast::hub::BroadcastHub,
+    call::module::ModuleInfo,
+    consensus::RaftRole,
+    host::shard::ShardUsage,
     link::Links,
-    machine::{LeaseEnd, TcpListener},
+    machine::{LeaseExpiry, TcpListener},
     membership::InstanceReport,
     observe::{
-        counters::{Codes, Durations, Endings},
-        own_metrics::Metrics,
+        app_metrics::Metrics,
+        counters::{CodeCounts, CompletedCalls, LatencyHistogram},
     },
-    security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
+    security::{Acceptor, CallPolicy, DatagramStats, GossipKeys, NodeTls, Reloadable, TrustSummary},
     store::node_store::NodeStore,
 };
-use page::{Description, Page};
+use page::{MetricDescriptor, MetricsEncoder};
 
-/// The sources of a node's metrics.
+/// The components from which a node's metrics are collected.
 pub(crate) struct Telemetry {
-    pub(crate) facts: Arc<Facts>,
+    pub(crate) info: Arc<NodeInfo>,
     pub(crate) intake: Intake,
     pub(crate) callers: CallPolicy,
     pub(crate) trust: NodeTls,
-    pub(crate) seal: Option<GossipKeys>,
-    /// The objects that reload files.
-    pub(crate) followed: Vec<Arc<dyn FileFollower>>,
-    /// The acceptor of the ingress.
+    pub(crate) gossip_keys: Option<GossipKeys>,
+    /// Watchers for the files that are reloaded at runtime.
+    pub(crate) watched_files: Vec<Arc<dyn Reloadable>>,
+    /// TLS acceptor for the ingress listener, if TLS is enabled.
     pub(crate) tls: Option<Acceptor>,
     pub(crate) joined: OnceLock<ClusterSources>,
 }
 
 debug_fields!(Telemetry { joined });
 
-/// The sources that exist once the node has joined its cluster.
+/// Metric sources that only exist after the node has joined its cluster.
 #[derive(Debug)]
 pub(crate) struct ClusterSources {
-    pub(crate) view: View,
-    pub(crate) lease: Arc<LeaseEnd>,
+    pub(crate) view: ClusterHandle,
+    pub(crate) lease: Arc<LeaseExpiry>,
     pub(crate) links: Arc<Links>,
-    pub(crate) pauses: Arc<Durations>,
+    pub(crate) pauses: Arc<LatencyHistogram>,
     pub(crate) store: Option<Arc<NodeStore>>,
-    pub(crate) topics: Arc<Hub>,
-    pub(crate) sockets: Arc<Sockets>,
+    pub(crate) topics: Arc<BroadcastHub>,
+    pub(crate) sockets: Arc<SocketTracker>,
 }
 
-/// The content type of OpenMetrics, the standard, for clients that ask for it.
+/// Content type of the OpenMetrics format, which is used if the scraper accepts it.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// The content type of Prometheus' older text format, which everything reads.
+/// Content type of the classic Prometheus text format, which is the default.
 const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Time limit for a request and its page: the client may be far away, and the cluster large.
+/// Timeout for a scrape. This is generous to allow for slow networks and large clusters.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a page is served again.
-const FRESH: Duration = Duration::from_secs(1);
+/// How long the output of a scrape is cached.
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// The last page of each format, and when it was made. Requests wait while a page is being made.
+/// Caches the most recent scrape output for each format. The lock is held while encoding so that concurrent scrapes
+/// share the work.
 #[derive(Debug, Default)]
-struct Pages(Mutex<BTreeMap<&'static str, (Instant, Bytes)>>);
+struct ScrapeCache(Mutex<BTreeMap<&'static str, (Instant, Bytes)>>);
 
-impl Pages {
+impl ScrapeCache {
     async fn get(
         &self,
         content_type: &'static str,
@@ -113,7 +114,7 @@ impl Pages {
     ) -> Result<(&'static str, Bytes), fmt::Error> {
         let mut last = self.0.lock().await;
         let page = match last.get(content_type) {
-            Some((made, page)) if made.elapsed() < FRESH => page.clone(),
+            Some((made, page)) if made.elapsed() < CACHE_TTL => page.clone(),
             _ => {
                 let mut page = String::new();
                 write(&mut page)?;
@@ -126,44 +127,45 @@ impl Pages {
     }
 }
 
-/// Answers requests until the future is dropped.
+/// Serves the metrics endpoint until the returned future is dropped.
 pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>, own: Metrics) {
     let mut registry = Registry::with_prefix("outpost");
-    let facts = Arc::clone(&telemetry.facts);
+    let info = Arc::clone(&telemetry.info);
     registry.register_collector(Box::new(telemetry));
-    let served = Arc::new((Sources { facts, registry, own }, Pages::default()));
-    plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, move |asked| {
+    let served = Arc::new((ScrapeSources { info, registry, own }, ScrapeCache::default()));
+    plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, move |request| {
         let served = Arc::clone(&served);
-        async move { respond(&asked, &served.0, &served.1).await }
+        async move { respond(&request, &served.0, &served.1).await }
     })
     .await;
 }
 
-/// The parts of a page.
-struct Sources {
-    facts: Arc<Facts>,
+/// Everything that is included in a scrape: Outpost's metrics and those registered by the application.
+struct ScrapeSources {
+    info: Arc<NodeInfo>,
     registry: Registry,
     own: Metrics,
 }
 
-impl Sources {
+impl ScrapeSources {
     fn open_metrics(&self, page: &mut String) -> fmt::Result {
-        methods::durations(page, &self.facts, true)?;
+        methods::durations(page, &self.info, true)?;
         text::encode_registry(page, &self.own.registry())?;
+        // This must come last, because it writes the `# EOF` marker.
         text::encode(page, &self.registry)
     }
 
     fn plain(&self, page: &mut String) -> fmt::Result {
-        methods::durations(page, &self.facts, false)?;
+        methods::durations(page, &self.info, false)?;
         prometheus_text::encode(page, &self.own.registry())?;
         prometheus_text::encode(page, &self.registry)
     }
 }
 
-async fn respond(asked: &Parts, sources: &Sources, pages: &Pages) -> PlainResponse {
-    match (&asked.method, asked.uri.path()) {
+async fn respond(request: &Parts, sources: &ScrapeSources, pages: &ScrapeCache) -> PlainResponse {
+    match (&request.method, request.uri.path()) {
         (&Method::GET | &Method::HEAD, "/metrics") => {
-            let accepted = asked.headers.get(header::ACCEPT).map(HeaderValue::as_bytes).unwrap_or_default();
+            let accepted = request.headers.get(header::ACCEPT).map(HeaderValue::as_bytes).unwrap_or_default();
             let page = if String::from_utf8_lossy(accepted).contains("application/openmetrics-text") {
                 pages.get(OPENMETRICS, |page| sources.open_metrics(page)).await
             } else {
@@ -171,21 +173,19 @@ async fn respond(asked: &Parts, sources: &Sources, pages: &Pages) -> PlainRespon
             };
             match page {
                 Ok((content_type, text)) => PlainResponse { status: StatusCode::OK, content_type, text },
-                Err(fmt::Error) => {
-                    PlainResponse::text(StatusCode::INTERNAL_SERVER_ERROR, "the metrics can't be written\n")
-                }
+                Err(fmt::Error) => PlainResponse::text(StatusCode::INTERNAL_SERVER_ERROR, "failed to encode metrics\n"),
             }
         }
-        (_, "/metrics") => PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "ask by GET\n"),
+        (_, "/metrics") => PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET\n"),
         _ => PlainResponse::text(StatusCode::NOT_FOUND, "not found; use /metrics\n"),
     }
 }
 
 impl Telemetry {
-    fn node(&self, page: &mut Page<'_>) -> fmt::Result {
-        let node = self.facts.describe().node.unwrap_or_default();
+    fn node(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
+        let node = self.info.describe().node.unwrap_or_default();
         page.info(
-            Description("build", "The program of this node, and the version of Outpost in it."),
+            MetricDescriptor("build", "Application name, application version and Outpost version."),
             [[
                 ("application", &*node.application),
                 ("version", &*node.version),
@@ -194,184 +194,249 @@ impl Telemetry {
         )?;
         page.gauge_in(
             Unit::Seconds,
-            Description("start_time", "When this node started, since 1970."),
-            [([], seconds(self.facts.started_at))],
+            MetricDescriptor("start_time", "Start time of this node, in seconds since the Unix epoch."),
+            [([], seconds(self.info.started_at))],
         )?;
-        let about = Description("joined", "Whether this node has joined its cluster since it started.");
-        page.flag(about, self.joined.get().is_some())?;
-        let about = Description("ingress_connections", "Open connections of clients.");
-        page.gauge(about, [([], node.connections)])?;
-        let about =
-            Description("request_bytes", "The memory that unanswered requests of clients and nodes have reserved.");
-        page.gauge(about, [([], self.intake.used())])?;
-        let about = Description("ingress_calls_in_flight", "Calls of clients that have not ended.");
-        page.gauge(about, [([], node.calls_in_flight)])
+        let descriptor = MetricDescriptor(
+            "joined",
+            "Whether this node has joined its cluster since startup (0 while waiting for peers or a quorum).",
+        );
+        page.flag(descriptor, self.joined.get().is_some())?;
+        let descriptor = MetricDescriptor("ingress_connections", "Number of open client connections.");
+        page.gauge(descriptor, [([], node.connections)])?;
+        let descriptor = MetricDescriptor(
+            "request_bytes",
+            "Memory reserved by requests awaiting a response, limited by `ingress.max_request_bytes`.",
+        );
+        page.gauge(descriptor, [([], self.intake.used())])?;
+        let descriptor =
+            MetricDescriptor("ingress_calls_in_flight", "Number of client calls in flight on this node's ingress.");
+        page.gauge(descriptor, [([], node.calls_in_flight)])
     }
 
-    fn calls(&self, page: &mut Page<'_>) -> fmt::Result {
-        let modules: Vec<&ModuleFacts> = self.facts.modules().collect();
+    fn calls(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
+        let modules: Vec<&ModuleInfo> = self.info.modules().collect();
         let admitted: Vec<_> =
             modules.iter().map(|module| (module.name.as_str(), module.host.instances.admitted())).collect();
         page.counter(
-            Description("module_calls", "Calls that instances on this node have admitted, and that have ended."),
+            MetricDescriptor("module_calls", "Total number of calls served by the module on this node, by origin."),
             admitted.iter().flat_map(|(module, (ended, _))| {
                 let origins = ["module", "client", "node"].into_iter().zip(*ended);
                 origins.map(|(origin, ended)| ([("module", *module), ("from", origin)], ended))
             }),
         )?;
         page.counter(
-            Description("module_call_errors", "Of those calls, the ones that did not end with OK."),
+            MetricDescriptor(
+                "module_call_errors",
+                "Total number of calls to the module on this node that failed, by gRPC status code.",
+            ),
             modules.iter().flat_map(|module| errors(module)),
         )?;
         page.gauge(
-            Description("module_calls_in_flight", "Calls that are inside an instance on this node."),
+            MetricDescriptor("module_calls_in_flight", "Number of calls currently running in the module on this node."),
             admitted.iter().map(|(module, (_, inside))| ([("module", *module)], *inside)),
         )?;
         page.counter(
-            Description("module_panics", "Calls that panicked in an instance on this node."),
+            MetricDescriptor("module_panics", "Total number of calls that panicked in the module on this node."),
             modules.iter().map(|module| (of(&module.name), module.observer.metrics.panics.load(Ordering::Relaxed))),
         )?;
         page.gauge(
-            Description("module_calls_waiting", "Calls that wait on this node for the module to be somewhere."),
+            MetricDescriptor(
+                "module_calls_waiting",
+                "Number of calls blocked on this node because the module is starting, moving or unplaced.",
+            ),
             modules.iter().map(|module| (of(&module.name), module.waiting())),
         )?;
         page.counter(
-            Description("module_calls_waited", "Calls that have waited on this node for the module to be somewhere."),
+            MetricDescriptor(
+                "module_calls_waited",
+                "Total number of calls delayed on this node because the module was starting, moving or unplaced.",
+            ),
             modules.iter().map(|module| (of(&module.name), module.observer.metrics.waited.load(Ordering::Relaxed))),
         )?;
-        fn endings<'a>(
-            page: &mut Page<'_>,
-            modules: &[&'a ModuleFacts],
-            calls: Description,
-            durations: Description,
-            of_module: fn(&ModuleFacts) -> &Endings,
+        fn write_completed_calls<'a>(
+            page: &mut MetricsEncoder<'_>,
+            modules: &[&'a ModuleInfo],
+            calls: MetricDescriptor,
+            durations: MetricDescriptor,
+            of_module: fn(&ModuleInfo) -> &CompletedCalls,
         ) -> fmt::Result {
             page.counter(calls, modules.iter().flat_map(|module| by_code(&module.name, &of_module(module).codes)))?;
-            // An unused histogram would be twenty lines of nothing.
+            // Skip empty histograms, which would each add about twenty lines of zeros.
             let used = modules.iter().map(|module| (of(&module.name), &of_module(module).durations));
             page.durations(durations, used.filter(|(_, durations)| !durations.is_empty()))
         }
-        endings(
+        write_completed_calls(
             page,
             &modules,
-            Description("ingress_calls", "Calls of clients that have ended, wherever the module is."),
-            Description("ingress_call_duration", "How long unary calls of clients took."),
+            MetricDescriptor(
+                "ingress_calls",
+                "Total number of client calls completed by this node's ingress, including forwarded calls.",
+            ),
+            MetricDescriptor(
+                "ingress_call_duration",
+                "Latency of unary client calls, measured at this node's ingress.",
+            ),
             |module| &module.observer.metrics.ingress,
         )?;
-        endings(
+        write_completed_calls(
             page,
             &modules,
-            Description("remote_calls", "Calls that this node made at, or passed on to, other nodes."),
-            Description("remote_call_duration", "How long unary calls took that other nodes answered."),
+            MetricDescriptor("remote_calls", "Total number of calls that this node sent or forwarded to other nodes."),
+            MetricDescriptor(
+                "remote_call_duration",
+                "Latency of unary calls that this node sent or forwarded to other nodes.",
+            ),
             |module| &module.observer.metrics.remote,
         )
     }
 
-    /// Writes sums over the shards of each module. A series for each shard would be thousands.
-    fn shards(&self, page: &mut Page<'_>) -> fmt::Result {
+    /// Writes shard metrics, summed per module. Per-shard labels would create thousands of series.
+    fn shards(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
         page.gauge(
-            Description("module_shards", "Shards of a module on this node; a module that is not split is one."),
+            MetricDescriptor(
+                "module_shards",
+                "Number of the module's shards hosted on this node. An unsplit module counts as one.",
+            ),
             self.sum_of_shards(|it| it.is_here().into()),
         )?;
         page.gauge(
-            Description("module_entities", "Entities in the memory of this node."),
-            self.sum_of_shards(Usage::entities),
+            MetricDescriptor("module_entities", "Number of the module's entities loaded in memory on this node."),
+            self.sum_of_shards(ShardUsage::entities),
         )?;
         page.gauge_in(
             Unit::Bytes,
-            Description("module_state_size", "The size that the states on this node report."),
+            MetricDescriptor("module_state_size", "Reported size of the module's in-memory state on this node."),
             self.sum_of_shards(|it| it.bytes),
         )
     }
 
-    /// Returns, for each module, the sum of a value over its shards.
-    fn sum_of_shards(&self, value: fn(&Usage) -> u64) -> impl Iterator<Item = (page::Labels<'_, 1>, u64)> {
-        self.facts.modules().map(move |module| {
+    /// Sums `value` over the shards of each module.
+    fn sum_of_shards(&self, value: fn(&ShardUsage) -> u64) -> impl Iterator<Item = (page::Labels<'_, 1>, u64)> {
+        self.info.modules().map(move |module| {
             (of(&module.name), module.whole.leaves().iter().map(|shard| value(&shard.usage())).sum())
         })
     }
 
-    fn policy(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn policy(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
         page.counter(
-            Description("policy_rejected_calls", "Calls that were refused for who made them."),
+            MetricDescriptor(
+                "policy_rejected_calls",
+                "Total number of calls rejected by authentication or authorization, by reason.",
+            ),
             self.callers.counts().map(|(reason, refused, _)| ([("reason", reason)], refused)),
         )?;
         page.counter(
-            Description("policy_audited_calls", "Calls that were served, and would be refused without audit mode."),
+            MetricDescriptor(
+                "policy_audited_calls",
+                "Total number of calls that violated the authorization policy but were allowed by audit mode.",
+            ),
             self.callers.counts().map(|(reason, _, audited)| ([("reason", reason)], audited)),
         )
     }
 
-    fn trust(&self, page: &mut Page<'_>) -> fmt::Result {
-        let shown = TrustSummary::of(&self.trust, self.seal.as_ref(), &self.followed);
-        let of_node = (shown.expires != Timestamp(0)).then(|| ("node", seconds(shown.expires)));
+    fn trust(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
+        let summary = TrustSummary::of(&self.trust, self.gossip_keys.as_ref(), &self.watched_files);
+        let of_node = (summary.expires != Timestamp(0)).then(|| ("node", seconds(summary.expires)));
         let of_ingress =
             self.tls.as_ref().and_then(Acceptor::expires).map(|expires| ("ingress", expires.as_secs_f64()));
         page.gauge_in(
             Unit::Seconds,
-            Description("certificate_expiry_timestamp", "When a certificate in force expires, since 1970."),
+            MetricDescriptor(
+                "certificate_expiry_timestamp",
+                "Expiry time of the active certificate, in seconds since the Unix epoch.",
+            ),
             of_node.into_iter().chain(of_ingress).map(|(whose, expires)| ([("certificate", whose)], expires)),
         )?;
         page.gauge_in(
             Unit::Seconds,
-            Description(
+            MetricDescriptor(
                 "certificate_renewal_timestamp",
-                "From when on a certificate in force should be replaced, since 1970.",
+                "Time at which the node certificate is due for renewal, in seconds since the Unix epoch.",
             ),
-            (shown.expires != Timestamp(0)).then(|| ([("certificate", "node")], seconds(shown.renew))),
+            (summary.expires != Timestamp(0)).then(|| ([("certificate", "node")], seconds(summary.renew))),
         )?;
-        let unusable = self.followed.iter().filter(|files| files.fault().is_some()).count();
+        let unusable = self.watched_files.iter().filter(|files| files.fault().is_some()).count();
         page.gauge(
-            Description("trust_invalid_files", "Files that have changed and can't be used: what was in force stays."),
-            (!self.followed.is_empty()).then_some(([], unusable)),
+            MetricDescriptor(
+                "trust_invalid_files",
+                "Number of certificate, key or policy files that failed to reload. The previous version stays in use, \
+                 but the node would fail to restart.",
+            ),
+            (!self.watched_files.is_empty()).then_some(([], unusable)),
         )?;
-        let keys = shown.keys.iter().enumerate();
+        let keys = summary.keys.iter().enumerate();
         let keys = keys.map(|(at, id)| [("id", id.as_str()), ("use", if at == 0 { "encrypt" } else { "decrypt" })]);
-        page.info(Description("gossip_key", "The keys of gossip; one of them seals, all of them open."), keys)?;
-        let Some(GossipKeys { datagrams, .. }) = &self.seal else { return Ok(()) };
-        let about = Description("gossip_sent_datagrams", "Datagrams of gossip that were sent.");
-        page.counter(about, [([], datagrams.sent.load(Ordering::Relaxed))])?;
-        let about = Description("gossip_received_datagrams", "Datagrams that came to the address of gossip.");
-        page.counter(about, [([], datagrams.received.load(Ordering::Relaxed))])?;
+        page.info(
+            MetricDescriptor(
+                "gossip_key",
+                "Gossip encryption keys. One key is used to encrypt, and all keys are accepted for decryption.",
+            ),
+            keys,
+        )?;
+        let Some(GossipKeys { datagrams, .. }) = &self.gossip_keys else { return Ok(()) };
+        let descriptor = MetricDescriptor("gossip_sent_datagrams", "Total number of gossip datagrams sent.");
+        page.counter(descriptor, [([], datagrams.sent.load(Ordering::Relaxed))])?;
+        let descriptor =
+            MetricDescriptor("gossip_received_datagrams", "Total number of datagrams received on the gossip port.");
+        page.counter(descriptor, [([], datagrams.received.load(Ordering::Relaxed))])?;
         page.counter(
-            Description("gossip_dropped_datagrams", "Of those, the ones that were dropped."),
-            Datagrams::REASONS.map(|(why, reason)| ([("reason", reason)], datagrams.dropped(why))),
+            MetricDescriptor(
+                "gossip_dropped_datagrams",
+                "Total number of received gossip datagrams that were dropped, by reason.",
+            ),
+            DatagramStats::REASONS.map(|(drop_reason, reason)| ([("reason", reason)], datagrams.dropped(drop_reason))),
         )
     }
 }
 
 impl ClusterSources {
-    fn placement(&self, page: &mut Page<'_>) -> fmt::Result {
-        let cluster = seen(&self.view);
+    fn placement(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
+        let cluster = cluster_status(&self.view);
         let role = self.view.log.leadership().borrow().role;
-        page.flag(Description("placement_leader", "Whether this node leads the placement log."), role == Role::Leader)?;
-        let votes = matches!(role, Role::Leader | Role::Voter);
-        page.flag(Description("placement_voter", "Whether this node votes on the placement log."), votes)?;
-        let about = Description("placement_has_leader", "Whether this node knows who leads the placement log.");
-        page.flag(about, !cluster.leader.is_empty())?;
+        page.flag(
+            MetricDescriptor("placement_leader", "Whether this node is the Raft leader."),
+            role == RaftRole::Leader,
+        )?;
+        let is_voter = matches!(role, RaftRole::Leader | RaftRole::Voter);
+        page.flag(MetricDescriptor("placement_voter", "Whether this node is a Raft voter."), is_voter)?;
+        let descriptor = MetricDescriptor(
+            "placement_has_leader",
+            "Whether this node sees a live Raft leader. Without one, moves and failover are blocked.",
+        );
+        page.flag(descriptor, !cluster.leader.is_empty())?;
         page.gauge(
-            Description("placement_voters", "Nodes that vote on the placement log, as this node sees them."),
+            MetricDescriptor(
+                "placement_voters",
+                "Number of Raft voters by state, as seen by this node. A majority must be reachable.",
+            ),
             count_by("state", ["leader", "follower", "unreachable"], cluster.voters.iter().map(|voter| &*voter.state)),
         )?;
-        page.gauge(Description("placement_term", "The term of the placement log."), [([], cluster.term)])?;
-        let about =
-            Description("placement_applied_index", "The last entry of the placement log that this node has applied.");
-        page.gauge(about, [([], cluster.index)])?;
         page.gauge(
-            Description("placement_version", "The version of the placement in force."),
+            MetricDescriptor("placement_term", "Current Raft term, which increases with each leader election."),
+            [([], cluster.term)],
+        )?;
+        let descriptor =
+            MetricDescriptor("placement_applied_index", "Index of the last placement log entry applied by this node.");
+        page.gauge(descriptor, [([], cluster.index)])?;
+        page.gauge(
+            MetricDescriptor("placement_version", "Version of the current placement document."),
             [([], cluster.placement)],
         )?;
         page.counter(
-            Description(
+            MetricDescriptor(
                 "placement_changes",
-                "Changes of a module's record that this node proposed, and that were made.",
+                "Total number of committed module assignment changes proposed by this node, by type.",
             ),
             self.view.log.changes().map(|(change, count)| ([("change", change)], count)),
         )?;
-        let about = Description("lease_held", "Whether this node may serve modules that one node hosts at a time.");
-        page.flag(about, self.lease.holds_now())?;
+        let descriptor = MetricDescriptor(
+            "lease_held",
+            "Whether this node holds a valid lease. Without one, it cannot serve exclusive modules or shards.",
+        );
+        page.flag(descriptor, self.lease.is_valid())?;
         page.gauge(
-            Description("cluster_modules", "Modules of the cluster, as this node sees them."),
+            MetricDescriptor("cluster_modules", "Number of modules in the cluster by state, as seen by this node."),
             count_by(
                 "state",
                 ["serving", "impaired", "starting", "moving", "degraded", "unplaced"],
@@ -379,7 +444,7 @@ impl ClusterSources {
             ),
         )?;
         page.gauge(
-            Description("cluster_nodes", "Nodes of the cluster, as this node sees them."),
+            MetricDescriptor("cluster_nodes", "Number of nodes in the cluster by state, as seen by this node."),
             count_by(
                 "state",
                 ["joining", "ready", "unready", "no-lease", "draining", "leaving", "left", "dead"],
@@ -389,9 +454,9 @@ impl ClusterSources {
         self.moves(page, &cluster)
     }
 
-    fn moves(&self, page: &mut Page<'_>, cluster: &admin::Cluster) -> fmt::Result {
+    fn moves(&self, page: &mut MetricsEncoder<'_>, cluster: &admin::Cluster) -> fmt::Result {
         page.gauge(
-            Description("cluster_moves", "Moves of modules that are under way, as this node sees them."),
+            MetricDescriptor("cluster_moves", "Number of moves in progress by phase, as seen by this node."),
             count_by(
                 "phase",
                 ["starting", "copying", "draining", "sealed", "activating", "splitting"],
@@ -399,18 +464,18 @@ impl ClusterSources {
             ),
         )?;
         page.durations(
-            Description(
+            MetricDescriptor(
                 "move_pause_duration",
-                "For how long the gates of modules were closed that moved away from this node.",
+                "Time for which calls were paused while a module moved off this node.",
             ),
             [([], &*self.pauses)],
         )
     }
 
-    fn links(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn links(&self, page: &mut MetricsEncoder<'_>) -> fmt::Result {
         let links = self.links.all();
         page.gauge(
-            Description("link_calls_in_flight", "Calls that are under way to another node."),
+            MetricDescriptor("link_calls_in_flight", "Number of calls in flight to the peer node."),
             links.iter().map(|link| ([("peer", link.node.as_str())], link.in_flight())),
         )?;
         let mut connections = Vec::new();
@@ -420,36 +485,44 @@ impl ClusterSources {
             }
         }
         page.gauge(
-            Description("link_up", "Whether a connection to another node is there."),
+            MetricDescriptor(
+                "link_up",
+                "Whether the connection to the peer node is up. Connections are opened on first use, so 0 can also \
+                 mean unused.",
+            ),
             connections.iter().map(|(labels, connection)| (*labels, u64::from(connection.up))),
         )?;
-        let about = Description("link_connects", "How often a connection to another node was made.");
-        page.counter(about, connections.iter().map(|(labels, connection)| (*labels, connection.made)))?;
-        let about = Description("link_connect_failures", "How often a connection to another node could not be made.");
-        page.counter(about, connections.iter().map(|(labels, connection)| (*labels, connection.failed)))
+        let descriptor = MetricDescriptor("link_connects", "Total number of connections established to the peer node.");
+        page.counter(descriptor, connections.iter().map(|(labels, connection)| (*labels, connection.established)))?;
+        let descriptor =
+            MetricDescriptor("link_connect_failures", "Total number of failed connection attempts to the peer node.");
+        page.counter(descriptor, connections.iter().map(|(labels, connection)| (*labels, connection.failed)))
     }
 }
 
-/// Returns the nodes without those that crashed long ago.
+/// Returns the cluster's nodes, excluding crashed nodes whose gossip entries have expired.
 fn listed(cluster: &admin::Cluster) -> impl Iterator<Item = &admin::ClusterNode> {
     cluster.nodes.iter().filter(|node| !cluster.crashed.contains(&node.name))
 }
 
-/// Writes the metrics of the instances on this node.
-fn hosted(page: &mut Page<'_>, hosting: &BTreeMap<ModuleName, InstanceReport>) -> fmt::Result {
+/// Writes the metrics for the module instances hosted on this node.
+fn hosted(page: &mut MetricsEncoder<'_>, hosting: &BTreeMap<ModuleName, InstanceReport>) -> fmt::Result {
     page.gauge(
-        Description("module_instance", "1 for an instance that this node has, by its state."),
+        MetricDescriptor(
+            "module_instance",
+            "State of each module instance on this node, given by the `state` label. The value is always 1.",
+        ),
         hosting.iter().map(|(module, hosted)| ([("module", module.as_str()), ("state", hosted.state.as_str())], 1_u64)),
     )?;
     page.gauge(
-        Description("module_epoch", "The epoch that an instance on this node serves at."),
+        MetricDescriptor("module_epoch", "Ownership epoch of the module instance on this node."),
         hosting.iter().filter(|(_, hosted)| hosted.epoch.0 > 0).map(|(module, hosted)| (of(module), hosted.epoch.0)),
     )?;
     page.gauge_in(
         Unit::Bytes,
-        Description(
+        MetricDescriptor(
             "module_state_received",
-            "How much state an instance on this node has taken over, in the move that made it.",
+            "Size of the state received when the module last moved to this node.",
         ),
         hosting.iter().filter(|(_, hosted)| hosted.bytes > 0).map(|(module, hosted)| (of(module), hosted.bytes)),
     )
@@ -459,26 +532,31 @@ fn of(module: &ModuleName) -> page::Labels<'_, 1> {
     [("module", module.as_str())]
 }
 
-/// Returns the codes that were counted. A module uses only a few of the seventeen.
-fn by_code<'a>(module: &'a ModuleName, codes: &Codes) -> impl Iterator<Item = (page::Labels<'a, 2>, u64)> + use<'a> {
+/// Returns the count for each status code. Zero counts are omitted because most modules use only a few of the 17 codes.
+fn by_code<'a>(
+    module: &'a ModuleName,
+    codes: &CodeCounts,
+) -> impl Iterator<Item = (page::Labels<'a, 2>, u64)> + use<'a> {
     let counted = NAMES.into_iter().zip(codes.counts()).filter(|(_, count)| *count > 0);
     counted.map(|(code, count)| ([("module", module.as_str()), ("code", code)], count))
 }
 
-/// The codes that point to a fault of the server. The chart's alerts use them.
+/// Status codes that indicate a server-side fault. The alerts in the Helm chart depend on these.
 const FAULTS: [&str; 5] = ["UNKNOWN", "DEADLINE_EXCEEDED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS"];
 
-/// Returns the error codes that were counted. For a module that has or had an instance here, the codes of [`FAULTS`]
-/// are reported from 0 on. Otherwise nobody could see the rate of the first errors.
-fn errors<'a>(facts: &'a ModuleFacts) -> impl Iterator<Item = (page::Labels<'a, 2>, u64)> + use<'a> {
-    let module = &facts.name;
-    let any = facts.host.instances.any();
-    let codes = NAMES.into_iter().zip(facts.observer.metrics.errors.counts());
-    let told = codes.filter(move |(code, count)| *count > 0 || any && FAULTS.contains(code));
-    told.map(|(code, count)| ([("module", module.as_str()), ("code", code)], count))
+/// Returns the count for each error code that has occurred.
+///
+/// If the module has ever been hosted on this node, the codes in [`FAULTS`] are reported even while they are zero.
+/// Otherwise, `rate()` would miss the first errors because the series would not have existed before them.
+fn errors<'a>(info: &'a ModuleInfo) -> impl Iterator<Item = (page::Labels<'a, 2>, u64)> + use<'a> {
+    let module = &info.name;
+    let any = info.host.instances.any();
+    let codes = NAMES.into_iter().zip(info.observer.metrics.errors.counts());
+    let reported = codes.filter(move |(code, count)| *count > 0 || any && FAULTS.contains(code));
+    reported.map(|(code, count)| ([("module", module.as_str()), ("code", code)], count))
 }
 
-/// Counts how often each value of a label is among `words`. A value that is not among them counts 0.
+/// Counts the occurrences of each label value in `words`, including zero counts.
 fn count_by<'a, const N: usize>(
     label: &'static str,
     values: [&'static str; N],
@@ -494,23 +572,24 @@ fn seconds(at: Timestamp) -> f64 {
 
 impl Collector for Telemetry {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
+        let mut page = MetricsEncoder(encoder);
         self.node(&mut page)?;
         self.calls(&mut page)?;
-        methods::calls(&mut page, &self.facts)?;
+        methods::calls(&mut page, &self.info)?;
         self.policy(&mut page)?;
         self.trust(&mut page)?;
-        hosted(&mut page, &self.facts.hosted_modules())?;
+        hosted(&mut page, &self.info.hosted_modules())?;
         self.shards(&mut page)?;
-        supervision::write(&mut page, &self.facts.supervised())?;
+        supervision::write(&mut page, &self.info.supervised())?;
         let Some(joined) = self.joined.get() else { return Ok(()) };
         kinds::write(&mut page, &joined.view)?;
         joined.placement(&mut page)?;
         if let Some(store) = &joined.store {
             store::write(&mut page, store)?;
         }
-        let about = Description("ingress_sockets", "The open WebSockets and event streams of web modules.");
-        page.gauge(about, [([], joined.sockets.count() as u64)])?;
+        let descriptor =
+            MetricDescriptor("ingress_sockets", "Number of open WebSockets and server-sent event streams.");
+        page.gauge(descriptor, [([], joined.sockets.count() as u64)])?;
         broadcast::write(&mut page, &joined.topics)?;
         joined.links(&mut page)
     }
@@ -525,8 +604,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn metrics_page_is_reused_within_a_second() {
-        let pages = Pages::default();
+    async fn scrape_output_is_cached_for_one_second() {
+        let pages = ScrapeCache::default();
         let made = Cell::new(0);
         let get = async |format| {
             let page = pages.get(format, |page| {
@@ -537,13 +616,13 @@ mod tests {
         };
         let (first, second) = tokio::join!(get(PLAIN), get(PLAIN));
         assert_eq!((first, second), (Ok("1".into()), Ok("1".into())));
-        sleep(FRESH / 2).await;
+        sleep(CACHE_TTL / 2).await;
         assert_eq!(get(PLAIN).await, Ok("1".into()));
-        assert_eq!(get(OPENMETRICS).await, Ok("2".into()), "another format is another page");
-        advance(FRESH / 2).await;
+        assert_eq!(get(OPENMETRICS).await, Ok("2".into()), "each format should be cached separately");
+        advance(CACHE_TTL / 2).await;
         assert_eq!(get(PLAIN).await, Ok("3".into()));
         assert_eq!(get(OPENMETRICS).await, Ok("2".into()));
         assert!(pages.get("text/broken", |_| Err(fmt::Error)).await.is_err());
-        assert_eq!(get(PLAIN).await, Ok("3".into()), "who could not be answered is in nobody's way");
+        assert_eq!(get(PLAIN).await, Ok("3".into()), "a failed scrape should not affect later ones");
     }
 }

@@ -1,7 +1,8 @@
-//! Serves short answers by HTTP/1.1 or HTTP/2 in plain text, for orchestrators, balancers and monitoring.
+//! A minimal plaintext HTTP/1.1 and HTTP/2 server for health probes and metrics.
 //!
-//! Everybody who can connect gets an answer, so no client may keep others out. Each connection serves one request,
-//! which must arrive in time, and the number of open connections is limited.
+//! These endpoints are unauthenticated, so the server has to prevent one client from locking out the others. Each
+//! connection serves a single request, which has to arrive within a timeout, and the number of open connections is
+//! limited.
 
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
@@ -22,14 +23,14 @@ use crate::{
     machine::{TcpListener, TcpStream},
 };
 
-/// Time limit for the head of a request.
+/// Timeout for receiving the request headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most bytes of the head of a request.
+/// Maximum size of the request headers, in bytes.
 const MAX_HEAD: u32 = 8 << 10;
-/// Maximum number of open connections. A further one closes the oldest, so that no client can keep others out.
+/// Maximum number of open connections. Accepting another one closes the oldest, so idle clients cannot lock out others.
 const MAX_CONNECTIONS: usize = 64;
 
-/// An answer to a request.
+/// A simple HTTP response with an in-memory body.
 pub(crate) struct PlainResponse {
     pub(crate) status: StatusCode,
     pub(crate) content_type: &'static str,
@@ -49,8 +50,10 @@ impl PlainResponse {
     }
 }
 
-/// Answers requests by their heads until the future is dropped. `setting` is the key that holds the address. `limit` is
-/// the time for a request and its answer together.
+/// Serves requests with the `response` handler until the returned future is dropped. Request bodies are ignored.
+///
+/// `setting` is the configuration key for the listen address, which is used in log messages. `limit` is the total time
+/// allowed for reading a request and writing its response.
 pub(crate) async fn serve<F, A>(listener: TcpListener, setting: &'static str, limit: Duration, response: F)
 where
     F: Fn(Parts) -> A + Clone + Send + 'static,
@@ -66,8 +69,8 @@ where
         let stream = match stream {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, setting, "can't accept a connection");
-                // The process may be out of file descriptors. The next try would fail at once.
+                tracing::warn!(%error, setting, "failed to accept connection; retrying");
+                // The process is probably out of file descriptors, so retrying immediately would fail again.
                 sleep(Duration::from_secs(1)).await;
                 continue;
             }
@@ -88,18 +91,18 @@ where
     F: Fn(Parts) -> A + Send + 'static,
     A: Future<Output = PlainResponse> + Send + 'static,
 {
-    let asked = CancellationToken::new();
-    let asks = asked.clone();
+    let request_received = CancellationToken::new();
+    let on_request = request_received.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        asks.cancel();
+        on_request.cancel();
         let is_head = request.method() == Method::HEAD;
         let future = handler(request.into_parts().0).map(PlainResponse::into_response);
-        // hyper would send the body of a HEAD over HTTP/2.
+        // hyper does not strip the body from `HEAD` responses over HTTP/2.
         future.map(move |response| {
             Ok::<_, Infallible>(if is_head { response.map(|_| Full::default()) } else { response })
         })
     });
-    let streams = StreamExecutor::staying();
+    let streams = StreamExecutor::attached();
     let mut http = auto::Builder::new(streams.clone());
     http.http1().keep_alive(false).max_buf_size(MAX_HEAD as usize);
     http.http2().max_concurrent_streams(1).max_header_list_size(MAX_HEAD);
@@ -107,10 +110,11 @@ where
     tokio::select! {
         biased;
         _ = &mut connection => return,
-        () = asked.cancelled() => {}
+        () = request_received.cancelled() => {}
         () = sleep(HEADER_TIMEOUT) => return,
     }
-    // A client of HTTP/2 would keep the connection, and its next probe would meet the end of the time limit.
+    // Shut down after the first request. Otherwise, an HTTP/2 client would reuse the connection, and its next probe
+    // could hit the connection's timeout.
     if let Some(connection) = connection.connection() {
         connection.graceful_shutdown();
     }

@@ -1,5 +1,7 @@
-//! Collects what only each node knows: its supervision tree, its calls, its busy shards and keys, and its deliveries. The
-//! nodes are asked when an operator looks.
+//! Gathers node-local information from across the cluster for the admin API.
+//!
+//! This covers supervision trees, call statistics, busy shards and keys, and deliveries. None of it is replicated, so
+//! every node is queried on demand.
 
 use std::{
     cmp::Reverse,
@@ -30,57 +32,60 @@ use tokio::{
 };
 use tonic::{Request, Response, Status, transport::Channel};
 
-use super::view::{Facts, View};
+use super::view::{ClusterHandle, NodeInfo};
 use crate::{
     context::error::CallError,
     host::{
-        census::Import,
-        deliveries::Selection,
-        inbox::{OrderError, OrderResult},
+        deliveries::DeliverySelector,
+        entity_admin::Import,
+        inbox::{CommandError, CommandResult},
         shard::Shard,
     },
     machine::clock,
-    observe::counters::{BOUNDS_US, Durations},
+    observe::counters::{BOUNDS_US, LatencyHistogram},
 };
 
-/// How long a node may take to answer.
+/// Timeout for a request to another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a shard may take to carry an order out.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(6);
-/// The most keys or deliveries in an answer.
+/// Timeout for a shard to execute an operator command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
+/// Maximum number of keys or deliveries in a response.
 pub(super) const MAX_LISTED: usize = 1000;
-/// The age up to which a trace is named as an example.
+/// Maximum age of a trace that is reported as an exemplar, in milliseconds.
 const RECENT_MS: u64 = 60_000;
 
-/// Returns the service by which other nodes ask for this node's part.
-pub(crate) fn server(facts: Arc<Facts>, cluster: watch::Receiver<String>) -> SupervisionServer<impl Supervision> {
-    SupervisionServer::new(Reporter { facts, cluster })
+/// Returns the gRPC service that other nodes call to collect this node's part of a report.
+pub(crate) fn server(
+    node_info: Arc<NodeInfo>,
+    cluster: watch::Receiver<String>,
+) -> SupervisionServer<impl Supervision> {
+    SupervisionServer::new(Reporter { node_info, cluster })
 }
 
 struct Reporter {
-    facts: Arc<Facts>,
+    node_info: Arc<NodeInfo>,
     cluster: watch::Receiver<String>,
 }
 
 impl Reporter {
-    fn facts(&self, cluster: &str) -> Result<&Facts, CallError> {
-        if cluster == *self.cluster.borrow() { Ok(&self.facts) } else { Err(CallError::WrongCluster) }
+    fn node_info(&self, cluster: &str) -> Result<&NodeInfo, CallError> {
+        if cluster == *self.cluster.borrow() { Ok(&self.node_info) } else { Err(CallError::WrongCluster) }
     }
 }
 
 #[tonic::async_trait]
 impl Supervision for Reporter {
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<SupervisedNode>, Status> {
-        Ok(Response::new(own_tree(self.facts(&request.get_ref().cluster)?)))
+        Ok(Response::new(local_tree(self.node_info(&request.get_ref().cluster)?)))
     }
 
     async fn traffic(&self, request: Request<ReportRequest>) -> Result<Response<NodeTraffic>, Status> {
-        Ok(Response::new(own_traffic(self.facts(&request.get_ref().cluster)?)))
+        Ok(Response::new(local_traffic(self.node_info(&request.get_ref().cluster)?)))
     }
 
     async fn top(&self, request: Request<NodeTopRequest>) -> Result<Response<TopResponse>, Status> {
         let NodeTopRequest { cluster, request } = request.into_inner();
-        Ok(Response::new(own_top(self.facts(&cluster)?, &request.unwrap_or_default()).await))
+        Ok(Response::new(local_top(self.node_info(&cluster)?, &request.unwrap_or_default()).await))
     }
 
     async fn deliveries(
@@ -88,7 +93,7 @@ impl Supervision for Reporter {
         request: Request<NodeDeliveriesRequest>,
     ) -> Result<Response<DeliveriesResponse>, Status> {
         let NodeDeliveriesRequest { cluster, request } = request.into_inner();
-        Ok(Response::new(own_deliveries(self.facts(&cluster)?, &request.unwrap_or_default())))
+        Ok(Response::new(local_deliveries(self.node_info(&cluster)?, &request.unwrap_or_default())))
     }
 
     async fn change_deliveries(
@@ -96,44 +101,46 @@ impl Supervision for Reporter {
         request: Request<NodeChangeDeliveriesRequest>,
     ) -> Result<Response<ChangeDeliveriesResponse>, Status> {
         let NodeChangeDeliveriesRequest { cluster, request } = request.into_inner();
-        Ok(Response::new(own_change(self.facts(&cluster)?, &request.unwrap_or_default()).await))
+        Ok(Response::new(local_change(self.node_info(&cluster)?, &request.unwrap_or_default()).await))
     }
 
     async fn put_entities(&self, request: Request<NodePutRequest>) -> Result<Response<NodePutResponse>, Status> {
         let NodePutRequest { cluster, request } = request.into_inner();
-        Ok(Response::new(own_put(self.facts(&cluster)?, &request.unwrap_or_default()).await))
+        Ok(Response::new(local_put(self.node_info(&cluster)?, &request.unwrap_or_default()).await))
     }
 }
 
-/// The reason why a node's part of a report is missing.
+/// The reason a node is missing from a report.
 #[derive(Debug, thiserror::Error)]
 enum ReportError {
-    #[error("the node is dead")]
+    #[error("node is down")]
     Dead,
-    #[error("the node does not answer: {}", .0.message())]
+    #[error("request to node failed: {}", .0.message())]
     Failed(Status),
-    #[error("the node did not answer within {0:?}")]
+    #[error("node did not respond within {0:?}")]
     Timeout(Duration),
 }
 
-/// Asks all other nodes at once, while `own` makes this node's answer. `ask` gets a client and the cluster's id. A node
-/// that does not answer within `time_limit` is listed with the reason.
-async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
-    view: &View,
+/// Queries all other nodes concurrently while running `own` to produce the local result.
+///
+/// `query` is called with a client for each node and the cluster ID. Nodes that are down or fail to respond within
+/// `time_limit` are mapped to an error.
+async fn query_all<T, F: Future<Output = Result<Response<T>, Status>>>(
+    view: &ClusterHandle,
     time_limit: Duration,
     own: impl Future<Output = T>,
-    ask: impl Fn(SupervisionClient<Channel>, String) -> F,
+    query: impl Fn(SupervisionClient<Channel>, String) -> F,
 ) -> BTreeMap<NodeId, Result<T, ReportError>> {
     let state = Arc::clone(&view.log.state().borrow());
     let members = Arc::clone(&view.members.borrow());
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for (name, member) in members.iter().filter(|(name, _)| **name != view.me && state.incarnation(name).is_some()) {
         let response = if member.alive {
-            Some(ask(SupervisionClient::new(view.log.channel(member.address, name)), state.cluster.clone()))
+            Some(query(SupervisionClient::new(view.log.channel(member.address, name)), state.cluster.clone()))
         } else {
             None
         };
-        asked.push(async move {
+        queries.push(async move {
             let Some(response) = response else { return (name.clone(), Err(ReportError::Dead)) };
             let response = match timeout(time_limit, response).await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
@@ -143,7 +150,7 @@ async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
             (name.clone(), response)
         });
     }
-    let (others, own) = tokio::join!(join_all(asked), own);
+    let (others, own) = tokio::join!(join_all(queries), own);
     others.into_iter().chain([(view.me.clone(), Ok(own))]).collect()
 }
 
@@ -151,8 +158,8 @@ fn problems<T>(responses: &BTreeMap<NodeId, Result<T, ReportError>>) -> Vec<Stri
     responses.iter().filter_map(|(node, response)| Some(format!("{node}: {}", response.as_ref().err()?))).collect()
 }
 
-pub(super) async fn tree(facts: &Facts, view: &View) -> TreeResponse {
-    let responses = ask_all(view, TIMEOUT, async { own_tree(facts) }, |mut node, cluster| async move {
+pub(super) async fn tree(node_info: &NodeInfo, view: &ClusterHandle) -> TreeResponse {
+    let responses = query_all(view, TIMEOUT, async { local_tree(node_info) }, |mut node, cluster| async move {
         node.report(ReportRequest { cluster }).await
     })
     .await;
@@ -163,12 +170,13 @@ pub(super) async fn tree(facts: &Facts, view: &View) -> TreeResponse {
     TreeResponse { nodes: nodes.collect() }
 }
 
-fn own_tree(facts: &Facts) -> SupervisedNode {
-    SupervisedNode { modules: facts.supervised(), ..SupervisedNode::default() }
+fn local_tree(node_info: &NodeInfo) -> SupervisedNode {
+    SupervisedNode { modules: node_info.supervised(), ..SupervisedNode::default() }
 }
 
-pub(super) async fn traffic(facts: &Facts, view: &View) -> TrafficResponse {
-    let responses = ask_all(view, TIMEOUT, async { own_traffic(facts) }, |node, cluster| async move {
+pub(super) async fn traffic(node_info: &NodeInfo, view: &ClusterHandle) -> TrafficResponse {
+    let responses = query_all(view, TIMEOUT, async { local_traffic(node_info) }, |node, cluster| async move {
+        // The report grows with the number of methods and callers, so it can exceed tonic's default size limit.
         node.max_decoding_message_size(usize::MAX).traffic(ReportRequest { cluster }).await
     })
     .await;
@@ -179,46 +187,46 @@ pub(super) async fn traffic(facts: &Facts, view: &View) -> TrafficResponse {
     TrafficResponse { nodes: nodes.collect(), problems }
 }
 
-fn own_traffic(facts: &Facts) -> NodeTraffic {
+fn local_traffic(node_info: &NodeInfo) -> NodeTraffic {
     static CORES: LazyLock<u32> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32));
     let mut calls = Vec::new();
     let mut served = Vec::new();
     let recent = clock::wall().0.saturating_sub(RECENT_MS);
-    for module in facts.modules() {
+    for module in node_info.modules() {
         let durations = &module.observer.metrics.served;
         if module.host.instances.any() && !durations.is_empty() {
             served.push(timed(&module.name, durations));
         }
         for series in module.observer.methods.all() {
-            calls.extend(series.tallies().map(|(locality, tally)| {
-                let slow = tally.exemplars().into_values().rfind(|exemplar| exemplar.at.0 > recent);
+            calls.extend(series.by_locality().map(|(locality, stats)| {
+                let slow = stats.exemplars().into_values().rfind(|exemplar| exemplar.at.0 > recent);
                 MethodTraffic {
                     method: series.method.clone(),
                     from: series.from.clone(),
                     route: locality.as_str().to_owned(),
-                    codes: tally.codes.counts().into(),
+                    codes: stats.codes.counts().into(),
                     trace_id: slow.map(|exemplar| exemplar.trace.to_string()).unwrap_or_default(),
-                    ..timed(&module.name, &tally.durations)
+                    ..timed(&module.name, &stats.durations)
                 }
             }));
         }
     }
     NodeTraffic {
         name: String::new(),
-        started_ms: facts.started_at.0,
-        uptime_us: facts.started.elapsed().as_micros() as u64,
+        started_ms: node_info.started_at.0,
+        uptime_us: node_info.started.elapsed().as_micros() as u64,
         cpu_us: clock::cpu().as_micros() as u64,
         cores: *CORES,
         bounds_us: BOUNDS_US.into(),
         calls,
         served,
-        modules: facts.supervised(),
+        modules: node_info.supervised(),
     }
 }
 
-/// Returns a traffic entry that has only the module and its call durations.
-fn timed(module: &ModuleName, durations: &Durations) -> MethodTraffic {
+/// Returns a traffic entry with only the module name and latency histogram filled in.
+fn timed(module: &ModuleName, durations: &LatencyHistogram) -> MethodTraffic {
     let (buckets, sum) = durations.counts();
     MethodTraffic {
         module: module.to_string(),
@@ -228,11 +236,12 @@ fn timed(module: &ModuleName, durations: &Durations) -> MethodTraffic {
     }
 }
 
-pub(super) async fn top(facts: &Facts, view: &View, request: &TopRequest) -> TopResponse {
-    let responses = ask_all(view, TIMEOUT + window(request), own_top(facts, request), |mut node, cluster| async move {
-        node.top(NodeTopRequest { cluster, request: Some(request.clone()) }).await
-    })
-    .await;
+pub(super) async fn top(node_info: &NodeInfo, view: &ClusterHandle, request: &TopRequest) -> TopResponse {
+    let responses =
+        query_all(view, TIMEOUT + window(request), local_top(node_info, request), |mut node, cluster| async move {
+            node.top(NodeTopRequest { cluster, request: Some(request.clone()) }).await
+        })
+        .await;
     let mut top = TopResponse { problems: problems(&responses), ..TopResponse::default() };
     let mut calls = BTreeMap::new();
     for (node, response) in responses {
@@ -253,10 +262,11 @@ fn window(request: &TopRequest) -> Duration {
     Duration::from_millis(request.window_ms.clamp(100, 10_000).into())
 }
 
-async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
-    let Some(module) = facts.module(&request.module) else { return TopResponse::default() };
+async fn local_top(node_info: &NodeInfo, request: &TopRequest) -> TopResponse {
+    let Some(module) = node_info.module(&request.module) else { return TopResponse::default() };
     let watch = module.hot_keys.watch();
     let shards = module.whole.leaves();
+    // The counters are cumulative, so take a baseline and report the difference after the window.
     let before: Vec<u64> = shards.iter().map(|shard| shard.usage().calls()).collect();
     sleep(window(request)).await;
     let keys = watch.end().into_iter().filter_map(|(key, calls)| {
@@ -276,12 +286,17 @@ async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
     TopResponse { shards: here.collect(), keys: keys.collect(), problems: Vec::new() }
 }
 
-/// Returns the deliveries that the owners of a module's shards know.
-pub(super) async fn deliveries(facts: &Facts, view: &View, request: &DeliveriesRequest) -> DeliveriesResponse {
-    let responses = ask_all(view, TIMEOUT, async { own_deliveries(facts, request) }, |mut node, cluster| async move {
-        node.deliveries(NodeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
-    })
-    .await;
+/// Collects the deliveries that are held in memory by the owners of a module's shards.
+pub(super) async fn deliveries(
+    node_info: &NodeInfo,
+    view: &ClusterHandle,
+    request: &DeliveriesRequest,
+) -> DeliveriesResponse {
+    let responses =
+        query_all(view, TIMEOUT, async { local_deliveries(node_info, request) }, |mut node, cluster| async move {
+            node.deliveries(NodeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
+        })
+        .await;
     let mut all = DeliveriesResponse { problems: problems(&responses), ..DeliveriesResponse::default() };
     for listed in responses.into_values().flatten() {
         merge(&mut all, listed, request);
@@ -289,10 +304,10 @@ pub(super) async fn deliveries(facts: &Facts, view: &View, request: &DeliveriesR
     all
 }
 
-fn own_deliveries(facts: &Facts, request: &DeliveriesRequest) -> DeliveriesResponse {
-    let selection = Selection::new(request.filter.as_ref(), request.only_dead_letters);
+fn local_deliveries(node_info: &NodeInfo, request: &DeliveriesRequest) -> DeliveriesResponse {
+    let selection = DeliverySelector::new(request.filter.as_ref(), request.only_dead_letters);
     let mut own = DeliveriesResponse::default();
-    for shard in facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
+    for shard in node_info.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
         let sources = shard.usage().deliveries.all();
         for source in sources.iter().filter(|source| selection.has_kind(source.kind())) {
             let mut listed = source.list(&selection, MAX_LISTED.min(request.limit as usize));
@@ -305,7 +320,7 @@ fn own_deliveries(facts: &Facts, request: &DeliveriesRequest) -> DeliveriesRespo
     own
 }
 
-/// Adds a list to another, and keeps the deliveries that are due first.
+/// Merges `part` into `all`. If the request's limit is exceeded, the deliveries that are due soonest are kept.
 pub(super) fn merge(all: &mut DeliveriesResponse, part: DeliveriesResponse, request: &DeliveriesRequest) {
     all.total += part.total;
     all.deliveries.extend(part.deliveries);
@@ -314,12 +329,12 @@ pub(super) fn merge(all: &mut DeliveriesResponse, part: DeliveriesResponse, requ
 }
 
 pub(super) async fn change_deliveries(
-    facts: &Facts,
-    view: &View,
+    node_info: &NodeInfo,
+    view: &ClusterHandle,
     request: &ChangeDeliveriesRequest,
 ) -> ChangeDeliveriesResponse {
     let responses =
-        ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_change(facts, request), |mut node, cluster| async move {
+        query_all(view, TIMEOUT + COMMAND_TIMEOUT, local_change(node_info, request), |mut node, cluster| async move {
             node.change_deliveries(NodeChangeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
         })
         .await;
@@ -331,25 +346,25 @@ pub(super) async fn change_deliveries(
     all
 }
 
-async fn own_change(facts: &Facts, request: &ChangeDeliveriesRequest) -> ChangeDeliveriesResponse {
+async fn local_change(node_info: &NodeInfo, request: &ChangeDeliveriesRequest) -> ChangeDeliveriesResponse {
     let action = request.action();
-    let selection = Selection::new(request.filter.as_ref(), action != Action::DiscardPending);
-    let mut orders = Vec::new();
-    for shard in facts.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
+    let selection = DeliverySelector::new(request.filter.as_ref(), action != Action::DiscardPending);
+    let mut pending = Vec::new();
+    for shard in node_info.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
         let sources = shard.usage().deliveries.all();
         for source in sources.iter().filter(|source| selection.has_kind(source.kind())) {
-            // Most shards have nothing to change, and need not ask the store.
+            // Most shards have no matching deliveries, so skip them to avoid querying the store.
             let has_some = source
                 .backlogs()
                 .iter()
                 .any(|it| it.dead_letters > 0 || (it.waiting > 0 && !selection.only_dead_letters));
             if has_some {
-                orders.push(result_of(shard, source.orders().add((selection.clone(), action))));
+                pending.push(result_of(shard, source.commands().add((selection.clone(), action))));
             }
         }
     }
     let mut own = ChangeDeliveriesResponse::default();
-    for result in join_all(orders).await {
+    for result in join_all(pending).await {
         match result {
             Ok(count) => own.count += count,
             Err(problem) => own.problems.push(problem.to_string()),
@@ -358,22 +373,27 @@ async fn own_change(facts: &Facts, request: &ChangeDeliveriesRequest) -> ChangeD
     own
 }
 
-/// Waits until a shard has carried out an order.
-async fn result_of(shard: &Shard, result: oneshot::Receiver<OrderResult>) -> OrderResult {
+/// Waits for a shard to finish executing an operator command.
+async fn result_of(shard: &Shard, result: oneshot::Receiver<CommandResult>) -> CommandResult {
     let name = &shard.name;
-    match timeout(ORDER_TIMEOUT, result).await.ok().and_then(Result::ok) {
-        None => Err(OrderError::Failed(format!("{name}: it is not done yet, or moves"))),
-        Some(Err(OrderError::Failed(error))) => Err(OrderError::Failed(format!("{name}: {error}"))),
+    match timeout(COMMAND_TIMEOUT, result).await.ok().and_then(Result::ok) {
+        None => Err(CommandError::Failed(format!(
+            "{name}: the operation timed out or was interrupted by a move, and may still complete"
+        ))),
+        Some(Err(CommandError::Failed(error))) => Err(CommandError::Failed(format!("{name}: {error}"))),
         Some(result) => result,
     }
 }
 
-/// Sends entities to all nodes, each of which writes those that it owns. A node that owns none need not answer.
-pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest) -> NodePutResponse {
-    let responses = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_put(facts, request), |mut node, cluster| async move {
-        node.put_entities(NodePutRequest { cluster, request: Some(request.clone()) }).await
-    })
-    .await;
+/// Sends entities to all nodes. Each node writes only the entities that it owns.
+///
+/// An unreachable node only causes the import to fail if it owns any of the entities.
+pub(super) async fn put(node_info: &NodeInfo, view: &ClusterHandle, request: &PutEntitiesRequest) -> NodePutResponse {
+    let responses =
+        query_all(view, TIMEOUT + COMMAND_TIMEOUT, local_put(node_info, request), |mut node, cluster| async move {
+            node.put_entities(NodePutRequest { cluster, request: Some(request.clone()) }).await
+        })
+        .await;
     let no_response = problems(&responses);
     let mut all = NodePutResponse::default();
     for response in responses.into_values().flatten() {
@@ -382,36 +402,37 @@ pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest
         all.problems.extend(response.problems);
         all.refusals.extend(response.refusals);
     }
+    // Only the first problem is shown to the operator, so list unresponsive nodes after the shards' own errors.
     all.problems.extend(no_response);
     all
 }
 
-async fn own_put(facts: &Facts, request: &PutEntitiesRequest) -> NodePutResponse {
+async fn local_put(node_info: &NodeInfo, request: &PutEntitiesRequest) -> NodePutResponse {
     let hashes: Vec<HashRange> = request.entities.iter().map(|entity| HashRange::of(entity.key.key_hash())).collect();
-    let module = facts.module(&request.module);
-    let mut orders = Vec::new();
+    let module = node_info.module(&request.module);
+    let mut pending = Vec::new();
     for shard in module.into_iter().flat_map(|module| module.whole.leaves()) {
         let own = request.entities.iter().zip(&hashes).filter(|(_, hash)| shard.range.overlaps(**hash));
         let entities: Vec<_> = own.map(|(entity, _)| entity.clone()).collect();
         let count = entities.len() as u64;
-        let Some(census) = shard.usage().census.clone() else { continue };
-        if count == 0 || facts.catalog(&request.module).is_none() {
+        let Some(entity_admin) = shard.usage().entity_admin.clone() else { continue };
+        if count == 0 || node_info.catalog(&request.module).is_none() {
             continue;
         }
         let overwrite = request.overwrite;
         let import = if request.check_only { Import::Check(entities) } else { Import::Put { entities, overwrite } };
-        let written = result_of(shard, census.imports().add(import));
-        orders.push(async move { (count, written.await) });
+        let written = result_of(shard, entity_admin.imports().add(import));
+        pending.push(async move { (count, written.await) });
     }
     let mut own = NodePutResponse::default();
-    for (count, written) in join_all(orders).await {
+    for (count, written) in join_all(pending).await {
         match written {
             Ok(written) => {
                 own.handled += count;
                 own.written += written;
             }
-            Err(OrderError::Unreadable(refusal)) => own.refusals.push(refusal),
-            Err(OrderError::Failed(problem)) => own.problems.push(problem),
+            Err(CommandError::Unreadable(refusal)) => own.refusals.push(refusal),
+            Err(CommandError::Failed(problem)) => own.problems.push(problem),
         }
     }
     own

@@ -1,4 +1,4 @@
-//! Gives the listeners a read-only view of this node and of its cluster.
+//! Read-only views of the local node and the cluster, for use by the listeners.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use outpost_placement::{Limits, State, Versions};
+use outpost_placement::{CompatChecker, MoveLimits, State};
 use outpost_proto::{
     admin::v1::{self as admin, DescribeResponse},
     id::{ModuleName, NodeId, Timestamp},
@@ -18,63 +18,63 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
-use super::ingress::Server;
+use super::ingress::IngressServer;
 use crate::{
-    call::module::ModuleFacts,
+    call::module::ModuleInfo,
     consensus::{LeaseView, Log, leader},
-    host::census::Catalog,
+    host::entity_admin::StoreAdmin,
     machine::clock,
-    membership::{InstanceReport, Members, Stage, Unready},
+    membership::{InstanceReport, InstanceStage, Members, NotReadyReason},
     supervision::{Problem, Supervisor},
 };
 
-/// The facts about a node.
+/// Information about the local node and the modules in its application.
 #[derive(Debug)]
-pub(crate) struct Facts {
+pub(crate) struct NodeInfo {
     application: String,
     version: String,
     pub(super) started: Instant,
     pub(super) started_at: Timestamp,
     pub(crate) modules: Vec<ModuleEntry>,
     cycles: Vec<Vec<ModuleName>>,
-    serving: OnceLock<IngressFacts>,
-    /// The node's name and its address for other nodes.
+    serving: OnceLock<IngressInfo>,
+    /// The node's name and cluster address.
     pub(crate) cluster: OnceLock<(String, SocketAddr)>,
-    /// The modules that run on this node.
+    /// Status of the module instances hosted on this node.
     pub(crate) hosting: OnceLock<watch::Receiver<BTreeMap<ModuleName, InstanceReport>>>,
     pub(crate) stopping: OnceLock<()>,
-    /// Set once this version of the program has read the state of the other versions in the cluster.
-    pub(crate) reads_state: OnceLock<()>,
-    /// The reason why this node could not yet replace the nodes that run.
-    pub(crate) unready: Mutex<Option<Unready>>,
+    /// Set once this node has verified that it can read state written by the other program versions in the cluster.
+    pub(crate) state_check_passed: OnceLock<()>,
+    /// The reason this node is not ready to replace an existing node, if any.
+    pub(crate) unready: Mutex<Option<NotReadyReason>>,
 }
 
-/// A module of the program, as operators see it.
+/// Metadata about a registered module, as exposed by the admin API.
 #[derive(Debug)]
 pub(crate) struct ModuleEntry {
     pub(crate) supervisor: Arc<Supervisor>,
     pub(crate) services: Vec<String>,
-    /// The host and the first path of a web module.
+    /// Host and path prefix at which the module is mounted, if it is a web module.
     pub(crate) mount: Option<String>,
-    /// The modules that it declares as its dependencies.
+    /// Names of the module's declared dependencies.
     pub(crate) calls: Vec<String>,
-    /// The subscribers of its events.
+    /// Subscribers to the module's events.
     pub(crate) subscribers: Vec<admin::Subscriber>,
-    /// The module that delivers its events, if that is another one.
+    /// Name of the companion module that delivers this module's events, if any.
     pub(crate) dispatcher: Option<String>,
-    /// The rows of the module, if they are in this node's store.
-    pub(crate) catalog: Option<Arc<dyn Catalog>>,
+    /// Access to the module's rows, if they are kept in this node's store.
+    pub(crate) catalog: Option<Arc<dyn StoreAdmin>>,
 }
 
 #[derive(Debug)]
-struct IngressFacts {
+struct IngressInfo {
     address: SocketAddr,
     tls: bool,
     connections: Arc<AtomicUsize>,
     calls: TaskTracker,
 }
 
-impl Facts {
+impl NodeInfo {
     pub(crate) fn new(
         application: String,
         version: String,
@@ -92,27 +92,26 @@ impl Facts {
             cluster: OnceLock::new(),
             hosting: OnceLock::new(),
             stopping: OnceLock::new(),
-            reads_state: OnceLock::new(),
+            state_check_passed: OnceLock::new(),
             unready: Mutex::default(),
         }
     }
 
-    pub(crate) fn serving(&self, ingress: &Server, calls: TaskTracker, tls: bool) {
-        let facts =
-            IngressFacts { address: ingress.address, tls, connections: Arc::clone(&ingress.connections), calls };
-        self.serving.set(facts).ok();
+    pub(crate) fn serving(&self, ingress: &IngressServer, calls: TaskTracker, tls: bool) {
+        let info = IngressInfo { address: ingress.address, tls, connections: Arc::clone(&ingress.connections), calls };
+        self.serving.set(info).ok();
     }
 
-    /// Returns the modules of the program.
-    pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleFacts> {
-        self.modules.iter().map(|module| &*module.supervisor.facts)
+    /// Returns an iterator over all registered modules.
+    pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleInfo> {
+        self.modules.iter().map(|module| &*module.supervisor.info)
     }
 
-    pub(crate) fn module(&self, name: &str) -> Option<&ModuleFacts> {
+    pub(crate) fn module(&self, name: &str) -> Option<&ModuleInfo> {
         self.modules().find(|module| module.name.as_str() == name)
     }
 
-    pub(super) fn catalog(&self, name: &str) -> Option<&dyn Catalog> {
+    pub(super) fn catalog(&self, name: &str) -> Option<&dyn StoreAdmin> {
         self.modules.iter().find(|module| module.supervisor.module().as_str() == name)?.catalog.as_deref()
     }
 
@@ -120,17 +119,17 @@ impl Facts {
         self.modules.iter().map(|module| &module.supervisor)
     }
 
-    /// Returns the modules whose state this version of the program can't read.
+    /// Returns the modules whose existing state cannot be read by this version of the application.
     pub(crate) fn unreadable(&self) -> impl Iterator<Item = &Supervisor> {
         self.supervisors().map(Arc::as_ref).filter(|supervisor| supervisor.has_problem(Problem::Unreadable))
     }
 
-    /// Returns how many instances have lost state on this node.
+    /// Returns the number of instances on this node that have lost state.
     pub(crate) fn losses(&self) -> usize {
         self.supervisors().map(|supervisor| supervisor.losses()).sum()
     }
 
-    /// Describes the modules that run on this node or have a history here, in the order of their names.
+    /// Returns the supervision status of every module that is or was hosted on this node, sorted by name.
     pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
         let hosting = self.hosted_modules();
         let instances = self.hosting();
@@ -146,42 +145,47 @@ impl Facts {
         modules
     }
 
-    /// Returns the modules that run on this node. One shard stands for its module: a failed one, or else one that serves.
+    /// Returns one report for each module hosted on this node.
+    ///
+    /// For a sharded module, only one shard is reported. A failed shard is chosen if there is one, followed by a
+    /// serving shard.
     pub(crate) fn hosted_modules(&self) -> BTreeMap<ModuleName, InstanceReport> {
         let mut instances: Vec<_> = self.hosting().into_iter().collect();
-        instances.sort_by_key(|(_, it)| (it.state == Stage::Failed, it.state == Stage::Serving, it.epoch));
+        instances
+            .sort_by_key(|(_, it)| (it.state == InstanceStage::Failed, it.state == InstanceStage::Serving, it.epoch));
+        // Later entries overwrite earlier ones in the map, so the last shard in this order wins.
         instances
             .into_iter()
             .filter_map(|(name, hosted)| Some((ModuleName::parse(name.module()).ok()?, hosted)))
             .collect()
     }
 
-    /// Returns the modules and shards that run on this node.
+    /// Returns a report for every module and shard hosted on this node.
     pub(crate) fn hosting(&self) -> BTreeMap<ModuleName, InstanceReport> {
         self.hosting.get().map(|hosting| hosting.borrow().clone()).unwrap_or_default()
     }
 
-    /// Logs how many calls of each module end now without an answer.
-    pub(crate) fn tell_cut(&self) {
+    /// Logs the number of in-flight calls that are being cancelled in each module.
+    pub(crate) fn log_cancelled_calls(&self) {
         for module in self.modules() {
-            let calls = module.host.under_way();
+            let calls = module.host.in_flight_calls();
             if calls > 0 {
-                tracing::warn!(module = %module.name, calls, "calls were cut off, since the node stops");
+                tracing::warn!(module = %module.name, calls, "cancelling in-flight calls for shutdown");
             }
         }
     }
 
     pub(crate) fn describe(&self) -> DescribeResponse {
         let hosting = self.hosted_modules();
-        self.describe_as(|module| match hosting.get(&module.supervisor.facts.name).map(|hosted| hosted.state) {
+        self.describe_as(|module| match hosting.get(&module.supervisor.info.name).map(|hosted| hosted.state) {
             None => "elsewhere",
-            Some(Stage::Starting) => "starting",
-            Some(Stage::Failed) => "failed",
-            Some(Stage::Ready | Stage::Serving | Stage::Draining) => "running",
+            Some(InstanceStage::Starting) => "starting",
+            Some(InstanceStage::Failed) => "failed",
+            Some(InstanceStage::Ready | InstanceStage::Serving | InstanceStage::Draining) => "running",
         })
     }
 
-    /// Describes the program. `state` returns the state of each module.
+    /// Describes the node and its modules, using `state` to determine the state of each module.
     pub(crate) fn describe_as(&self, state: impl Fn(&ModuleEntry) -> &'static str) -> DescribeResponse {
         let serving = self.serving.get();
         let node = admin::Node {
@@ -206,15 +210,15 @@ impl Facts {
             .modules
             .iter()
             .map(|module| admin::Module {
-                name: module.supervisor.facts.name.to_string(),
+                name: module.supervisor.info.name.to_string(),
                 state: state(module).to_owned(),
                 services: module.services.clone(),
                 mount: module.mount.clone().unwrap_or_default(),
                 dependencies: module.calls.clone(),
                 subscribers: module.subscribers.clone(),
                 dispatcher: module.dispatcher.clone().unwrap_or_default(),
-                public_methods: module.supervisor.facts.public.paths(),
-                panics: module.supervisor.facts.observer.metrics.panics.load(Ordering::Relaxed),
+                public_methods: module.supervisor.info.public.paths(),
+                panics: module.supervisor.info.observer.metrics.panics.load(Ordering::Relaxed),
             })
             .collect();
         modules.sort_by(|a, b| a.name.cmp(&b.name));
@@ -224,19 +228,19 @@ impl Facts {
     }
 }
 
-/// The cluster, as the operator's API and the metrics read it.
+/// A read-only view of the cluster, used by the admin API and for metrics.
 #[derive(Debug, Clone)]
-pub(crate) struct View {
+pub(crate) struct ClusterHandle {
     pub(crate) me: NodeId,
     pub(crate) log: Log,
     pub(crate) members: watch::Receiver<Arc<Members>>,
-    pub(crate) limits: Limits,
-    pub(crate) versions: Arc<Versions>,
+    pub(crate) limits: MoveLimits,
+    pub(crate) versions: Arc<CompatChecker>,
 }
 
-impl View {
-    /// Returns what the leader knows from leases. On other nodes, the result is empty.
-    pub(crate) fn heard(&self, state: &State) -> LeaseView {
-        leader::heard(&self.log, state)
+impl ClusterHandle {
+    /// Returns the leader's view of node leases, which is empty if this node is not the leader.
+    pub(crate) fn lease_view(&self, state: &State) -> LeaseView {
+        leader::lease_view(&self.log, state)
     }
 }

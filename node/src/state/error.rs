@@ -1,11 +1,11 @@
-//! Defines [`StateError`].
+//! State serialization errors.
 
-/// A failure to encode or decode a state.
+/// An error encoding or decoding state.
 ///
-/// No variant has a `source`, since each message includes its cause.
+/// Each message already includes its cause, so none of the variants has a `source`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
-    #[error("the state can't be written as JSON: {0}")]
+    #[error("failed to serialize state as JSON: {0}")]
     WriteJson(JsonError),
     #[error("{0}")]
     ReadJson(JsonError),
@@ -13,26 +13,29 @@ pub(crate) enum StateError {
     WriteMessagePack(rmp_serde::encode::Error),
     #[error("{0}")]
     ReadMessagePack(rmp_serde::decode::Error),
-    /// The state's own JSON can't be decoded.
-    #[error("the state could not be read back: {0}")]
+    /// The state was serialized to JSON, but the result could not be deserialized.
+    #[error("serialized state cannot be deserialized again: {0}")]
     ReadBack(JsonError),
-    #[error("the state would be read back with another value, in field `{field}`")]
+    #[error("state does not survive a serialization round trip: value changed in field `{field}`")]
     ChangedField { field: String },
-    /// The stored state has an unknown field that the next change would drop.
+    /// The stored state contains an unknown field that would be lost on the next write.
     #[error(
-        "this program would drop its field `{field}`; run the program that has written it, or remove the field by an \
-         upgrade (`Module::versions`)"
+        "stored state has an unknown field `{field}` that this version cannot preserve; run the version that wrote \
+         it, or remove the field in an upgrade (`Module::versions`)"
     )]
     DroppedField { field: String },
-    /// Two versions of the program write different fields into an opaque value.
-    #[error("this could not be rolled back, since only one version would keep `{field}`")]
+    /// Two versions of the program serialize different fields inside an opaque value.
+    #[error(
+        "cannot roll back this state change: field `{field}` would be lost when switching between the old and new \
+         versions"
+    )]
     OpaqueFieldDiffers { field: String },
 }
 
-/// An error of serde_json, with the path of its field if that is known.
+/// A `serde_json` error, with the path to the offending field if it is known.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JsonError {
-    /// The field comes last, since its path may be longer than what `outpost status` shows.
+    /// The path is printed last because it can be long and `outpost status` truncates messages.
     #[error("{}, in field `{}`", .0.inner(), .0.path())]
     InField(serde_path_to_error::Error<serde_json::Error>),
     #[error("{0}")]

@@ -1,5 +1,7 @@
-//! Defines [`Format`]: the two encodings of a state. It takes an encoded value apart one level at a time, so that the parts keep
-//! their exact bytes. Pure.
+//! The encodings used for state.
+//!
+//! Encoded values can be split up one level at a time, which preserves the exact bytes of each part. This module
+//! performs no I/O.
 
 use std::{borrow::Cow, fmt};
 
@@ -12,24 +14,25 @@ use serde_json::{Value, value::RawValue};
 
 use super::{error::StateError, json};
 
+/// A serialization format for state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
-    /// The form in the node's store, and of a `SerdeState`.
+pub(crate) enum StateFormat {
+    /// JSON, which is used in the store and by `SerdeState`.
     Json,
-    /// The form of entities in a snapshot. JSON would write a NaN that it can't read.
+    /// MessagePack, which is used for entities in snapshots because JSON cannot represent NaN.
     MessagePack,
 }
 
-/// A field of a struct, an entry of a map, or the variant of an enum.
+/// An encoded struct field, map entry or enum variant.
 #[derive(Debug)]
-pub(crate) struct Member<'a> {
+pub(crate) struct EncodedMember<'a> {
     /// The encoded key.
     pub(crate) key: Cow<'a, [u8]>,
     /// The encoded value.
     pub(crate) value: Cow<'a, [u8]>,
 }
 
-impl Format {
+impl StateFormat {
     pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, StateError> {
         match self {
             Self::Json => json::encode(value),
@@ -41,7 +44,7 @@ impl Format {
         }
     }
 
-    /// Reads a value, and ignores the fields that `T` lacks.
+    /// Decodes a value, ignoring any fields that `T` does not have.
     pub(crate) fn decode<T: DeserializeOwned>(self, encoded: &[u8]) -> Result<T, StateError> {
         match self {
             Self::Json => json::decode(encoded),
@@ -52,25 +55,25 @@ impl Format {
         }
     }
 
-    /// Returns a value of this format in the format `to`.
+    /// Transcodes a value from this format to `to`.
     pub(crate) fn convert(self, encoded: &[u8], to: Self) -> Result<Vec<u8>, StateError> {
         if self == to { Ok(encoded.to_vec()) } else { to.encode(&self.decode::<Value>(encoded)?) }
     }
 
-    /// Returns the members of a value in their order, or `None` if it is not an object.
-    pub(crate) fn members(self, mut encoded: &[u8]) -> Option<Vec<Member<'_>>> {
+    /// Splits an object into its members, preserving their order. Returns `None` if the value is not an object.
+    pub(crate) fn members(self, mut encoded: &[u8]) -> Option<Vec<EncodedMember<'_>>> {
         if self == Self::Json {
             return serde_json::Deserializer::from_slice(encoded).deserialize_map(JsonMembers).ok();
         }
         let mut members = Vec::new();
         for _ in 0..rmp::decode::read_map_len(&mut encoded).ok()? {
             let key = take_value(&mut encoded)?.into();
-            members.push(Member { key, value: take_value(&mut encoded)?.into() });
+            members.push(EncodedMember { key, value: take_value(&mut encoded)?.into() });
         }
         Some(members)
     }
 
-    /// Returns the elements of a value, or `None` if it is not a list.
+    /// Splits an array into its elements. Returns `None` if the value is not an array.
     pub(crate) fn elements(self, mut encoded: &[u8]) -> Option<Vec<&[u8]>> {
         if self == Self::Json {
             let elements: Vec<&RawValue> = serde_json::from_slice(encoded).ok()?;
@@ -79,8 +82,10 @@ impl Format {
         (0..rmp::decode::read_array_len(&mut encoded).ok()?).map(|_| take_value(&mut encoded)).collect()
     }
 
-    /// Returns a member's key as text, which is the same in both formats for each key that JSON can have.
-    pub(crate) fn name(self, member: &Member<'_>) -> String {
+    /// Returns a member's key as a string.
+    ///
+    /// Any key that is representable in JSON yields the same string in both formats.
+    pub(crate) fn name(self, member: &EncodedMember<'_>) -> String {
         match self.decode(&member.key) {
             Ok(Value::String(name)) => name,
             Ok(other) => other.to_string(),
@@ -88,15 +93,15 @@ impl Format {
         }
     }
 
-    /// Returns the object that has these members.
-    pub(crate) fn object(self, members: &[Member<'_>]) -> Vec<u8> {
+    /// Encodes an object from its members.
+    pub(crate) fn object(self, members: &[EncodedMember<'_>]) -> Vec<u8> {
         if self == Self::Json {
             let pairs: Vec<Vec<u8>> = members.iter().map(|it| [&*it.key, &*it.value].join(&b':')).collect();
             return [b"{", &*pairs.join(&b','), b"}"].concat();
         }
         let mut object = Vec::new();
-        rmp::encode::write_map_len(&mut object, members.len() as u32).expect("a vector takes all that it is given");
-        for Member { key, value } in members {
+        rmp::encode::write_map_len(&mut object, members.len() as u32).expect("writing to a `Vec` cannot fail");
+        for EncodedMember { key, value } in members {
             object.extend_from_slice(key);
             object.extend_from_slice(value);
         }
@@ -104,12 +109,12 @@ impl Format {
     }
 }
 
-/// Appends a value as MessagePack, with the names of its fields.
+/// Appends `value` to `out` as MessagePack, encoding structs as maps so that field names are preserved.
 pub(crate) fn write_message_pack(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
     value.serialize(&mut rmp_serde::Serializer::new(out).with_struct_map().with_human_readable())
 }
 
-/// Takes the first value of MessagePack from `rest`.
+/// Splits the first MessagePack value off the front of `rest`.
 fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let all = *rest;
     IgnoredAny::deserialize(&mut rmp_serde::Deserializer::new(&mut *rest)).ok()?;
@@ -119,7 +124,7 @@ fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 struct JsonMembers;
 
 impl<'de> Visitor<'de> for JsonMembers {
-    type Value = Vec<Member<'de>>;
+    type Value = Vec<EncodedMember<'de>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
@@ -128,7 +133,7 @@ impl<'de> Visitor<'de> for JsonMembers {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut members = Vec::new();
         while let Some((key, value)) = map.next_entry::<&RawValue, &RawValue>()? {
-            members.push(Member { key: key.get().as_bytes().into(), value: value.get().as_bytes().into() });
+            members.push(EncodedMember { key: key.get().as_bytes().into(), value: value.get().as_bytes().into() });
         }
         Ok(members)
     }

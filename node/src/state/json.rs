@@ -1,7 +1,8 @@
-//! Writes and reads a state as JSON, so that it is read as it was written. Each error names the field. Pure.
+//! Lossless JSON encoding of state, with errors that identify the offending field.
 //!
-//! serde_json writes `null` for a float that is not finite, and for `Some(None)`. Both are read as `None`. So a second
-//! serializer, which writes nothing, looks for such values.
+//! `serde_json` writes both non-finite floats and `Some(None)` as `null`, which is read back as `None`. To avoid
+//! silently changing the state, we first run it through a second serializer that produces no output and rejects such
+//! values. This module performs no I/O.
 
 use serde::{
     Serialize, Serializer,
@@ -12,21 +13,22 @@ use serde_json::{Error, Value, json};
 
 use super::error::{JsonError, StateError};
 
-/// Returns the JSON of a state, if JSON has all of its values.
+/// Serializes `state` as JSON, failing if it contains a value that JSON cannot represent.
 pub(crate) fn encode(state: &impl Serialize) -> Result<Vec<u8>, StateError> {
     state.serialize(NullCheck::TOP).and_then(|()| serde_json::to_vec(state)).map_err(|error| {
-        // Keeping the path costs an allocation for each key, so only a failure pays for it.
+        // Tracking the path allocates for every key, so we only do it in a second pass after a failure.
         let again = serde_path_to_error::serialize(state, &mut serde_json::Serializer::new(Vec::new()))
             .and_then(|()| serde_path_to_error::serialize(state, NullCheck::TOP));
         StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
     })
 }
 
-/// Returns the JSON of a state, once it has read that JSON back and has got the same state.
+/// Serializes `state` as JSON and verifies that it deserializes back to the same value.
 pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, StateError> {
     let text = encode(state)?;
     let again = encode(&parse::<T>(&text).map_err(StateError::ReadBack)?)?;
-    // The order of a hash map or a hash set differs from copy to copy.
+    // Hash maps and sets can iterate in a different order after the round trip, so compare sorted values if the bytes
+    // differ.
     let changed = if again == text { None } else { difference(&sorted(decode(&text)?), &sorted(decode(&again)?)) };
     match changed {
         None => Ok(text),
@@ -34,25 +36,29 @@ pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Resu
     }
 }
 
-/// Returns the path of a field that `T` does not read, that `text` has, and that `again` lacks.
+/// Returns the path of a field that would be lost: one that is present in `text`, ignored by `T`, and missing from the
+/// re-encoded JSON in `again`.
 pub(crate) fn dropped_field<T: DeserializeOwned>(text: &[u8], again: &[u8]) -> Result<Option<String>, StateError> {
     let stored: Value = decode(text)?;
     let mut paths = Vec::new();
     missing(&stored, &decode(again)?, "", &mut paths);
-    // A field may also be missing because it is empty, or has an alias.
+    // A known field can also be absent from `again`, if it was skipped as empty or stored under an alias.
     Ok(paths.iter().find(|path| is_ignored::<T>(&stored, path)).map(|path| dotted(path)))
 }
 
-/// Returns whether `T` ignores the field at a JSON pointer. Only a field that nobody reads takes any value.
+/// Returns `true` if `T` ignores the field at the JSON pointer `path`.
+///
+/// This is tested by replacing the field with an invalid value. Deserialization then only succeeds if the field is
+/// never read.
 fn is_ignored<T: DeserializeOwned>(stored: &Value, path: &str) -> bool {
-    let mut spoilt = stored.clone();
-    if let Some(field) = spoilt.pointer_mut(path) {
+    let mut corrupted = stored.clone();
+    if let Some(field) = corrupted.pointer_mut(path) {
         *field = json!([{"": [[]]}]);
     }
-    T::deserialize(spoilt).is_ok()
+    T::deserialize(corrupted).is_ok()
 }
 
-/// Collects the JSON pointers of the fields that `stored` has, and `kept` lacks.
+/// Collects the JSON pointers of all fields that are present in `stored` but not in `kept`.
 fn missing(stored: &Value, kept: &Value, path: &str, paths: &mut Vec<String>) {
     match (stored, kept) {
         (Value::Object(stored), Value::Object(kept)) => {
@@ -73,7 +79,7 @@ fn missing(stored: &Value, kept: &Value, path: &str, paths: &mut Vec<String>) {
     }
 }
 
-/// Returns the JSON pointer of the first field in which two values differ.
+/// Returns the JSON pointer of the first field that differs between `a` and `b`.
 fn difference(a: &Value, b: &Value) -> Option<String> {
     let (Value::Object(a), Value::Object(b)) = (a, b) else { return (a != b).then(String::new) };
     a.keys().chain(b.keys()).find_map(|name| {
@@ -82,7 +88,7 @@ fn difference(a: &Value, b: &Value) -> Option<String> {
     })
 }
 
-/// Sorts all lists and maps in a value.
+/// Recursively sorts all arrays and objects in `value`.
 fn sorted(value: Value) -> Value {
     match value {
         Value::Object(mut fields) => {
@@ -98,12 +104,12 @@ fn sorted(value: Value) -> Value {
     }
 }
 
-/// Returns a field as a part of a JSON pointer: RFC 6901.
+/// Escapes a field name as a JSON pointer segment (RFC 6901).
 fn step(name: &str) -> String {
     format!("/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
-/// Returns a JSON pointer as people write a path.
+/// Converts a JSON pointer to a dotted path for display.
 fn dotted(pointer: &str) -> String {
     let path = pointer.strip_prefix('/').unwrap_or(".");
     path.replace('/', ".").replace("~1", "/").replace("~0", "~")
@@ -115,15 +121,16 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, StateError> 
 
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
     serde_json::from_slice(text).map_err(|error| {
+        // As in `encode`, the path is only tracked in a second pass after a failure.
         let again = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text));
         again.err().map_or(JsonError::WithoutField(error), JsonError::InField)
     })
 }
 
-/// A serializer that fails at the first value that JSON would take for `None`.
+/// A serializer that produces no output and fails on any value that JSON would read back as `None`.
 #[derive(Clone, Copy)]
 struct NullCheck {
-    /// Whether the value is the content of a `Some`.
+    /// Whether the current value is directly inside a `Some`.
     is_in_some: bool,
 }
 
@@ -131,11 +138,15 @@ impl NullCheck {
     const TOP: Self = Self { is_in_some: false };
 
     fn null(self) -> Result<(), Error> {
-        if self.is_in_some { Err(Error::custom("`Some` of an empty value would be read as `None`")) } else { Ok(()) }
+        if self.is_in_some {
+            Err(Error::custom("`Some` containing a null value would be deserialized as `None`"))
+        } else {
+            Ok(())
+        }
     }
 }
 
-/// Defines methods of a serializer that accept their value, and return `$result`.
+/// Defines `Serializer` methods that ignore their arguments and return `Ok($result)`.
 macro_rules! accept {
     ($result:expr => $output:ty: $($method:ident($($parameter:ty),*)),* $(,)?) => {
         $(fn $method(self, $(_: $parameter),*) -> Result<$output, Error> {
@@ -188,7 +199,7 @@ impl Serializer for NullCheck {
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Error> {
-        if value.is_finite() { Ok(()) } else { Err(Error::custom(format_args!("{value} is no number of JSON"))) }
+        if value.is_finite() { Ok(()) } else { Err(Error::custom(format_args!("{value} is not a valid JSON number"))) }
     }
 
     fn serialize_none(self) -> Result<(), Error> {
@@ -208,6 +219,7 @@ impl Serializer for NullCheck {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Error> {
+        // A newtype struct is serialized as its contents, so `is_in_some` carries over.
         value.serialize(self)
     }
 
@@ -222,7 +234,7 @@ impl Serializer for NullCheck {
     }
 }
 
-/// Implements one of serde's traits for the members of a value. Each member is checked in turn.
+/// Implements one of serde's compound serializer traits by checking each member in turn.
 macro_rules! check_members {
     ($name:ident: $($method:ident($($key:ty)?)),*) => {
         impl ser::$name for NullCheck {
@@ -264,17 +276,17 @@ mod tests {
     }
 
     #[test]
-    fn value_that_json_lacks_fails_the_write_and_names_its_field() {
+    fn unrepresentable_value_error_includes_field_path() {
         let refused = |ratings: Ratings| {
-            encode(&ratings).unwrap_err().to_string().replace("the state can't be written as JSON: ", "")
+            encode(&ratings).unwrap_err().to_string().replace("failed to serialize state as JSON: ", "")
         };
         let means = BTreeMap::from([("tea".to_owned(), vec![1.0, f64::NAN])]);
         assert_eq!(
             refused(Ratings { means, ..Ratings::default() }),
-            "NaN is no number of JSON, in field `means.tea[1]`"
+            "NaN is not a valid JSON number, in field `means.tea[1]`"
         );
         let best = Some(f32::INFINITY);
-        assert_eq!(refused(Ratings { best, ..Ratings::default() }), "inf is no number of JSON, in field `best`");
+        assert_eq!(refused(Ratings { best, ..Ratings::default() }), "inf is not a valid JSON number, in field `best`");
         let error = refused(Ratings { pairs: BTreeMap::from([((1, 2), 3)]), ..Ratings::default() });
         assert!(error.starts_with("key must be a string, in field `pairs"), "{error}");
     }
@@ -305,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn state_that_would_be_read_back_changed_is_refused() {
+    fn state_that_does_not_round_trip_is_rejected() {
         let good = || Profile { limit: Some(1), ..Profile::default() };
         let counts = (0..50).map(|count| (count.to_string(), u128::MAX - count)).collect();
         encode_checked(&Profile { tags: (0..50).collect(), counts, city: "\0".to_owned(), ..good() }).unwrap();
@@ -322,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_field_that_the_type_does_not_read_counts_as_dropped() {
+    fn only_ignored_fields_count_as_dropped() {
         let dropped = |text: &str| {
             let again = encode(&decode::<Profile>(text.as_bytes()).unwrap()).unwrap();
             dropped_field::<Profile>(text.as_bytes(), &again).unwrap()
@@ -333,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_read_names_its_field() {
+    fn decode_error_includes_field_path() {
         let error = decode::<Ratings>(br#"{"means": {"tea": ["good"]}}"#).unwrap_err().to_string();
         assert!(error.starts_with("invalid type") && error.ends_with("in field `means.tea[0]`"), "{error}");
     }

@@ -1,27 +1,30 @@
-//! Finds the [`StateSchema`] of a type by asking its `Deserialize` what it expects. Pure.
+//! Infers a type's [`StateSchema`] from its `Deserialize` implementation.
 //!
-//! serde's types have no schema, but each tells a deserializer its kind, and the names of its fields or variants. A probe leads
-//! the type down one path, and returns the request that it gets there as its error. It needs no value of the type, so a
-//! type that rejects made-up values, such as a UUID, hides none of the fields beside it.
+//! serde has no notion of a schema, but a type does tell the deserializer what kind of value it expects and what its
+//! fields or variants are called. A [`SchemaProbe`] follows a single path of fields and variants into the type, and
+//! then returns an error that describes the value expected there. Because no value is ever constructed, a type that
+//! rejects placeholder values, such as a UUID, does not prevent its sibling fields from being discovered. This module
+//! performs no I/O.
 
 mod probe;
 
 use std::{collections::BTreeMap, panic::catch_unwind};
 
-use outpost_placement::schema::{Definition, Field, Shape, StateSchema};
+use outpost_placement::schema::{Definition, Field, StateSchema, ValueShape};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use probe::{KEY, Members, Names, Outcome, Probe, Request, STRING};
+use probe::{FieldNames, FieldValues, KEY, ProbeOutcome, STRING, SchemaProbe, TypeRequest};
 
-/// The most steps from the root to a value. Anything deeper is opaque.
+/// Maximum nesting depth to trace. Deeper values are treated as opaque.
 const MAX_DEPTH: usize = 48;
-/// The most structs and enums of a schema, which goes into the placement log. Further ones are opaque.
+/// Maximum number of structs and enums in a schema, which bounds its size in the placement log. Additional types are
+/// treated as opaque.
 const MAX_DEFINITIONS: usize = 256;
-/// The step into a value that has only one part.
+/// Path segment for descending into a value that has a single child, such as an `Option` or a list.
 const INSIDE: &str = "";
-/// Samples of the common formats of strings. Two types that accept different ones can't read each other's values.
-const TEXTS: [&str; 10] = [
+/// Sample strings in common formats. Two string types that accept different samples are considered incompatible.
+const STRING_SAMPLES: [&str; 10] = [
     "1",
     "a",
     "any text",
@@ -34,81 +37,86 @@ const TEXTS: [&str; 10] = [
     "https://example.com/",
 ];
 
-/// Returns the schema of a type, as version 1.
+/// Infers the schema of `T`, with the version set to 1.
 pub(crate) fn of<T: DeserializeOwned>() -> StateSchema {
     let mut tracer =
-        Tracer { run: run::<T>, definitions: Vec::new(), examples: BTreeMap::new(), known: BTreeMap::new() };
+        SchemaTracer { run: run::<T>, definitions: Vec::new(), examples: BTreeMap::new(), known: BTreeMap::new() };
     let root = tracer.shape(&[]);
     StateSchema { version: 1, root, definitions: tracer.definitions }
 }
 
-fn run<T: DeserializeOwned>(probe: Probe<'_>) -> Outcome {
-    // A `Deserialize` that is written by hand may unwrap the probe's error.
-    catch_unwind(|| T::deserialize(probe).err().unwrap_or(Outcome::Accepted)).unwrap_or(Outcome::Other)
+fn run<T: DeserializeOwned>(probe: SchemaProbe<'_>) -> ProbeOutcome {
+    // A handwritten `Deserialize` implementation might unwrap the probe's error.
+    catch_unwind(|| T::deserialize(probe).err().unwrap_or(ProbeOutcome::Accepted)).unwrap_or(ProbeOutcome::Other)
 }
 
-struct Tracer {
-    run: fn(Probe<'_>) -> Outcome,
+struct SchemaTracer {
+    run: fn(SchemaProbe<'_>) -> ProbeOutcome,
     definitions: Vec<Definition>,
-    /// A value that each finished definition is likely to accept.
+    /// An example value for each completed definition, chosen so that it is likely to deserialize successfully.
     examples: BTreeMap<usize, Value>,
-    /// The number of each definition, by the name of its type and the names in it.
-    known: BTreeMap<(&'static str, Names), usize>,
+    /// Index of each definition, keyed by type name and field or variant names.
+    known: BTreeMap<(&'static str, FieldNames), usize>,
 }
 
-impl Tracer {
-    fn shape(&mut self, path: &[&'static str]) -> Shape {
-        let Outcome::Request(request) = (self.run)(Probe::along(path)) else { return Shape::Opaque };
+impl SchemaTracer {
+    fn shape(&mut self, path: &[&'static str]) -> ValueShape {
+        let ProbeOutcome::TypeRequest(request) = (self.run)(SchemaProbe::along(path)) else {
+            return ValueShape::Opaque;
+        };
         match request {
-            _ if path.len() >= MAX_DEPTH => Shape::Opaque,
-            Request::Scalar(STRING) => Shape::Scalar(self.string_name(path)),
-            Request::Scalar(name) => Shape::Scalar(name.to_owned()),
-            Request::Newtype => self.shape_at(path, INSIDE),
-            Request::Option => Shape::Optional(Box::new(self.shape_at(path, INSIDE))),
-            Request::List => Shape::List(Box::new(self.shape_at(path, INSIDE))),
-            Request::Tuple(length) => Shape::Tuple { length, first: Box::new(self.shape_at(path, INSIDE)) },
-            Request::Map => match self.shape_at(path, INSIDE) {
-                // A struct with `flatten` asks for a map too.
-                Shape::Opaque => Shape::Opaque,
-                values => Shape::Map { keys: Box::new(self.shape_at(path, KEY)), values: Box::new(values) },
+            _ if path.len() >= MAX_DEPTH => ValueShape::Opaque,
+            TypeRequest::Scalar(STRING) => ValueShape::Scalar(self.string_name(path)),
+            TypeRequest::Scalar(name) => ValueShape::Scalar(name.to_owned()),
+            TypeRequest::Newtype => self.shape_at(path, INSIDE),
+            TypeRequest::Option => ValueShape::Optional(Box::new(self.shape_at(path, INSIDE))),
+            TypeRequest::List => ValueShape::List(Box::new(self.shape_at(path, INSIDE))),
+            TypeRequest::Tuple(length) => ValueShape::Tuple { length, first: Box::new(self.shape_at(path, INSIDE)) },
+            TypeRequest::Map => match self.shape_at(path, INSIDE) {
+                // Structs that use `#[serde(flatten)]` also deserialize as maps.
+                ValueShape::Opaque => ValueShape::Opaque,
+                values => ValueShape::Map { keys: Box::new(self.shape_at(path, KEY)), values: Box::new(values) },
             },
-            Request::Struct { type_name, fields } => self.define(type_name, fields, path, Self::define_struct),
-            Request::Enum { type_name, variants } => self.define(Some(type_name), variants, path, Self::define_enum),
+            TypeRequest::Struct { type_name, fields } => self.define(type_name, fields, path, Self::define_struct),
+            TypeRequest::Enum { type_name, variants } => {
+                self.define(Some(type_name), variants, path, Self::define_enum)
+            }
         }
     }
 
-    /// Names the string at a path by the samples that it accepts.
+    /// Returns a name for the string type at `path`, based on which samples it accepts.
     fn string_name(&self, path: &[&'static str]) -> String {
-        let mut accepted = TEXTS.to_vec();
-        accepted
-            .retain(|text| matches!((self.run)(Probe { text: Some(text), ..Probe::along(path) }), Outcome::Accepted));
+        let mut accepted = STRING_SAMPLES.to_vec();
+        accepted.retain(|text| {
+            matches!((self.run)(SchemaProbe { text: Some(text), ..SchemaProbe::along(path) }), ProbeOutcome::Accepted)
+        });
         match accepted.len() {
             0 => format!("{STRING} with a format"),
-            count if count == TEXTS.len() => STRING.to_owned(),
+            count if count == STRING_SAMPLES.len() => STRING.to_owned(),
             _ => format!("{STRING} such as {accepted:?}"),
         }
     }
 
-    fn shape_at(&mut self, path: &[&'static str], step: &'static str) -> Shape {
+    fn shape_at(&mut self, path: &[&'static str], step: &'static str) -> ValueShape {
         self.shape(&[path, &[step]].concat())
     }
 
     fn define(
         &mut self,
         type_name: Option<&'static str>,
-        names: Names,
+        names: FieldNames,
         path: &[&'static str],
-        trace: fn(&mut Self, Names, &[&'static str]) -> (Definition, Value),
-    ) -> Shape {
+        trace: fn(&mut Self, FieldNames, &[&'static str]) -> (Definition, Value),
+    ) -> ValueShape {
         let key = type_name.map(|type_name| (type_name, names));
         if let Some(index) = key.and_then(|key| self.known.get(&key)) {
-            return Shape::Defined(*index);
+            return ValueShape::Defined(*index);
         }
         let index = self.definitions.len();
         if index >= MAX_DEFINITIONS {
-            return Shape::Opaque;
+            return ValueShape::Opaque;
         }
-        // The number is taken first, since the type may contain itself.
+        // Reserve the index with a placeholder before tracing, because the type may be recursive.
         self.definitions.push(Definition::Enum(BTreeMap::new()));
         if let Some(key) = key {
             self.known.insert(key, index);
@@ -116,10 +124,10 @@ impl Tracer {
         let (definition, example) = trace(self, names, path);
         self.definitions[index] = definition;
         self.examples.insert(index, example);
-        Shape::Defined(index)
+        ValueShape::Defined(index)
     }
 
-    fn define_enum(&mut self, names: Names, path: &[&'static str]) -> (Definition, Value) {
+    fn define_enum(&mut self, names: FieldNames, path: &[&'static str]) -> (Definition, Value) {
         let mut variants = BTreeMap::new();
         let mut example = None;
         for name in names {
@@ -130,16 +138,17 @@ impl Tracer {
         (Definition::Enum(variants), example.unwrap_or_default())
     }
 
-    fn define_struct(&mut self, names: Names, path: &[&'static str]) -> (Definition, Value) {
+    fn define_struct(&mut self, names: FieldNames, path: &[&'static str]) -> (Definition, Value) {
         let mut fields: BTreeMap<String, Field> = BTreeMap::new();
         let mut examples = BTreeMap::new();
         for &name in names {
             let shape = self.shape_at(path, name);
             let mut own_name = name;
-            // A struct that gets a field twice has accepted the first value, and reports the field by its own name.
+            // Offer the field twice. A duplicate field error means that the first value was accepted, and it also gives
+            // us the field's canonical name in case `name` is an alias.
             for candidate in self.candidates(&shape) {
                 let twice = [(name, candidate.clone()), (name, Value::Null)];
-                if let Outcome::DuplicateField(reported) = self.offer(path, &twice) {
+                if let ProbeOutcome::DuplicateField(reported) = self.offer(path, &twice) {
                     own_name = reported;
                     examples.insert(reported, candidate);
                     break;
@@ -151,43 +160,44 @@ impl Tracer {
                 field.aliases.push(name.to_owned());
             }
         }
-        // A struct reports only the first field that it misses.
+        // serde only reports the first missing field, so discover the required fields one at a time.
         let mut required = Vec::new();
-        while let Outcome::MissingField(name) = self.offer(path, &required) {
+        while let ProbeOutcome::MissingField(name) = self.offer(path, &required) {
             if let Some(field) = fields.get_mut(name) {
                 field.is_required = true;
             }
+            // Without a valid value for this field, we cannot get past it to discover the remaining ones.
             let Some(example) = examples.remove(name) else { break };
             required.push((name, example));
         }
-        let denies_unknown = matches!(self.offer(path, &[("no such field", Value::Null)]), Outcome::UnknownField);
+        let denies_unknown = matches!(self.offer(path, &[("no such field", Value::Null)]), ProbeOutcome::UnknownField);
         (Definition::Struct { fields, denies_unknown }, required.into_iter().collect())
     }
 
-    /// Gives these members to the struct at a path.
-    fn offer(&self, path: &[&'static str], members: Members<'_>) -> Outcome {
-        (self.run)(Probe { members: Some(members), ..Probe::along(path) })
+    /// Deserializes the struct at `path` from `members` and returns the outcome.
+    fn offer(&self, path: &[&'static str], members: FieldValues<'_>) -> ProbeOutcome {
+        (self.run)(SchemaProbe { members: Some(members), ..SchemaProbe::along(path) })
     }
 
-    /// Returns values of which a type with this shape is likely to accept one.
-    fn candidates(&self, shape: &Shape) -> Vec<Value> {
-        let texts = TEXTS.map(Value::from);
+    /// Returns candidate values for `shape`. At least one of them is likely to deserialize successfully.
+    fn candidates(&self, shape: &ValueShape) -> Vec<Value> {
+        let texts = STRING_SAMPLES.map(Value::from);
         match shape {
-            Shape::Scalar(name) => match name.as_str() {
+            ValueShape::Scalar(name) => match name.as_str() {
                 "unit" => vec![Value::Null],
                 "bool" => vec![json!(false)],
                 "char" | "bytes" => texts.to_vec(),
                 name if name.starts_with(STRING) => texts.to_vec(),
                 _ => vec![json!(1)],
             },
-            Shape::Optional(_) => vec![Value::Null],
-            Shape::List(_) => vec![json!([])],
-            Shape::Tuple { length, first } => {
+            ValueShape::Optional(_) => vec![Value::Null],
+            ValueShape::List(_) => vec![json!([])],
+            ValueShape::Tuple { length, first } => {
                 self.candidates(first).into_iter().map(|element| Value::from(vec![element; *length])).collect()
             }
-            Shape::Map { .. } => vec![json!({})],
-            Shape::Defined(index) => self.examples.get(index).cloned().into_iter().collect(),
-            Shape::Opaque => [Value::Null, json!({}), json!(1), json!([1, 1])].into_iter().chain(texts).collect(),
+            ValueShape::Map { .. } => vec![json!({})],
+            ValueShape::Defined(index) => self.examples.get(index).cloned().into_iter().collect(),
+            ValueShape::Opaque => [Value::Null, json!({}), json!(1), json!([1, 1])].into_iter().chain(texts).collect(),
         }
     }
 }

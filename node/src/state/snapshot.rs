@@ -1,4 +1,4 @@
-//! Defines the state of a module: the trait that a module implements to move its state, and the writer and reader for it.
+//! The [`Snapshot`] trait and the streams used to transfer module state between nodes.
 //!
 //! ```text
 //! source: State<T> ─ snapshot ─▶ SnapshotWriter ─ chunks, digest ═▶ SnapshotReader ─ restore ─▶ State<T> :target
@@ -20,17 +20,18 @@ use tokio::sync::mpsc;
 
 use super::{
     error::StateError,
-    format::Format,
+    format::StateFormat,
     json, schema,
     unknown_fields::{self, Decoded, UnknownFields},
 };
-use crate::{BoxError, host::census::Census};
+use crate::{BoxError, host::entity_admin::EntityAdmin};
 
-/// The state of a module, in a form that can move between nodes.
+/// Module state that can be transferred between nodes.
 ///
-/// A module takes its state as a parameter of its factory, [`State<T>`]. The state is empty at first, made by `Default`.
-/// When the module moves, the old instance writes its state and the new instance reads it, while neither runs a call. After
-/// a crash, a [checkpointed](crate::StateClass::Checkpointed) module gets its last checkpoint.
+/// A module receives its state through a [`State<T>`] parameter of its factory, initialized with `T::default()`. When
+/// the module moves, the old instance writes a snapshot and the new instance restores it, while calls to both are
+/// paused. After a crash, a [checkpointed](crate::StateClass::Checkpointed) module is restored from its most recent
+/// checkpoint.
 ///
 /// ```
 /// use outpost::{BoxError, Snapshot, SnapshotReader, SnapshotWriter};
@@ -46,75 +47,95 @@ use crate::{BoxError, host::census::Census};
 ///     }
 ///
 ///     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
-///         let count = from.take(8).await?.ok_or("the snapshot has no count")?;
+///         let count = from.take(8).await?.ok_or("snapshot is empty")?;
 ///         self.0.store(u64::from_le_bytes(count[..].try_into()?), Ordering::SeqCst);
 ///         Ok(())
 ///     }
 /// }
 /// ```
 ///
-/// For a state that serde can write, [`SerdeState`] implements all this.
+/// If your state implements serde's traits, you can use [`SerdeState`] instead of implementing this trait yourself.
 ///
 /// # Pre-copy
-/// While a module writes its state at the end of a move, its callers wait. A module with much state can have most of it
-/// copied before: see [`Snapshot::track_changes`].
+/// Callers have to wait while the state is transferred at the end of a move. A module with a large state can shorten
+/// this pause by copying most of it in advance. See [`Snapshot::track_changes`] for details.
 pub trait Snapshot: Default + Send + Sync + 'static {
-    /// Writes the whole state. Calls may run meanwhile, and change the state. The written state must be the state at one
-    /// moment, or become so by what [`Snapshot::changes`] writes.
+    /// Writes the entire state to `out`.
+    ///
+    /// Calls may modify the state while this method runs. The snapshot must either be consistent on its own, or become
+    /// consistent once the output of [`Snapshot::changes`] is applied to it.
     ///
     /// # Errors
-    /// Any error. The move is then given up, and the module stays where it is.
+    /// If this method returns an error, the move is aborted and the module stays on its current node.
     fn snapshot(&self, out: &mut SnapshotWriter) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Replaces the state by the one that [`Snapshot::snapshot`] wrote, in this version of the program or in another one.
-    /// No call runs meanwhile.
+    /// Replaces the state with a snapshot written by [`Snapshot::snapshot`].
     ///
-    /// This also runs on a state that no factory has seen, and that is dropped afterwards: before a checkpoint is stored, and
-    /// before a node of a new version is ready. So it must change nothing but `self`.
+    /// The snapshot may come from a different version of the program. No calls run concurrently with this method.
+    /// It must read the entire snapshot, because leftover bytes are treated as an error.
+    ///
+    /// Implementations must not have side effects outside of `self`. Outpost also calls this method on a temporary
+    /// value that was never passed to a factory, in order to verify a checkpoint before storing it and to check
+    /// compatibility before a node with a new version becomes ready.
     ///
     /// # Errors
-    /// Any error. The module then does not start to serve here.
+    /// If this method returns an error, the module does not start serving on this node.
     fn restore(&self, from: &mut SnapshotReader) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Begins to record changes of the state for [`Snapshot::changes`], and returns whether the module does so. With
-    /// `false`, the module may forget the recorded changes.
+    /// Starts or stops recording changes for [`Snapshot::changes`].
     ///
-    /// A module that returns `true` is copied while it serves. The framework calls `track_changes`, then `snapshot`, and at
-    /// last, while callers wait, `changes`.
+    /// Returns `true` if the module supports change tracking. The default implementation returns `false`. When called
+    /// with `false`, the module can discard any changes it has recorded.
+    ///
+    /// If change tracking is supported, the state is copied while the module is still serving. Outpost calls
+    /// `track_changes` and `snapshot` first, and only pauses callers for the final call to `changes`. The new node
+    /// then calls [`restore`](Snapshot::restore) and [`apply`](Snapshot::apply) once each.
+    ///
+    /// If the move is aborted, this method is called with `false`. A repeated call with `true` belongs to a new move,
+    /// and must restart the recording.
     fn track_changes(&self, _track: bool) -> bool {
         false
     }
 
-    /// Writes the changes since [`Snapshot::track_changes`]. No call runs meanwhile.
+    /// Writes the changes made since [`Snapshot::track_changes`] was called.
+    ///
+    /// No calls run concurrently with this method.
     ///
     /// # Errors
-    /// Any error. The move is then given up, and the module stays where it is.
+    /// If this method returns an error, the move is aborted and the module stays on its current node.
     fn changes(&self, _out: &mut SnapshotWriter) -> impl Future<Output = Result<(), BoxError>> + Send {
-        async { Err("the module tracks changes, and does not say what they are".into()) }
+        async { Err("`Snapshot::changes` must be implemented when `track_changes` returns `true`".into()) }
     }
 
-    /// Applies the changes that [`Snapshot::changes`] wrote to the restored state.
+    /// Applies changes written by [`Snapshot::changes`] on top of the restored state.
+    ///
+    /// The snapshot is taken after tracking has started, so it may already contain some of the changes. Implementations
+    /// must tolerate such duplicates.
     ///
     /// # Errors
-    /// Any error. The module then does not start to serve here.
+    /// If this method returns an error, the module does not start serving on this node.
     fn apply(&self, _from: &mut SnapshotReader) -> impl Future<Output = Result<(), BoxError>> + Send {
-        async { Err("the module tracks changes, and can't take them".into()) }
+        async { Err("`Snapshot::apply` must be implemented when `track_changes` returns `true`".into()) }
     }
 
-    /// Drops the keys that are outside `range`. When a module or a shard is split, each new shard restores the whole state,
-    /// and then gets this call. No call runs meanwhile.
+    /// Removes all keys whose hash is outside of `range`.
     ///
-    /// The default keeps all keys. No call with such a key arrives, but the copies take memory, and tasks and methods
-    /// without a key see them.
+    /// When a module or shard is split, each new shard restores the entire state and then calls this method. No calls
+    /// run concurrently with it.
+    ///
+    /// The default implementation keeps all keys. Calls for the extra keys are never routed to this shard, but the
+    /// stale copies use memory and are visible to tasks and to methods without a key.
     fn retain(&self, _range: HashRange) {}
 
-    /// Returns about how many bytes of memory the state takes. The cluster balances shards by this. The function runs
-    /// several times a second, and must return at once.
+    /// Returns the approximate memory usage of the state, in bytes.
+    ///
+    /// The cluster uses this value to balance shards. It is called several times per second, so it must be cheap and
+    /// must not block.
     fn size(&self) -> u64 {
         0
     }
 
-    /// Returns the form of a state that serde writes, so that the cluster can compare two versions.
+    /// Returns the schema of a serde-based state, which the cluster uses to compare program versions.
     #[doc(hidden)]
     #[must_use]
     fn schema() -> Option<StateSchema> {
@@ -122,13 +143,16 @@ pub trait Snapshot: Default + Send + Sync + 'static {
     }
 }
 
-/// The state of a module. A parameter of the module's factory. Cheap to clone.
+/// A shared handle to a module's state.
+///
+/// Declare a `State<T>` parameter on the module's factory to receive one. The handle dereferences to `T` and is cheap
+/// to clone.
 ///
 /// ```
 /// use outpost::{SerdeState, State};
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), outpost::BoxError> {
-/// // A factory gets the state as a parameter. A test makes its own, and moves it as a cluster would.
+/// // Factories receive their state as a parameter. Tests can create one directly and simulate a move.
 /// let source = State::new(SerdeState::new(vec!["mug".to_owned()]));
 /// let target = State::new(SerdeState::new(Vec::<String>::new()));
 /// State::load(&target, State::save(&source).await?).await?;
@@ -139,65 +163,68 @@ pub trait Snapshot: Default + Send + Sync + 'static {
 pub struct State<T>(Arc<T>);
 
 impl<T> State<T> {
-    /// Wraps a state, for a module's own tests.
+    /// Creates a handle to `state`. This is mainly useful in unit tests.
     pub fn new(state: T) -> Self {
         Self(Arc::new(state))
     }
 }
 
-/// Functions for a module's own tests: they save and load a state as the framework does. So a test can check that the next
-/// version of the program reads what this one wrote. They are not methods, since the state may have methods of the same
-/// names.
+/// Test helpers that save and load state the same way Outpost does.
+///
+/// Use these to check that a new version of your program can read the state written by an old one. They are associated
+/// functions rather than methods, to avoid conflicts with methods on `T`.
 impl<T: Snapshot> State<T> {
-    /// Returns everything that [`Snapshot::snapshot`] writes.
+    /// Calls [`Snapshot::snapshot`] and returns the bytes that it wrote.
     ///
     /// # Errors
-    /// The module's error. A panic counts as an error.
+    /// Returns an error if `snapshot` fails or panics.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the module's own.
+    /// Dropping the future cancels the underlying call to `snapshot`.
     pub async fn save(state: &Self) -> Result<Bytes, BoxError> {
         let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
-        gather(async move { Hooks::snapshot(&*state.0, &mut out).await }, chunks).await
+        collect_chunks(async move { DynSnapshot::snapshot(&*state.0, &mut out).await }, chunks).await
     }
 
-    /// Lets [`Snapshot::restore`] read `saved`.
+    /// Calls [`Snapshot::restore`] with the bytes in `saved`.
     ///
     /// # Errors
-    /// The module's error. A panic counts as an error, and so do bytes that are left unread.
+    /// Returns an error if `restore` fails, panics or does not read all of `saved`.
     ///
     /// # Cancel safety
-    /// Not cancel safe. If the future is dropped, the state may have a part of `saved`.
+    /// This function is not cancel safe. If the future is dropped, the state may be partially restored.
     pub async fn load(state: &Self, saved: impl Into<Bytes>) -> Result<(), BoxError> {
-        Hooks::restore(&*state.0, &mut SnapshotReader::of(vec![saved.into()])).await
+        DynSnapshot::restore(&*state.0, &mut SnapshotReader::of(vec![saved.into()])).await
     }
 
-    /// Returns everything that [`Snapshot::changes`] writes.
+    /// Calls [`Snapshot::changes`] and returns the bytes that it wrote.
     ///
     /// # Errors
-    /// The errors of [`State::save`].
+    /// Returns an error if `changes` fails or panics.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the module's own.
+    /// Dropping the future cancels the underlying call to `changes`.
     pub async fn save_changes(state: &Self) -> Result<Bytes, BoxError> {
         let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
-        gather(async move { Hooks::changes(&*state.0, &mut out).await }, chunks).await
+        collect_chunks(async move { DynSnapshot::changes(&*state.0, &mut out).await }, chunks).await
     }
 
-    /// Lets [`Snapshot::apply`] read `saved`.
+    /// Calls [`Snapshot::apply`] with the bytes in `saved`.
     ///
     /// # Errors
-    /// The errors of [`State::load`].
+    /// Returns an error if `apply` fails, panics or does not read all of `saved`.
     ///
     /// # Cancel safety
-    /// Not cancel safe. If the future is dropped, the state may have a part of `saved`.
+    /// This function is not cancel safe. If the future is dropped, the changes may be partially applied.
     pub async fn load_changes(state: &Self, saved: impl Into<Bytes>) -> Result<(), BoxError> {
-        Hooks::apply(&*state.0, &mut SnapshotReader::of(vec![saved.into()])).await
+        DynSnapshot::apply(&*state.0, &mut SnapshotReader::of(vec![saved.into()])).await
     }
 }
 
-/// Returns the written chunks in one piece. The future must drop the writer when it ends.
-async fn gather(
+/// Runs `write` and concatenates the chunks that it produces.
+///
+/// `write` must drop the writer when it completes. Otherwise, the channel never closes and this function hangs.
+async fn collect_chunks(
     write: impl Future<Output = Result<(), BoxError>>,
     mut chunks: mpsc::Receiver<Bytes>,
 ) -> Result<Bytes, BoxError> {
@@ -227,38 +254,41 @@ impl<T> Deref for State<T> {
     }
 }
 
-/// A lock around a value that serde can write, which makes the value a [`Snapshot`]. The value moves as JSON. For small
-/// states, say below a megabyte.
+/// A read-write lock that implements [`Snapshot`] for any serde-compatible value.
+///
+/// The value is transferred as a single JSON document, so this type is best suited to states of up to about a megabyte.
 ///
 /// ```
 /// use std::collections::BTreeMap;
 ///
 /// use outpost::{SerdeState, State};
 ///
-/// // A factory takes this as a parameter. A test makes one.
+/// // Factories receive this as a parameter. Tests can create one directly.
 /// let visits: State<SerdeState<BTreeMap<String, u64>>> = State::new(SerdeState::default());
 /// *visits.write().entry("ada".to_owned()).or_default() += 1;
 /// assert_eq!(visits.read()["ada"], 1);
 /// ```
 ///
-/// The snapshot is taken under the lock, so it is the state at one moment. With `#[serde(default)]` on fields, a new
-/// version of the program reads what the old one wrote. After a rollback, the old one keeps the fields that it does not know.
-/// While it has such fields inside a map, an option or an enum, each [`write`](Self::write) encodes the state once.
+/// Snapshots are taken while holding the lock, so they are always consistent.
 ///
-/// JSON has no NaN, no infinity, and only texts and numbers as keys of maps. While the state holds such a value, each snapshot
-/// fails, and names the field.
+/// Mark new fields with `#[serde(default)]` so that a new version of the program can read state written by the old one.
+/// After a rollback, the old version preserves any fields that it does not recognize. While there are such fields
+/// inside a map, option or enum, every call to [`write`](Self::write) serializes the state once.
+///
+/// JSON cannot represent NaN or infinity, and map keys must be strings or numbers. If the state contains an unsupported
+/// value, snapshots fail with an error that identifies the field.
 #[derive(Debug, Default)]
 pub struct SerdeState<T> {
     content: RwLock<T>,
     retain: OnceLock<fn(&mut T, HashRange)>,
-    /// The fields that only another version knows. Lock `content` first.
+    /// Fields written by another version of the program. `content` must be locked before this lock is taken.
     unknown: Mutex<Option<Box<UnknownFields>>>,
-    /// Lets `unknown` follow the content. Set once a restore has found such fields.
+    /// Callback that prunes `unknown` to match the content. Set once a restore has found unknown fields.
     follow: OnceLock<fn(&Self, &T)>,
 }
 
 impl<T> SerdeState<T> {
-    /// Creates a state with this content.
+    /// Creates a new `SerdeState` containing `content`.
     pub fn new(content: T) -> Self {
         Self {
             content: RwLock::new(content),
@@ -268,32 +298,38 @@ impl<T> SerdeState<T> {
         }
     }
 
-    /// Sets how a new shard drops the keys outside its range: see [`Snapshot::retain`]. Call this in the factory. Only the
-    /// first call counts.
+    /// Registers a function that removes the keys outside of a new shard's range after a split.
+    ///
+    /// Call this from the module's factory. Subsequent calls have no effect. See [`Snapshot::retain`] for details.
     pub fn on_split(&self, retain: fn(&mut T, HashRange)) {
         self.retain.get_or_init(|| retain);
     }
 
-    /// Locks the content for reading. Do not hold the guard over an `.await`.
+    /// Locks the state for reading.
+    ///
+    /// The guard should not be held across an `.await` point.
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
         self.content.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the content for writing. Do not hold the guard over an `.await`.
+    /// Locks the state for writing.
+    ///
+    /// The guard should not be held across an `.await` point.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
         let content = self.content.write().unwrap_or_else(PoisonError::into_inner);
-        // The guard is the standard library's, so a change is noticed only here, before the next one.
+        // We return a plain std guard and cannot run code when it is dropped, so account for the previous write here.
         if let Some(follow) = self.follow.get() {
             follow(self, &content);
         }
         content
     }
 
-    /// Deletes the fields that only another version of the program knows.
+    /// Discards any preserved fields that this version of the program does not recognize.
     ///
-    /// A field that a release removes is kept, so that a rollback finds its values. Inside a map, an option or an enum, that
-    /// makes each [`write`](Self::write) encode the state. Once you no longer need that rollback, release a version that calls
-    /// this while it serves. The factory is too early, since the state is restored after it has run.
+    /// When a release removes a field, its values are preserved so that they are still available after a rollback. If
+    /// the field is inside a map, option or enum, this makes every [`write`](Self::write) serialize the state. Once you
+    /// no longer need to roll back, release a version that calls this method while serving. Calling it from the factory
+    /// has no effect, because the state is restored after the factory returns.
     ///
     /// ```
     /// # use std::collections::BTreeMap;
@@ -311,7 +347,7 @@ impl<T: Serialize> SerdeState<T> {
         let content = self.read();
         let text = json::encode(&*content)?;
         match &*self.unknown.lock() {
-            Some(unknown) => unknown.merge(Format::Json, &text),
+            Some(unknown) => unknown.merge(StateFormat::Json, &text),
             None => Ok(text),
         }
     }
@@ -329,9 +365,9 @@ where
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let text = from.rest().await?;
         let schema = schema::of::<T>();
-        let Decoded { state, unknown } = unknown_fields::decode::<T>(&schema, Format::Json, &text)?;
+        let Decoded { state, unknown } = unknown_fields::decode::<T>(&schema, StateFormat::Json, &text)?;
         if from.is_sample {
-            unknown_fields::check_sample(&schema, Format::Json, &text, &state)?;
+            unknown_fields::check_sample(&schema, StateFormat::Json, &text, &state)?;
         }
         let mut content = self.write();
         *content = state;
@@ -351,91 +387,100 @@ where
             Some(retain) => retain(&mut self.write(), range),
             None => tracing::warn!(
                 state = std::any::type_name::<T>(),
-                "a new shard keeps a stale copy of the keys of its siblings; call `SerdeState::on_split` in the factory"
+                "new shard retains stale copies of keys that belong to other shards; call `SerdeState::on_split` in \
+                 the module's factory"
             ),
         }
     }
 }
 
-/// The largest chunk in which a state travels, in bytes.
-const CHUNK: usize = 256 << 10;
-/// The number of chunks that may wait for the receiver.
-const QUEUE: usize = 8;
+/// Chunk size for state transfers, in bytes.
+const CHUNK_SIZE: usize = 256 << 10;
+/// Number of chunks that can be buffered before the writer has to wait.
+const QUEUE_CAPACITY: usize = 8;
 
-/// The reason why a state can't be written or read to its end.
+/// An error writing or reading a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The state is larger than `cluster.max_state_size`.
-    #[error("the state has more than {limit} bytes; raise `cluster.max_state_size`, or keep less")]
+    /// The snapshot exceeded `cluster.max_state_size`.
+    #[error(
+        "state exceeds the limit of {limit} bytes; increase `cluster.max_state_size` or reduce the size of the state"
+    )]
     TooLarge {
-        /// `cluster.max_state_size`, in bytes.
+        /// The value of `cluster.max_state_size`, in bytes.
         limit: u64,
     },
-    /// The receiver of the state is gone.
-    #[error("nobody takes the state any more")]
+    /// The receiving side stopped reading the snapshot.
+    #[error("snapshot receiver was closed")]
     ReceiverClosed,
-    /// The state ends before the bytes that the module asked for.
-    #[error("the state ends after {got} of {wanted} bytes that belong together")]
+    /// The snapshot ended before the requested number of bytes could be read.
+    #[error("unexpected end of snapshot: expected {wanted} bytes, got {got}")]
     UnexpectedEof {
-        /// The number of bytes that were left.
+        /// Number of bytes that were available.
         got: usize,
-        /// The number of bytes that the module asked for.
+        /// Number of bytes that were requested.
         wanted: usize,
     },
-    /// The state did not arrive whole.
+    /// The transfer failed before the entire snapshot was received.
     #[error("{0}")]
     Transfer(String),
 }
 
-/// The writer that a module writes its state to.
+/// The output stream passed to [`Snapshot::snapshot`] and [`Snapshot::changes`].
 #[derive(Debug)]
 pub struct SnapshotWriter {
     to: mpsc::Sender<Bytes>,
-    /// Small pieces, collected until they fill a chunk.
+    /// Buffer that coalesces small writes into a chunk.
     buffer: BytesMut,
     left: u64,
     limit: u64,
-    /// Whether what is busy may be left out: [`Snapshot::changes`] will follow, or the snapshot is a sample.
+    /// Whether entries that are in use can be left out of the snapshot. This is allowed if [`Snapshot::changes`] will
+    /// be called afterwards, or if the snapshot is only a sample.
     pub(crate) is_precopy: bool,
-    /// Whether another version of the program only tries to read the snapshot, and then drops it.
+    /// Whether the snapshot is only used to check that another version of the program can read it.
     pub(crate) is_sample: bool,
 }
 
 impl SnapshotWriter {
-    /// Creates a writer, and the receiver of its chunks.
+    /// Creates a writer that accepts up to `limit` bytes, along with the receiver for its chunks.
     pub(crate) fn new(limit: u64) -> (Self, mpsc::Receiver<Bytes>) {
-        let (to, from) = mpsc::channel(QUEUE);
+        let (to, from) = mpsc::channel(QUEUE_CAPACITY);
         (Self { to, buffer: BytesMut::new(), left: limit, limit, is_precopy: false, is_sample: false }, from)
     }
 
-    /// Writes bytes after those that were written before. Waits while the receiver is slow. Pass large data as `Bytes` or
-    /// `Vec<u8>`, which are not copied.
+    /// Appends `data` to the snapshot, waiting if the receiver has fallen behind.
+    ///
+    /// Small writes are buffered. Large `Bytes` and `Vec<u8>` values are sent without copying.
     ///
     /// # Errors
-    /// The state is too large, or its receiver is gone.
+    /// Returns an error if the snapshot exceeds `cluster.max_state_size` or the receiver has been closed.
+    ///
     /// # Cancel safety
-    /// Not cancel safe. If the future is dropped, part of `data` may be written, and the snapshot is spoilt.
+    /// This method is not cancel safe. If the future is dropped, `data` may be partially written, leaving the snapshot
+    /// corrupt.
     pub async fn write(&mut self, data: impl Into<Bytes>) -> Result<(), SnapshotError> {
         let mut data = data.into();
         let size = data.len() as u64;
         self.left = self.left.checked_sub(size).ok_or(SnapshotError::TooLarge { limit: self.limit })?;
-        if data.len() < CHUNK / 4 {
+        // Small writes are copied into the buffer, so that each of them doesn't become a chunk of its own.
+        if data.len() < CHUNK_SIZE / 4 {
             self.buffer.extend_from_slice(&data);
-            if self.buffer.len() >= CHUNK {
+            if self.buffer.len() >= CHUNK_SIZE {
                 self.flush().await?;
             }
             return Ok(());
         }
+        // Flush earlier small writes first to keep the bytes in order.
         self.flush().await?;
         while !data.is_empty() {
-            let chunk = data.split_to(data.len().min(CHUNK));
+            let chunk = data.split_to(data.len().min(CHUNK_SIZE));
             self.to.send(chunk).await.map_err(|_| SnapshotError::ReceiverClosed)?;
         }
         Ok(())
     }
 
-    /// Sends the pieces that are left in the buffer.
+    /// Sends any buffered data.
     pub(crate) async fn flush(&mut self) -> Result<(), SnapshotError> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -445,37 +490,43 @@ impl SnapshotWriter {
     }
 }
 
-/// The reader that a module reads its state from: the bytes that were written, in the same order.
+/// The input stream passed to [`Snapshot::restore`] and [`Snapshot::apply`].
+///
+/// The reader yields the bytes that were written to the corresponding [`SnapshotWriter`], in order.
 #[derive(Debug)]
 pub struct SnapshotReader {
     from: mpsc::Receiver<Result<Bytes, SnapshotError>>,
     chunk: Bytes,
-    /// Whether another version of the program wrote the snapshot for this node's trial.
+    /// Whether the snapshot is a sample from another version of the program, sent for this node's compatibility check.
     pub(crate) is_sample: bool,
 }
 
 impl SnapshotReader {
-    /// Creates a reader, and the sender of its chunks.
+    /// Creates a reader, along with the sender for its chunks.
     pub(crate) fn new() -> (mpsc::Sender<Result<Bytes, SnapshotError>>, Self) {
-        let (to, from) = mpsc::channel(QUEUE);
+        let (to, from) = mpsc::channel(QUEUE_CAPACITY);
         (to, Self { from, chunk: Bytes::new(), is_sample: false })
     }
 
-    /// Creates a reader of a state that is in memory.
+    /// Creates a reader over an in-memory snapshot.
     pub(crate) fn of(state: Vec<Bytes>) -> Self {
+        // `mpsc::channel` panics if the capacity is zero.
         let (to, from) = mpsc::channel(state.len().max(1));
         for chunk in state {
-            to.try_send(Ok(chunk)).expect("there is room");
+            to.try_send(Ok(chunk)).expect("the channel has capacity for every chunk");
         }
         Self { from, chunk: Bytes::new(), is_sample: false }
     }
 
-    /// Returns the next chunk, whatever its size, or `None` at the end. Chunks do not match the pieces that were written.
+    /// Returns the next chunk of bytes, or `None` at the end of the snapshot.
+    ///
+    /// Chunk boundaries are arbitrary and do not correspond to calls to [`SnapshotWriter::write`].
     ///
     /// # Errors
-    /// The state did not arrive whole.
+    /// Returns an error if the transfer fails.
+    ///
     /// # Cancel safety
-    /// Cancel safe: no bytes are lost when the future is dropped.
+    /// This method is cancel safe. No data is lost if the future is dropped.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         while self.chunk.is_empty() {
             match self.from.recv().await {
@@ -486,19 +537,23 @@ impl SnapshotReader {
         Ok(Some(std::mem::take(&mut self.chunk)))
     }
 
-    /// Returns the next `count` bytes, or `None` at the end.
+    /// Reads exactly `count` bytes, or returns `None` if the end of the snapshot has already been reached.
     ///
     /// # Errors
-    /// The state did not arrive whole, or ends before `count` bytes.
+    /// Returns an error if the transfer fails, or [`SnapshotError::UnexpectedEof`] if the snapshot ends partway through
+    /// the requested bytes.
+    ///
     /// # Cancel safety
-    /// Not cancel safe. If the future is dropped, bytes may be lost, and the restore is spoilt.
+    /// This method is not cancel safe. If the future is dropped, data may be lost and the restore cannot continue.
     pub async fn take(&mut self, count: usize) -> Result<Option<Bytes>, SnapshotError> {
         let Some(first) = self.chunk().await? else { return Ok(None) };
+        // Put the chunk back, so that any bytes beyond `count` remain available for the next read.
         self.chunk = first;
         if self.chunk.len() >= count {
             return Ok(Some(self.chunk.split_to(count)));
         }
-        let mut taken = BytesMut::with_capacity(count.min(CHUNK));
+        // `count` may come from the snapshot itself, so don't trust it for the initial allocation.
+        let mut taken = BytesMut::with_capacity(count.min(CHUNK_SIZE));
         while taken.len() < count {
             match self.chunk().await? {
                 Some(mut chunk) => {
@@ -512,12 +567,15 @@ impl SnapshotReader {
         Ok(Some(taken.freeze()))
     }
 
-    /// Returns all bytes that are left, in one piece. For small states.
+    /// Reads all remaining bytes into a single buffer.
+    ///
+    /// For large states, prefer reading incrementally with [`chunk`](Self::chunk) or [`take`](Self::take).
     ///
     /// # Errors
-    /// The state did not arrive whole.
+    /// Returns an error if the transfer fails.
+    ///
     /// # Cancel safety
-    /// Not cancel safe. If the future is dropped, bytes may be lost, and the restore is spoilt.
+    /// This method is not cancel safe. If the future is dropped, data may be lost and the restore cannot continue.
     pub async fn rest(&mut self) -> Result<Vec<u8>, SnapshotError> {
         let mut rest = Vec::new();
         while let Some(chunk) = self.chunk().await? {
@@ -527,8 +585,8 @@ impl SnapshotReader {
     }
 }
 
-/// A [`Snapshot`] without its type, for trait objects. Each hook runs guarded: a panic in it becomes an error.
-pub(crate) trait Hooks: Send + Sync {
+/// A dyn-compatible version of [`Snapshot`] that converts panics into errors.
+pub(crate) trait DynSnapshot: Send + Sync {
     fn snapshot<'a>(&'a self, out: &'a mut SnapshotWriter) -> BoxFuture<'a, Result<(), BoxError>>;
     fn restore<'a>(&'a self, from: &'a mut SnapshotReader) -> BoxFuture<'a, Result<(), BoxError>>;
     fn track_changes(&self, track: bool) -> Result<bool, BoxError>;
@@ -551,10 +609,10 @@ fn guarded_sync<T>(hook: &'static str, run: impl FnOnce() -> T) -> Result<T, Box
 }
 
 fn panicked(hook: &'static str, panic: &(dyn Any + Send)) -> BoxError {
-    format!("the module's `{hook}` panicked: {}", crate::context::panics::panic_text(panic)).into()
+    format!("`Snapshot::{hook}` panicked: {}", crate::context::panics::panic_text(panic)).into()
 }
 
-impl<T: Snapshot> Hooks for T {
+impl<T: Snapshot> DynSnapshot for T {
     fn snapshot<'a>(&'a self, out: &'a mut SnapshotWriter) -> BoxFuture<'a, Result<(), BoxError>> {
         guarded("snapshot", async {
             Snapshot::snapshot(self, out).await?;
@@ -565,7 +623,7 @@ impl<T: Snapshot> Hooks for T {
     fn restore<'a>(&'a self, from: &'a mut SnapshotReader) -> BoxFuture<'a, Result<(), BoxError>> {
         guarded("restore", async {
             Snapshot::restore(self, from).await?;
-            at_its_end(from).await
+            ensure_consumed(from).await
         })
     }
 
@@ -591,45 +649,47 @@ impl<T: Snapshot> Hooks for T {
     fn apply<'a>(&'a self, from: &'a mut SnapshotReader) -> BoxFuture<'a, Result<(), BoxError>> {
         guarded("apply", async {
             Snapshot::apply(self, from).await?;
-            at_its_end(from).await
+            ensure_consumed(from).await
         })
     }
 }
 
-/// Fails if bytes are left. A module that leaves bytes unread has not understood its state.
-async fn at_its_end(from: &mut SnapshotReader) -> Result<(), BoxError> {
+/// Returns an error if there are unread bytes, which means that the module misinterpreted the snapshot.
+async fn ensure_consumed(from: &mut SnapshotReader) -> Result<(), BoxError> {
     match from.chunk().await? {
         None => Ok(()),
-        Some(chunk) => Err(format!("the module left {} bytes or more of its state unread", chunk.len()).into()),
+        Some(chunk) => {
+            Err(format!("module did not read the entire snapshot: at least {} bytes remain", chunk.len()).into())
+        }
     }
 }
 
-/// A state of any type, as the framework holds it beside the module.
+/// A type-erased module state, held by the node alongside the module instance.
 #[derive(Clone)]
 pub(crate) struct ErasedState {
-    pub(crate) hooks: Arc<dyn Hooks>,
+    pub(crate) hooks: Arc<dyn DynSnapshot>,
     typed: Arc<dyn Any + Send + Sync>,
-    /// The view into a state of entities.
-    pub(crate) census: Option<Arc<dyn Census>>,
+    /// Provides access to entity statistics if the state consists of entities.
+    pub(crate) entity_admin: Option<Arc<dyn EntityAdmin>>,
 }
 
 impl ErasedState {
-    pub(crate) fn of<T: Snapshot>(state: Arc<T>, census: Option<Arc<dyn Census>>) -> Self {
-        Self { hooks: Arc::<T>::clone(&state), typed: state, census }
+    pub(crate) fn of<T: Snapshot>(state: Arc<T>, entity_admin: Option<Arc<dyn EntityAdmin>>) -> Self {
+        Self { hooks: Arc::<T>::clone(&state), typed: state, entity_admin }
     }
 
-    /// Returns a snapshot in one piece. A panic of the module counts as an error.
+    /// Takes a snapshot and returns it as a single buffer. Panics in module code are returned as errors.
     pub(crate) async fn save(&self) -> Result<Bytes, BoxError> {
         let (mut out, chunks) = SnapshotWriter::new(u64::MAX);
-        gather(async move { self.hooks.snapshot(&mut out).await }, chunks).await
+        collect_chunks(async move { self.hooks.snapshot(&mut out).await }, chunks).await
     }
 
-    /// Replaces the state by a snapshot, as a move would.
+    /// Restores the state from `snapshot`, as a move would.
     pub(crate) async fn load(&self, snapshot: Bytes) -> Result<(), BoxError> {
         self.hooks.restore(&mut SnapshotReader::of(vec![snapshot])).await
     }
 
-    /// Returns the state as the module takes it, if its type is `T`.
+    /// Downcasts to a typed handle, or returns `None` if the state is not a `T`.
     pub(crate) fn state<T: Snapshot>(&self) -> Option<State<T>> {
         Arc::clone(&self.typed).downcast().ok().map(State)
     }
@@ -645,7 +705,7 @@ mod tests {
 
     async fn written(state: &impl Snapshot, limit: u64) -> Result<Vec<Bytes>, BoxError> {
         let (mut out, mut chunks) = SnapshotWriter::new(limit);
-        let write = async move { Hooks::snapshot(state, &mut out).await };
+        let write = async move { DynSnapshot::snapshot(state, &mut out).await };
         let read = async {
             let mut all = Vec::new();
             while let Some(chunk) = chunks.recv().await {
@@ -662,14 +722,15 @@ mod tests {
         let state = SerdeState::new(BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]));
         let copy: SerdeState<BTreeMap<String, i32>> = SerdeState::default();
         let snapshot = written(&state, 1 << 20).await.unwrap();
-        Hooks::restore(&copy, &mut SnapshotReader::of(snapshot)).await.unwrap();
+        DynSnapshot::restore(&copy, &mut SnapshotReader::of(snapshot)).await.unwrap();
         assert_eq!(*copy.read(), *state.read());
-        let error = Hooks::restore(&copy, &mut SnapshotReader::of(vec![Bytes::from("no JSON")])).await.unwrap_err();
+        let error =
+            DynSnapshot::restore(&copy, &mut SnapshotReader::of(vec![Bytes::from("no JSON")])).await.unwrap_err();
         assert!(error.to_string().contains("expected"), "{error}");
     }
 
     #[tokio::test]
-    async fn serde_state_keeps_unknown_fields_but_not_for_an_entry_that_was_made_again() {
+    async fn serde_state_preserves_unknown_fields_except_in_recreated_entries() {
         #[derive(Serialize, serde::Deserialize)]
         struct Cart {
             items: u8,
@@ -685,16 +746,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn oversized_state_error_names_limit_and_setting() {
+    async fn oversized_state_error_includes_limit_and_setting() {
         let state = SerdeState::new("x".repeat(100));
         let error = written(&state, 64).await.unwrap_err().to_string();
-        assert_eq!(error, "the state has more than 64 bytes; raise `cluster.max_state_size`, or keep less");
+        assert_eq!(
+            error,
+            "state exceeds the limit of 64 bytes; increase `cluster.max_state_size` or reduce the size of the state"
+        );
     }
 
     #[tokio::test]
     async fn snapshot_reader_returns_pieces_of_requested_size() {
         let (mut out, mut chunks) = SnapshotWriter::new(u64::MAX);
-        let large = Bytes::from(vec![7; 3 * CHUNK + 5]);
+        let large = Bytes::from(vec![7; 3 * CHUNK_SIZE + 5]);
         let first = Bytes::from_static(b"first");
         let sent = large.clone();
         let writes = async move {
@@ -706,7 +770,7 @@ mod tests {
         let reads = async {
             let mut all = Vec::new();
             while let Some(chunk) = chunks.recv().await {
-                assert!(chunk.len() <= CHUNK);
+                assert!(chunk.len() <= CHUNK_SIZE);
                 all.push(chunk);
             }
             all
@@ -721,9 +785,9 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Wrong;
+    struct FaultyState;
 
-    impl Snapshot for Wrong {
+    impl Snapshot for FaultyState {
         async fn snapshot(&self, _: &mut SnapshotWriter) -> Result<(), BoxError> {
             panic!("out of order")
         }
@@ -735,10 +799,10 @@ mod tests {
 
     #[tokio::test]
     async fn hook_panic_or_unread_state_is_an_error() {
-        let error = written(&Wrong, 64).await.unwrap_err().to_string();
-        assert_eq!(error, "the module's `snapshot` panicked: out of order");
+        let error = written(&FaultyState, 64).await.unwrap_err().to_string();
+        assert_eq!(error, "`Snapshot::snapshot` panicked: out of order");
         let mut reader = SnapshotReader::of(vec![Bytes::from_static(b"abc")]);
-        let error = Hooks::restore(&Wrong, &mut reader).await.unwrap_err().to_string();
-        assert_eq!(error, "the module left 3 bytes or more of its state unread");
+        let error = DynSnapshot::restore(&FaultyState, &mut reader).await.unwrap_err().to_string();
+        assert_eq!(error, "module did not read the entire snapshot: at least 3 bytes remain");
     }
 }

@@ -1,24 +1,26 @@
-//! Keeps the fields of a state that this version of the program does not know, and writes them back (INV-18). Pure.
+//! Preserves state fields that this version of the program does not recognize (INV-18).
 //!
-//! A field belongs to the struct that it was found in, and a struct is known by its path: the names of fields, the keys of
-//! maps, and the variants of enums. The field stays as long as each change leaves a struct at that path. So it behaves like a
-//! column that an older program does not select: an update keeps it, and a deletion takes it along.
+//! An unknown field is attached to the struct it was found in, and that struct is identified by its path of field
+//! names, map keys and enum variants. The field is preserved as long as a struct still exists at that path after each
+//! change. This is similar to a database column that an older program does not select: updating the row keeps the
+//! column's value, and deleting the row removes it.
 //!
-//! An element of a list has no such path, and an opaque value may change its variant without a trace. Fields in them are not
-//! kept: `placement/src/schema.rs` and [`check_sample`] refuse the rollout that would add one.
+//! List elements have no stable path, and an opaque value can change variants undetected, so unknown fields inside them
+//! are not preserved. Instead, `placement/src/schema.rs` and [`check_sample`] reject any rollout that would add such a
+//! field. This module performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_placement::schema::{Definition, Shape, StateSchema};
+use outpost_placement::schema::{Definition, StateSchema, ValueShape};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     error::StateError,
-    format::{Format, Member},
+    format::{EncodedMember, StateFormat},
     json,
 };
 
-/// A state, with the fields that its type lacks.
+/// A decoded state, along with any fields that its type does not recognize.
 #[derive(Debug)]
 pub(crate) struct Decoded<T> {
     pub(crate) state: T,
@@ -31,24 +33,30 @@ impl<T> From<T> for Decoded<T> {
     }
 }
 
+/// The unknown fields of a state, arranged by path.
 #[derive(Debug, Clone)]
 pub(crate) struct UnknownFields {
-    /// The format of the values.
-    format: Format,
-    root: Level,
-    /// Whether a change can remove a struct that has some: it is in an option, a map or an enum.
+    /// Format in which the field values are encoded.
+    format: StateFormat,
+    root: FieldTree,
+    /// Whether any unknown field is inside an option, map or enum. If so, a change could remove the struct that
+    /// contains the field.
     can_vanish: bool,
 }
 
-/// The unknown fields of one object, and of the objects in it.
+/// The unknown fields of an object and of the objects nested in it.
 #[derive(Debug, Default, Clone)]
-struct Level {
+struct FieldTree {
+    /// Encoded values of this object's unknown fields, keyed by name.
     own: BTreeMap<String, Vec<u8>>,
-    below: BTreeMap<String, Level>,
+    /// Subtrees of the members that contain unknown fields, keyed by name.
+    below: BTreeMap<String, FieldTree>,
 }
 
-/// Reads a state that moves. It drops the unknown fields that can't be kept, since a refusal would lose the whole state.
-pub(crate) fn decode<T>(schema: &StateSchema, format: Format, encoded: &[u8]) -> Result<Decoded<T>, StateError>
+/// Decodes a state that is being transferred.
+///
+/// Unknown fields that cannot be preserved are dropped, because failing would lose the entire state.
+pub(crate) fn decode<T>(schema: &StateSchema, format: StateFormat, encoded: &[u8]) -> Result<Decoded<T>, StateError>
 where
     T: Serialize + DeserializeOwned,
 {
@@ -58,22 +66,23 @@ where
     Ok(Decoded { state, unknown: unknown.unless_empty() })
 }
 
-/// Reads a state of the store. It fails if the next change would drop a field.
-pub(crate) fn decode_whole<T>(schema: &StateSchema, text: &[u8]) -> Result<Decoded<T>, StateError>
+/// Decodes a state from the store, failing if writing it back would drop a field.
+pub(crate) fn decode_lossless<T>(schema: &StateSchema, text: &[u8]) -> Result<Decoded<T>, StateError>
 where
     T: Serialize + DeserializeOwned,
 {
     let state: T = json::decode(text)?;
     let mut again = json::encode(&state)?;
+    // Fast path: if the state encodes to the same bytes, no field can have been lost.
     if again == text {
         return Ok(state.into());
     }
-    let mut unknown = UnknownFields::find(schema, Format::Json, text);
+    let mut unknown = UnknownFields::find(schema, StateFormat::Json, text);
     let mut dropped = None;
     if let Some(unknown) = &mut unknown {
-        // `skip_serializing_if` may leave out a struct that has nothing but unknown fields.
-        dropped = unknown.root.prune(Format::Json, &again);
-        again = unknown.merge(Format::Json, &again)?;
+        // `skip_serializing_if` can omit a struct whose only contents are unknown fields.
+        dropped = unknown.root.prune(StateFormat::Json, &again);
+        again = unknown.merge(StateFormat::Json, &again)?;
     }
     if dropped.is_none() {
         dropped = json::dropped_field::<T>(text, &again)?;
@@ -84,17 +93,19 @@ where
     }
 }
 
-/// Checks that this program writes the same fields into the opaque values of a state as the program that sent `sample`. No
-/// schema shows these fields, and neither program would keep those of the other.
+/// Checks that this program serializes the same fields inside opaque values as the program that sent `sample`.
+///
+/// Such fields do not appear in the schema, and a field that only one version knows about would be dropped by the
+/// other.
 pub(crate) fn check_sample(
     schema: &StateSchema,
-    format: Format,
+    format: StateFormat,
     sample: &[u8],
     state: &impl Serialize,
 ) -> Result<(), StateError> {
     let mut theirs = OpaqueFields::new();
     let mut ours = OpaqueFields::new();
-    let walker = Walker { schema, format };
+    let walker = SchemaWalker { schema, format };
     walker.list_opaque(&schema.root, sample, "state", &mut theirs);
     if theirs.is_empty() {
         return Ok(());
@@ -109,9 +120,9 @@ pub(crate) fn check_sample(
 }
 
 impl UnknownFields {
-    fn find(schema: &StateSchema, format: Format, encoded: &[u8]) -> Option<Box<Self>> {
+    fn find(schema: &StateSchema, format: StateFormat, encoded: &[u8]) -> Option<Box<Self>> {
         let mut can_vanish = false;
-        let root = Walker { schema, format }.find_unknown(&schema.root, encoded, &mut can_vanish);
+        let root = SchemaWalker { schema, format }.find_unknown(&schema.root, encoded, &mut can_vanish);
         (!root.is_empty()).then(|| Box::new(Self { format, root, can_vanish }))
     }
 
@@ -119,29 +130,31 @@ impl UnknownFields {
         (!self.root.is_empty()).then_some(self)
     }
 
-    /// Forgets the fields of the structs that a change has removed, so that a later struct at the same path does not get them.
-    /// Call this after each change.
+    /// Discards the unknown fields of structs that have been removed, so that a new struct at the same path does not
+    /// inherit them.
+    ///
+    /// This must be called after every change to the state.
     pub(crate) fn follow(unknown: &mut Option<Box<Self>>, state: &impl Serialize) {
         let Some(fields) = unknown.as_mut().filter(|fields| fields.can_vanish) else { return };
-        // The next save or snapshot reports a state that can't be written.
+        // An encoding error can be ignored here, because the next save or snapshot will report it.
         if let Ok(encoded) = fields.format.encode(state) {
             fields.root.prune(fields.format, &encoded);
         }
         unknown.take_if(|fields| fields.root.is_empty());
     }
 
-    /// Returns an encoded state with the fields added.
-    pub(crate) fn merge(&self, format: Format, encoded: &[u8]) -> Result<Vec<u8>, StateError> {
+    /// Adds the unknown fields back into an encoded state.
+    pub(crate) fn merge(&self, format: StateFormat, encoded: &[u8]) -> Result<Vec<u8>, StateError> {
         self.root.merge(self.format, format, encoded)
     }
 
-    /// Returns about how many bytes the fields take.
+    /// Returns the approximate memory usage of the fields, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.root.size()
     }
 }
 
-impl Level {
+impl FieldTree {
     fn is_empty(&self) -> bool {
         self.own.is_empty() && self.below.is_empty()
     }
@@ -152,14 +165,15 @@ impl Level {
         size_of::<Self>() + own + below
     }
 
-    /// Keeps only the fields that have a place in `encoded`. Returns the path of a field that has lost its place.
-    fn prune(&mut self, format: Format, encoded: &[u8]) -> Option<String> {
+    /// Removes fields whose parent struct no longer exists in `encoded`. If any were removed, returns the path of one
+    /// of them.
+    fn prune(&mut self, format: StateFormat, encoded: &[u8]) -> Option<String> {
         let Some(members) = format.members(encoded) else { return std::mem::take(self).first_path() };
         let mut lost = None;
         let mut unplaced = std::mem::take(&mut self.below);
         for member in members {
             let name = format.name(&member);
-            // The type writes this field itself, and only does not read it.
+            // If the type serializes this field but skips it when deserializing, its own value wins.
             self.own.remove(&name);
             let Some(mut level) = unplaced.remove(&name) else { continue };
             if let Some(path) = level.prune(format, &member.value) {
@@ -169,6 +183,7 @@ impl Level {
                 self.below.insert(name, level);
             }
         }
+        // Any subtrees left in `unplaced` belong to members that no longer exist.
         lost.or_else(|| Self { own: BTreeMap::new(), below: unplaced }.first_path())
     }
 
@@ -180,39 +195,42 @@ impl Level {
         Some(format!("{name}.{}", level.first_path()?))
     }
 
-    fn merge(&self, kept_as: Format, format: Format, encoded: &[u8]) -> Result<Vec<u8>, StateError> {
+    fn merge(&self, stored_format: StateFormat, format: StateFormat, encoded: &[u8]) -> Result<Vec<u8>, StateError> {
         let Some(mut members) = format.members(encoded) else { return Ok(encoded.to_vec()) };
         let mut missing: BTreeMap<&String, &Vec<u8>> = self.own.iter().collect();
         for member in &mut members {
             let name = format.name(member);
             missing.remove(&name);
             if let Some(level) = self.below.get(&name) {
-                member.value = level.merge(kept_as, format, &member.value)?.into();
+                member.value = level.merge(stored_format, format, &member.value)?.into();
             }
         }
         for (name, value) in missing {
-            members.push(Member { key: format.encode(name)?.into(), value: kept_as.convert(value, format)?.into() });
+            members.push(EncodedMember {
+                key: format.encode(name)?.into(),
+                value: stored_format.convert(value, format)?.into(),
+            });
         }
         Ok(format.object(&members))
     }
 }
 
-/// The paths of all fields inside opaque values, by the path of the value.
+/// The paths of all fields inside opaque values, keyed by the path of the opaque value.
 type OpaqueFields = BTreeMap<String, BTreeSet<String>>;
 
-/// Walks through an encoded state along its schema.
+/// Traverses an encoded state, guided by its schema.
 #[derive(Clone, Copy)]
-struct Walker<'a> {
+struct SchemaWalker<'a> {
     schema: &'a StateSchema,
-    format: Format,
+    format: StateFormat,
 }
 
-impl<'a> Walker<'a> {
-    /// Returns the shape of an object's member, and the name that this program writes it by.
-    fn member(self, object: &'a Shape, name: &str) -> Option<(String, &'a Shape)> {
+impl<'a> SchemaWalker<'a> {
+    /// Looks up a member of `object` by name or alias, and returns its canonical name and shape.
+    fn member(self, object: &'a ValueShape, name: &str) -> Option<(String, &'a ValueShape)> {
         let definition = match object {
-            Shape::Map { values, .. } => return Some((name.to_owned(), values)),
-            Shape::Defined(index) => &self.schema.definitions[*index],
+            ValueShape::Map { values, .. } => return Some((name.to_owned(), values)),
+            ValueShape::Defined(index) => &self.schema.definitions[*index],
             _ => return None,
         };
         match definition {
@@ -227,17 +245,18 @@ impl<'a> Walker<'a> {
         }
     }
 
-    fn is_struct(self, shape: &Shape) -> bool {
-        matches!(shape, Shape::Defined(index) if matches!(self.schema.definitions[*index], Definition::Struct { .. }))
+    fn is_struct(self, shape: &ValueShape) -> bool {
+        matches!(shape, ValueShape::Defined(index) if matches!(self.schema.definitions[*index], Definition::Struct { .. }))
     }
 
-    fn find_unknown(self, shape: &'a Shape, encoded: &[u8], can_vanish: &mut bool) -> Level {
-        let mut level = Level::default();
+    fn find_unknown(self, shape: &'a ValueShape, encoded: &[u8], can_vanish: &mut bool) -> FieldTree {
+        let mut level = FieldTree::default();
         match shape {
-            Shape::Scalar(_) | Shape::List(_) | Shape::Tuple { .. } | Shape::Opaque => {}
-            Shape::Map { values, .. } if matches!(**values, Shape::Scalar(_) | Shape::List(_)) => {}
-            Shape::Optional(inner) => level = self.find_unknown(inner, encoded, can_vanish),
-            Shape::Map { .. } | Shape::Defined(_) => {
+            ValueShape::Scalar(_) | ValueShape::List(_) | ValueShape::Tuple { .. } | ValueShape::Opaque => {}
+            // These values cannot hold preserved fields, so avoid walking a potentially large map.
+            ValueShape::Map { values, .. } if matches!(**values, ValueShape::Scalar(_) | ValueShape::List(_)) => {}
+            ValueShape::Optional(inner) => level = self.find_unknown(inner, encoded, can_vanish),
+            ValueShape::Map { .. } | ValueShape::Defined(_) => {
                 for member in self.format.members(encoded).unwrap_or_default() {
                     let name = self.format.name(&member);
                     if let Some((name, inner)) = self.member(shape, &name) {
@@ -251,24 +270,25 @@ impl<'a> Walker<'a> {
                 }
             }
         }
+        // A struct always contains its fields, but a change can empty an option, remove a map entry or switch variants.
         *can_vanish |= !level.is_empty() && !self.is_struct(shape);
         level
     }
 
-    fn list_opaque(self, shape: &'a Shape, encoded: &[u8], path: &str, found: &mut OpaqueFields) {
+    fn list_opaque(self, shape: &'a ValueShape, encoded: &[u8], path: &str, found: &mut OpaqueFields) {
         match shape {
-            Shape::Scalar(_) => {}
-            Shape::Tuple { .. } | Shape::Opaque => {
+            ValueShape::Scalar(_) => {}
+            ValueShape::Tuple { .. } | ValueShape::Opaque => {
                 self.list_all(encoded, path, found.entry(path.to_owned()).or_default())
             }
-            Shape::Optional(inner) => self.list_opaque(inner, encoded, path, found),
-            Shape::List(inner) => {
-                // A set has another order in each copy, so all elements share one path.
+            ValueShape::Optional(inner) => self.list_opaque(inner, encoded, path, found),
+            ValueShape::List(inner) => {
+                // The order of a set's elements is not stable, so all elements share one path.
                 for element in self.format.elements(encoded).unwrap_or_default() {
                     self.list_opaque(inner, element, &format!("{path}[]"), found);
                 }
             }
-            Shape::Map { .. } | Shape::Defined(_) => {
+            ValueShape::Map { .. } | ValueShape::Defined(_) => {
                 for member in self.format.members(encoded).unwrap_or_default() {
                     if let Some((name, inner)) = self.member(shape, &self.format.name(&member)) {
                         self.list_opaque(inner, &member.value, &format!("{path}.{name}"), found);

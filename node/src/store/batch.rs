@@ -1,10 +1,12 @@
-//! Numbers the batches of a node, and puts changes together into one. Pure.
+//! Batches of changes and their sequence numbers. This module performs no I/O.
 //!
-//! The store keeps the position of each node's last batch. It takes a batch only if that position is at least the last one
-//! that it has confirmed, and before the batch's own. Each attempt has a new position. So:
+//! The store records the position of each node's last batch, and every attempt uses a new position. A batch is accepted
+//! only if the recorded position is at least the last confirmed position and less than the batch's own. This has two
+//! consequences:
 //!
-//! - a batch whose answer was lost is settled by any later one: it has arrived by then, or it never will;
-//! - a store that has lost a confirmed batch, by a restore or a failover, refuses the next one.
+//! - If the response to a batch is lost, committing any later batch resolves the uncertainty, because the earlier batch
+//!   has either been applied by then or never will be.
+//! - If the store loses a confirmed batch in a restore or failover, it rejects the next batch.
 
 use std::sync::Arc;
 
@@ -14,65 +16,67 @@ use outpost_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Entry, EntryId, Report};
+use super::entry::{EntryId, OutboxEntry, OutboxReport};
 
-/// The place of a batch among all that a node has ever sent.
+/// The sequence number of a batch. Positions keep increasing across node restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Position {
-    /// The generation of the node's process.
+pub(crate) struct BatchPosition {
+    /// Generation of the node process that sent the batch.
     pub(crate) generation: i64,
     pub(crate) batch: i64,
 }
 
-/// The right of one instance to write its shard.
+/// A token that authorizes one module instance to write to its shard.
 #[derive(Debug)]
 pub(crate) struct FencingToken {
     pub(crate) shard: ModuleName,
-    /// The text that the shard's fence has while the right lasts.
+    /// The value that the shard's fence must contain for writes to be accepted.
     pub(crate) token: String,
-    /// The [era](super::condition::Condition::era) in which the instance has raised the fence.
+    /// The store's [era](super::condition::StoreCondition::era) at the time the instance raised the fence.
     pub(crate) era: u64,
 }
 
-/// An entity as the store keeps it.
+/// The stored representation of an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) version: i64,
-    /// The state in JSON.
+    /// The entity state, serialized as JSON.
     pub(crate) state: Vec<u8>,
     /// The encoded reminders.
     pub(crate) reminders: Vec<u8>,
 }
 
-/// The identity of a call: a digest of its method, its id and its client.
+/// Identifies a call for deduplication. This is a digest of the method, call ID and client.
 pub(crate) type CallDigest = [u8; 16];
 
-/// The answer of a call that has changed an entity.
+/// The cached response to a call that modified an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredResponse {
     pub(crate) call: CallDigest,
-    /// The encoded response, unless it was not kept.
+    /// The encoded response, or `None` if it was not cached.
     pub(crate) response: Option<Vec<u8>>,
 }
 
-/// All that one call writes.
+/// The set of writes made by a single call.
 #[derive(Debug)]
-pub(crate) struct Change {
+pub(crate) struct EntityChange {
     pub(crate) key: Key,
-    /// `None` deletes the entity.
+    /// The new row, or `None` to delete the entity.
     pub(crate) row: Option<Row>,
     pub(crate) reminder_count: i64,
-    /// The time from which the owner must know the entity's reminders.
+    /// The deadline for the shard owner to load the entity's reminders.
     pub(crate) due: Option<Timestamp>,
     pub(crate) response: Option<StoredResponse>,
-    /// The calls that the entity has sent.
-    pub(crate) sent: Vec<Arc<Entry>>,
-    /// The entry that has made the call. The change deletes it, and is left out if it has gone (INV-13).
+    /// Outbox entries for the events and one-way calls that the entity sent.
+    pub(crate) sent: Vec<Arc<OutboxEntry>>,
+    /// The outbox entry that triggered the call, which is deleted along with the change.
+    ///
+    /// If the entry no longer exists, the call is a duplicate and the change is skipped (INV-13).
     pub(crate) taken: Option<EntryId>,
 }
 
-impl Change {
-    /// Returns about how many bytes the change takes.
+impl EntityChange {
+    /// Returns the approximate size of the change in bytes.
     pub(crate) fn size(&self) -> usize {
         let row = self.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len());
         let response = self.response.as_ref().and_then(|response| response.response.as_ref()).map_or(0, Vec::len);
@@ -81,79 +85,86 @@ impl Change {
     }
 }
 
-/// A request for a place in a batch.
+/// A write that is waiting to be added to a batch.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Write {
-    /// `None` only asks for a batch.
+pub(crate) struct WriteRequest {
+    /// The writer's token. If `None`, the write just forces a batch to be committed.
     pub(crate) fencing_token: Option<Arc<FencingToken>>,
-    /// `None` only checks the fence.
-    pub(crate) change: Option<Arc<Change>>,
-    pub(crate) reports: Option<Arc<[Report]>>,
+    /// The change to apply. If `None`, the fence is checked but no entity is written.
+    pub(crate) change: Option<Arc<EntityChange>>,
+    pub(crate) reports: Option<Arc<[OutboxReport]>>,
 }
 
-/// The changes that a node sends in one statement.
+/// A group of changes that are committed in a single transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
-    /// The name of the node's row in the store.
+pub(crate) struct WriteBatch {
+    /// Key of this node's row in the `outpost_writers` table.
     pub(crate) writer: String,
-    /// The last position that the store has confirmed.
-    pub(crate) least: Position,
-    pub(crate) position: Position,
+    /// Position of the last batch that the store confirmed.
+    pub(crate) min_position: BatchPosition,
+    pub(crate) position: BatchPosition,
     pub(crate) now: Timestamp,
     pub(crate) fencing_tokens: Vec<Arc<FencingToken>>,
-    /// Each change, with the index of its tenure.
-    pub(crate) changes: Vec<(usize, Arc<Change>)>,
-    /// Reports, with the index of their tenure.
-    pub(crate) reports: Vec<(usize, Arc<[Report]>)>,
+    /// The changes, each paired with an index into `fencing_tokens`.
+    pub(crate) changes: Vec<(usize, Arc<EntityChange>)>,
+    /// The outbox updates, each paired with an index into `fencing_tokens`.
+    pub(crate) reports: Vec<(usize, Arc<[OutboxReport]>)>,
 }
 
-/// The result of a batch that the store has taken.
+/// The result of a batch that the store accepted.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Committed {
-    /// Whether the fence of each tenure has let the batch pass.
+pub(crate) struct CommitResult {
+    /// For each fencing token in the batch, whether it still matched the shard's fence.
     pub(crate) held: Vec<bool>,
-    /// The indexes of the changes that were left out, since their entries had gone.
-    pub(crate) repeats: Vec<usize>,
+    /// Indices of changes that were skipped because their outbox entries had already been deleted.
+    pub(crate) duplicates: Vec<usize>,
 }
 
-/// The place of a write in its batch.
+/// The location of a write within its batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seat {
+pub(crate) struct BatchSlot {
     pub(crate) fencing_token: usize,
     pub(crate) change: Option<usize>,
 }
 
-impl Batch {
-    /// Adds a write that has this tenure.
-    pub(crate) fn add(&mut self, fencing_token: &Arc<FencingToken>, Write { change, reports, .. }: &Write) -> Seat {
+impl WriteBatch {
+    /// Adds a write to the batch under the given fencing token.
+    pub(crate) fn add(
+        &mut self,
+        fencing_token: &Arc<FencingToken>,
+        WriteRequest { change, reports, .. }: &WriteRequest,
+    ) -> BatchSlot {
+        // Compare by identity rather than by shard, because an old and a new instance of the same shard can share a
+        // batch.
         let known = self.fencing_tokens.iter().position(|known| Arc::ptr_eq(known, fencing_token));
         let index = known.unwrap_or(self.fencing_tokens.len());
         if known.is_none() {
             self.fencing_tokens.push(Arc::clone(fencing_token));
         }
-        let mut seat = Seat { fencing_token: index, change: None };
+        let mut slot = BatchSlot { fencing_token: index, change: None };
         if let Some(change) = change {
-            seat.change = Some(self.changes.len());
+            slot.change = Some(self.changes.len());
             self.changes.push((index, Arc::clone(change)));
         }
         if let Some(reports) = reports {
             self.reports.push((index, Arc::clone(reports)));
         }
-        seat
+        slot
     }
 }
 
-/// A confirmed batch: the proof that a store must have all batches up to it.
+/// Identifies a confirmed batch. The store must contain every batch up to this position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
-    /// The id of the store.
+pub(crate) struct CommitMarker {
+    /// The store ID.
     pub(crate) store: String,
     pub(crate) writer: String,
-    pub(crate) position: Position,
+    pub(crate) position: BatchPosition,
 }
 
-impl Mark {
-    /// Returns whether `stored` is the same store as this mark's, and has lost what it had confirmed.
+impl CommitMarker {
+    /// Returns `true` if commits have been lost, that is, if `stored` comes from the same store but is older than this
+    /// marker.
     pub(crate) fn is_lost_in(&self, stored: &Self) -> bool {
         self.store == stored.store && self.writer == stored.writer && stored.position < self.position
     }
@@ -163,27 +174,32 @@ impl Mark {
 mod tests {
     use super::*;
 
-    fn mark(store: &str, generation: i64, batch: i64) -> Mark {
-        Mark { store: store.to_owned(), writer: "blue/n1".to_owned(), position: Position { generation, batch } }
+    fn mark(store: &str, generation: i64, batch: i64) -> CommitMarker {
+        CommitMarker {
+            store: store.to_owned(),
+            writer: "blue/n1".to_owned(),
+            position: BatchPosition { generation, batch },
+        }
     }
 
     #[test]
-    fn only_an_earlier_position_in_the_same_store_is_a_loss() {
+    fn loss_requires_earlier_position_in_same_store() {
         let confirmed = mark("a", 7, 100);
         let stored = [mark("a", 7, 99), mark("a", 6, 500), mark("a", 7, 100), mark("a", 8, 1), mark("b", 0, 0)];
         assert_eq!(stored.map(|stored| confirmed.is_lost_in(&stored)), [true, true, false, false, false]);
     }
 
     #[test]
-    fn two_instances_of_one_shard_have_a_fence_each() {
+    fn instances_of_same_shard_use_separate_tokens() {
         let fencing_token = |token: &str| {
             Arc::new(FencingToken { shard: ModuleName::parse("cart").unwrap(), token: token.to_owned(), era: 0 })
         };
         let former = fencing_token("blue 4 n1@1");
         let present = fencing_token("blue 5 n1@1");
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         assert_eq!(
-            [&former, &present, &former].map(|fencing_token| batch.add(fencing_token, &Write::default()).fencing_token),
+            [&former, &present, &former]
+                .map(|fencing_token| batch.add(fencing_token, &WriteRequest::default()).fencing_token),
             [0, 1, 0]
         );
     }

@@ -1,4 +1,4 @@
-//! Makes one attempt to commit a group of writes, and finds out why a store refuses a batch.
+//! Commits groups of writes as batches, and diagnoses why the store rejected a batch.
 
 use std::sync::Arc;
 
@@ -6,150 +6,156 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    batch::{Batch, Committed, FencingToken, Mark, Position, Seat, Write},
-    condition::Condition,
-    database::Database,
-    engine::{StoreError, Value},
-    queue::Results,
+    batch::{BatchPosition, BatchSlot, CommitMarker, CommitResult, FencingToken, WriteBatch, WriteRequest},
+    condition::StoreCondition,
+    database::StoreDatabase,
+    engine::{StoreError, StoreValue},
+    queue::GroupResults,
 };
 use crate::machine::ClusterClock;
 
-/// The node as a writer of its store. Only one attempt may run at a time.
+/// Commits this node's batches to the store. Only one attempt may be in flight at a time.
 #[derive(Debug)]
 pub(super) struct Committer {
-    database: Arc<Database>,
-    condition: watch::Sender<Condition>,
+    database: Arc<StoreDatabase>,
+    condition: watch::Sender<StoreCondition>,
     clock: ClusterClock,
-    /// The name of the node's row in the store.
+    /// Key of this node's row in the `outpost_writers` table.
     pub(super) writer: String,
-    numbers: Mutex<Numbers>,
+    state: Mutex<CommitterState>,
 }
 
 #[derive(Debug)]
-struct Numbers {
-    /// The position of the last attempt.
-    sent: Position,
-    /// The last batch that the store has confirmed, to this process or to an earlier one.
-    confirmed: Option<Mark>,
-    /// Whether the node has compared the store with `confirmed`, and no batch was out of its order since.
-    is_enrolled: bool,
+struct CommitterState {
+    /// Position of the most recent attempt.
+    sent: BatchPosition,
+    /// The last batch that the store confirmed, possibly before the node restarted.
+    confirmed: Option<CommitMarker>,
+    /// Whether the store has been checked against `confirmed`. Cleared when a batch is rejected as out of order.
+    is_verified: bool,
 }
 
 impl Committer {
     pub(super) fn new(
-        database: Arc<Database>,
-        condition: watch::Sender<Condition>,
+        database: Arc<StoreDatabase>,
+        condition: watch::Sender<StoreCondition>,
         clock: ClusterClock,
-        first: Mark,
-        confirmed: Option<Mark>,
+        first: CommitMarker,
+        confirmed: Option<CommitMarker>,
     ) -> Self {
-        let numbers = Mutex::new(Numbers { sent: first.position, confirmed, is_enrolled: false });
-        Self { database, condition, clock, writer: first.writer, numbers }
+        let state = Mutex::new(CommitterState { sent: first.position, confirmed, is_verified: false });
+        Self { database, condition, clock, writer: first.writer, state }
     }
 
-    /// Returns the last batch that the store has confirmed, unless the node has yet to find out which store it has.
-    pub(super) fn confirmed(&self) -> Option<Mark> {
-        let numbers = self.numbers.lock();
-        if numbers.is_enrolled { numbers.confirmed.clone() } else { None }
+    /// Returns the most recent batch from this node that is known to be stored, or `None` if the store has not been
+    /// verified yet.
+    pub(super) fn confirmed(&self) -> Option<CommitMarker> {
+        let state = self.state.lock();
+        if state.is_verified { state.confirmed.clone() } else { None }
     }
 
-    /// Checks that an instance has raised its fence in the store as it is now.
+    /// Checks that the store has not been restored or replaced since the token's fence was raised.
     pub(super) fn check(&self, fencing_token: &FencingToken) -> Result<(), StoreError> {
         if fencing_token.era != self.condition.borrow().era {
-            return Err(StoreError::Refused("it was restored or replaced".to_owned()));
+            return Err(StoreError::Rejected("the store was restored or replaced".to_owned()));
         }
         Ok(())
     }
 
-    /// The result of a write says whether the store has applied it. It leaves out a change whose entry has gone.
-    pub(super) async fn attempt(&self, writes: Vec<Write>) -> Results<bool> {
+    /// Makes a single attempt to commit `writes` as one batch.
+    ///
+    /// The result for each write is `false` if it was skipped because its outbox entry had already been deleted.
+    pub(super) async fn attempt(&self, writes: Vec<WriteRequest>) -> GroupResults<bool> {
         let confirmed = match self.confirmed() {
             Some(confirmed) => confirmed,
-            // No write is to blame for a failure here.
-            None => self.enroll().await.map_err(|error| StoreError::Away(error.to_string()))?,
+            // Treat any failure as an outage, since it was not caused by one of the writes.
+            None => self.verify_store().await.map_err(|error| StoreError::Unavailable(error.to_string()))?,
         };
+        // Every attempt uses a new position, so that the store rejects an earlier attempt that arrives late.
         let position = self.next_position();
-        let mut batch = Batch {
+        let mut batch = WriteBatch {
             writer: self.writer.clone(),
-            least: confirmed.position,
+            min_position: confirmed.position,
             position,
             now: self.clock.now(),
-            ..Batch::default()
+            ..WriteBatch::default()
         };
-        let mut seats = Vec::with_capacity(writes.len());
+        let mut slots = Vec::with_capacity(writes.len());
         for write in &writes {
-            seats.push(self.add_to_batch(&mut batch, write));
+            slots.push(self.add_to_batch(&mut batch, write));
         }
         let changes = batch.changes.len();
-        let began = Instant::now();
-        let committed = self.database.bounded(self.database.engine.commit(Arc::new(batch))).await?;
+        let started_at = Instant::now();
+        let committed = self.database.with_timeout(self.database.engine.commit(Arc::new(batch))).await?;
         let Some(committed) = committed else {
-            self.distrust();
-            return Err(StoreError::Away("it lacks the node's last batch".to_owned()));
+            // The batch was out of order. The next attempt will verify the store to find out why.
+            self.mark_unverified();
+            return Err(StoreError::Unavailable("the store is missing this node's last commit".to_owned()));
         };
-        self.database.stats.commits.count(began.elapsed());
+        self.database.stats.commits.count(started_at.elapsed());
         self.database.stats.count_batch(changes);
-        self.numbers.lock().confirmed = Some(Mark { position, ..confirmed });
-        Ok(seats.into_iter().map(|seat| is_applied(seat?, &committed)).collect())
+        self.state.lock().confirmed = Some(CommitMarker { position, ..confirmed });
+        Ok(slots.into_iter().map(|slot| is_applied(slot?, &committed)).collect())
     }
 
-    /// Adds a write to a batch. Returns `None` for a write that only asks for a batch.
-    fn add_to_batch(&self, batch: &mut Batch, write: &Write) -> Result<Option<Seat>, StoreError> {
+    /// Adds a write to the batch. Returns `None` if the write has no fencing token and only forces a commit.
+    fn add_to_batch(&self, batch: &mut WriteBatch, write: &WriteRequest) -> Result<Option<BatchSlot>, StoreError> {
         let Some(fencing_token) = &write.fencing_token else { return Ok(None) };
         self.check(fencing_token)?;
         Ok(Some(batch.add(fencing_token, write)))
     }
 
-    /// Notes that the store is not as the node has left it. The next attempt finds out what it is.
-    pub(super) fn distrust(&self) {
-        self.numbers.lock().is_enrolled = false;
+    /// Marks the store as having changed unexpectedly, so that the next attempt verifies it again.
+    pub(super) fn mark_unverified(&self) {
+        self.state.lock().is_verified = false;
     }
 
-    fn next_position(&self) -> Position {
-        let mut numbers = self.numbers.lock();
-        numbers.sent.batch += 1;
-        numbers.sent
+    fn next_position(&self) -> BatchPosition {
+        let mut state = self.state.lock();
+        state.sent.batch += 1;
+        state.sent
     }
 
-    /// Finds out which store this is, and whether it has lost a batch. Returns the node's last batch there.
-    async fn enroll(&self) -> Result<Mark, StoreError> {
+    /// Identifies the store and checks whether it has lost any commits. Returns this node's last batch in the store.
+    async fn verify_store(&self) -> Result<CommitMarker, StoreError> {
         let store = self.database.identify().await?;
-        self.condition.send_modify(|condition| condition.identified(&store));
-        let stored = Mark { store, writer: self.writer.clone(), position: self.stored_position().await? };
-        let mut numbers = self.numbers.lock();
-        if stored.position > numbers.sent {
+        self.condition.send_modify(|condition| condition.set_id(&store));
+        let stored = CommitMarker { store, writer: self.writer.clone(), position: self.stored_position().await? };
+        let mut state = self.state.lock();
+        // This process never sent that position, so another process must be writing under the same name.
+        if stored.position > state.sent {
             let text = format!(
-                "a newer process writes as {}; if it runs on a copy of this node's data directory, stop it, and \
-                 restart this node",
+                "a newer process is writing to the store as `{}`; if it is using a copy of this node's data \
+                 directory, stop that process and restart this node",
                 self.writer
             );
-            return Err(StoreError::Refused(text));
+            return Err(StoreError::Rejected(text));
         }
-        let previous = numbers.confirmed.replace(stored.clone());
+        let previous = state.confirmed.replace(stored.clone());
         if previous.is_some_and(|confirmed| confirmed.is_lost_in(&stored)) {
-            self.condition.send_modify(Condition::went_back);
+            self.condition.send_modify(StoreCondition::record_loss);
         }
-        numbers.is_enrolled = true;
+        state.is_verified = true;
         Ok(stored)
     }
 
-    async fn stored_position(&self) -> Result<Position, StoreError> {
+    async fn stored_position(&self) -> Result<BatchPosition, StoreError> {
         const READ: &str = "SELECT generation, batch FROM outpost_writers WHERE writer = $1";
         const ADD: &str = "INSERT INTO outpost_writers VALUES ($1, 0, 0) ON CONFLICT DO NOTHING";
-        let writer = Value::from(self.writer.as_str());
+        let writer = StoreValue::from(self.writer.as_str());
         if let Some(mut row) = self.database.query(READ, vec![writer.clone()]).await?.pop() {
-            return Ok(Position { generation: row.number(), batch: row.number() });
+            return Ok(BatchPosition { generation: row.number(), batch: row.number() });
         }
         self.database.update(ADD, vec![writer]).await?;
-        Ok(Position::default())
+        Ok(BatchPosition::default())
     }
 }
 
-/// Returns whether a committed batch has applied the write in `seat`.
-fn is_applied(seat: Option<Seat>, committed: &Committed) -> Result<bool, StoreError> {
-    match seat {
-        Some(seat) if !committed.held[seat.fencing_token] => Err(StoreError::Fenced),
-        Some(Seat { change: Some(change), .. }) => Ok(!committed.repeats.contains(&change)),
+/// Returns whether the write at `slot` was applied, or an error if it was fenced out.
+fn is_applied(slot: Option<BatchSlot>, committed: &CommitResult) -> Result<bool, StoreError> {
+    match slot {
+        Some(slot) if !committed.held[slot.fencing_token] => Err(StoreError::Fenced),
+        Some(BatchSlot { change: Some(change), .. }) => Ok(!committed.duplicates.contains(&change)),
         _ => Ok(true),
     }
 }

@@ -1,27 +1,28 @@
-//! Defines [`Condition`]: what a node knows of its store. Pure.
+//! The node's view of its store's identity and health. This module performs no I/O.
 
-/// The condition of a node's store.
+/// The last known status of the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Condition {
-    /// The id of the store, once the node has reached it.
+pub(crate) struct StoreCondition {
+    /// The store ID, or `None` if the node has not connected yet.
     pub(crate) id: Option<String>,
-    /// The error of a store that has not answered for some time.
+    /// The most recent error, if the store has been unreachable for a while.
     pub(crate) outage: Option<String>,
-    /// A count that rises whenever the node can't trust what it has loaded: the store is another one, or has gone back.
+    /// A counter that is incremented whenever the store is replaced or loses commits, which invalidates all loaded
+    /// state.
     pub(crate) era: u64,
-    /// How often the store has lost batches that it had confirmed.
+    /// Number of times the store has lost confirmed batches.
     pub(crate) losses: u64,
 }
 
-impl Condition {
-    pub(super) fn identified(&mut self, id: &str) {
+impl StoreCondition {
+    pub(super) fn set_id(&mut self, id: &str) {
         let previous = self.id.replace(id.to_owned());
         if previous.is_some_and(|known| known != id) {
             self.era += 1;
         }
     }
 
-    pub(super) fn went_back(&mut self) {
+    pub(super) fn record_loss(&mut self) {
         self.era += 1;
         self.losses += 1;
     }

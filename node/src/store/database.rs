@@ -1,4 +1,4 @@
-//! Bounds and counts each request to an engine, and creates the tables.
+//! Wraps a storage engine with timeouts, metrics and schema setup.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,63 +7,64 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     dialect::Dialect,
-    engine::{Columns, Engine, StoreError, Value},
-    location::Location,
-    migrations::{self, FORMAT},
+    engine::{Columns, StoreEngine, StoreError, StoreValue},
+    location::StoreLocation,
+    migrations::{self, SCHEMA_VERSION},
     stats::StoreStats,
 };
 
-/// The faults that a test puts between a node and its store.
+/// Faults that tests can inject between a node and its store.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct StoreFaults {
-    /// The time by which each request is late.
+    /// Latency added to every request.
     pub delay: Duration,
-    /// Whether each request fails before it reaches the store.
+    /// Whether requests fail without reaching the store.
     pub is_down: bool,
 }
 
-/// The database of a node.
+/// A handle to the node's database.
 #[derive(Debug)]
-pub(crate) struct Database {
-    pub(super) engine: Arc<dyn Engine>,
-    /// The place, for people.
-    pub(crate) place: String,
-    /// The time limit of each request.
+pub(crate) struct StoreDatabase {
+    pub(super) engine: Arc<dyn StoreEngine>,
+    /// Human-readable location of the database.
+    pub(crate) display_url: String,
+    /// Timeout for each request.
     pub(super) timeout: Duration,
     faults: Arc<Mutex<StoreFaults>>,
     pub(crate) stats: StoreStats,
 }
 
-impl Database {
+impl StoreDatabase {
     pub(crate) fn new(
-        Location { engine, place }: Location,
+        StoreLocation { engine, display_url }: StoreLocation,
         timeout: Duration,
         faults: Arc<Mutex<StoreFaults>>,
     ) -> Self {
-        Self { engine, place, timeout, faults, stats: StoreStats::default() }
+        Self { engine, display_url, timeout, faults, stats: StoreStats::default() }
     }
 
     pub(crate) fn dialect(&self) -> Dialect {
         self.engine.dialect()
     }
 
-    /// Waits for the engine's answer, within the time limit.
-    pub(super) async fn bounded<T>(
+    /// Runs an engine request with the configured timeout and any injected faults, and records errors in the metrics.
+    pub(super) async fn with_timeout<T>(
         &self,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let StoreFaults { delay, is_down } = *self.faults.lock();
-        let disturbed = async {
+        let with_faults = async {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            if is_down { Err(StoreError::Away("the test has taken it down".to_owned())) } else { request.await }
+            if is_down { Err(StoreError::Unavailable("outage injected by test".to_owned())) } else { request.await }
         };
+        // An engine's own timeouts don't cover the injected delay, so fall back to ours if the delay is too long.
         let result = if self.engine.has_own_timeouts() && delay < self.timeout {
-            disturbed.await
+            with_faults.await
         } else {
-            timeout(self.timeout, disturbed).await.unwrap_or_else(|_| Err(StoreError::timed_out(self.timeout)))
+            timeout(self.timeout, with_faults).await.unwrap_or_else(|_| Err(StoreError::timed_out(self.timeout)))
         };
         if let Err(error) = &result {
             self.stats.count_error(error);
@@ -71,41 +72,51 @@ impl Database {
         result
     }
 
-    pub(super) async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
-        self.bounded(self.engine.query(statement, values)).await
+    pub(super) async fn query(
+        &self,
+        statement: &'static str,
+        values: Vec<StoreValue>,
+    ) -> Result<Vec<Columns>, StoreError> {
+        self.with_timeout(self.engine.query(statement, values)).await
     }
 
-    pub(super) async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
-        self.bounded(self.engine.update(statement, values)).await
+    pub(super) async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
+        self.with_timeout(self.engine.update(statement, values)).await
     }
 
-    /// Returns the id of the store. Migrates an older schema. Creates the tables in a database that has none, and so makes a new
-    /// store.
+    /// Returns the store ID, migrating the schema first if it is out of date.
+    ///
+    /// If the database is empty, this creates the tables and assigns a new store ID.
     pub(super) async fn identify(&self) -> Result<String, StoreError> {
         let mut found = self.read_identity().await?;
         let format = found.as_ref().map_or(0, |(_, format)| *format);
-        if format < FORMAT {
-            let migrated = self.bounded(self.engine.script(migrations::script(self.dialect(), format))).await;
+        if format < SCHEMA_VERSION {
+            let migrated = self.with_timeout(self.engine.script(migrations::script(self.dialect(), format))).await;
+            if migrated.is_ok() && format > 0 {
+                tracing::info!(from = format, to = SCHEMA_VERSION, "migrated store schema");
+            }
             found = self.read_identity().await?;
-            // An error does not matter if another node was first.
-            if found.as_ref().is_none_or(|(_, format)| *format < FORMAT) {
+            // The migration fails if another node ran it first, so only report the error if the schema is still old.
+            if found.as_ref().is_none_or(|(_, format)| *format < SCHEMA_VERSION) {
                 migrated?;
             }
         }
         match found {
-            Some((id, FORMAT)) => Ok(id),
-            Some((_, other)) => Err(StoreError::Refused(format!(
-                "its tables have format {other}, and this version of Outpost knows format {FORMAT}"
+            Some((id, SCHEMA_VERSION)) => Ok(id),
+            Some((_, other)) => Err(StoreError::Rejected(format!(
+                "unsupported store schema version {other}; this version of Outpost requires schema version \
+                 {SCHEMA_VERSION}"
             ))),
-            None => Err(StoreError::Away("`outpost_store` has no row".to_owned())),
+            None => Err(StoreError::Unavailable("table `outpost_store` is empty".to_owned())),
         }
     }
 
-    /// Returns the id and the format of the store, or `None` if the database has no store.
+    /// Returns the store ID and schema version, or `None` if the database has not been initialized.
     async fn read_identity(&self) -> Result<Option<(String, i64)>, StoreError> {
         const READ: &str = "SELECT id, format FROM outpost_store";
-        match self.bounded(async { Ok(self.engine.query(READ, Vec::new()).await) }).await? {
-            Err(StoreError::Refused(_)) => Ok(None),
+        // A rejection is expected if the table doesn't exist yet. The extra `Ok` keeps it out of the error metrics.
+        match self.with_timeout(async { Ok(self.engine.query(READ, Vec::new()).await) }).await? {
+            Err(StoreError::Rejected(_)) => Ok(None),
             rows => Ok(rows?.pop().map(|mut row| (row.text(), row.number()))),
         }
     }

@@ -1,6 +1,6 @@
-//! Defines [`Dialect`], and the table of the fences.
+//! SQL dialects and the definition of the fence table.
 
-/// The table has a row for each module and shard that has ever served.
+/// Creates the fence table, which has one row for every module or shard that has ever been active.
 macro_rules! create_table {
     () => {
         "CREATE TABLE IF NOT EXISTS outpost_fence (shard TEXT PRIMARY KEY, module TEXT NOT NULL, owner TEXT NOT NULL, \
@@ -8,35 +8,36 @@ macro_rules! create_table {
     };
 }
 
-/// The number is `outpost` in ASCII.
+/// Acquires Outpost's advisory lock. The lock key is the ASCII encoding of `outpost`.
 macro_rules! lock {
     () => {
         "SELECT pg_advisory_xact_lock(31372865377891188)"
     };
 }
 
-/// Lets PostgreSQL run one raise, or one change of the schema, at a time.
+/// Statement that serializes fence updates and schema changes on PostgreSQL.
 pub(crate) const POSTGRES_LOCK: &str = lock!();
 
-/// The databases that a [`Fence`](crate::fence::Fence) has statements for.
+/// The SQL dialects supported by [`Fence`](crate::fence::Fence).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
-    /// SQLite. Begin each transaction that writes, and each raise, with `BEGIN IMMEDIATE`.
+    /// SQLite. Write transactions, including those that raise the fence, must start with `BEGIN IMMEDIATE`.
     Sqlite,
     /// PostgreSQL.
     Postgres,
 }
 
 impl Dialect {
-    /// Returns the statements that create the fence's table, unless it exists. Several nodes may run them at once.
+    /// Returns SQL that creates the fence table if it does not exist.
     ///
-    /// Send them as one batch, outside of a transaction.
+    /// Execute the statements as a single batch, outside of any transaction. It is safe for multiple nodes to do so
+    /// concurrently.
     #[must_use]
     pub fn table(self) -> &'static str {
         match self {
             Self::Sqlite => create_table!(),
-            // Without the lock, one of two sessions fails.
+            // Without the lock, concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
             Self::Postgres => concat!(lock!(), "; ", create_table!()),
         }
     }

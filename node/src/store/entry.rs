@@ -1,38 +1,39 @@
-//! Defines [`Entry`]: one call of one method, in the outbox.
+//! Outbox entries, each of which represents one pending method call.
 //!
-//! The batch of its sender's change writes it. It goes with the batch of its receiver's change, or else with a report of its
-//! sender.
+//! An entry is inserted in the same transaction as the sender's change. It is deleted either in the same transaction as
+//! the receiver's change, or when the sender reports that it was delivered.
 
 use bytes::Bytes;
 use outpost_proto::{delivery::Attempts, id::Timestamp};
 use prost::Message as _;
 
-/// The value of the column `due_ms` for an entry that waits for an operator. For other entries, the column has the earliest
-/// time of the next attempt, or 0 before the first one.
+/// Sentinel value in the `due_ms` column that marks an entry as a dead letter.
+///
+/// For other entries, the column holds the earliest time of the next attempt, or 0 before the first attempt.
 pub(super) const DEAD_LETTER: i64 = -1;
 
-/// The name of an entry. Its receiver gets it with the call, in this encoding.
+/// Uniquely identifies an outbox entry. The ID is sent to the receiver along with the call, encoded as protobuf.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct EntryId {
-    /// The module whose shards deliver the entry.
+    /// The module whose shards are responsible for delivering the entry.
     #[prost(string, tag = "1")]
     pub(crate) module: String,
-    /// The module that gets it.
+    /// The receiving module.
     #[prost(string, tag = "2")]
     pub(crate) receiver: String,
-    /// A hash of the sending key and the receiving key. The entries of a stream are delivered in order.
+    /// Hash of the sender and receiver keys. Entries in the same stream are delivered in order.
     #[prost(bytes, tag = "3")]
     pub(crate) stream: Vec<u8>,
-    /// The entry's place in its stream. A later entry may have it again, once this one has gone.
+    /// Sequence number within the stream. It can be reused after the entry is deleted.
     #[prost(int64, tag = "4")]
     pub(crate) number: i64,
-    /// A random number, which no other entry has.
+    /// Random value that distinguishes this entry from all others.
     #[prost(sfixed64, tag = "5")]
     pub(crate) nonce: i64,
-    /// The hash of the sending key, which decides its shard.
+    /// Hash of the sender's key, which determines the shard that owns the entry.
     #[prost(uint32, tag = "6")]
     pub(crate) hash: u32,
-    /// The path of the method that gets it.
+    /// gRPC path of the method to call.
     #[prost(string, tag = "7")]
     pub(crate) method: String,
 }
@@ -42,54 +43,54 @@ impl EntryId {
         self.hash as u16
     }
 
-    /// Returns the id by which a receiver knows a repeat.
+    /// Returns the idempotency key that the receiver can use to detect duplicate deliveries.
     pub(crate) fn idempotency_key(&self) -> String {
         format!("outpost-{:016x}-{:x}", self.nonce, self.number)
     }
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Entry {
+pub(crate) struct OutboxEntry {
     pub(crate) id: EntryId,
-    /// The key that has sent it.
+    /// Key of the entity that sent the call.
     pub(crate) key: Vec<u8>,
-    /// The time of the sender's change.
+    /// Time at which the sender made the change.
     pub(crate) sent_at: Timestamp,
     pub(crate) request: Bytes,
-    /// The headers `traceparent` and `tracestate` with a space between them, as far as there are any.
+    /// The `traceparent` and `tracestate` headers, if present, separated by a space.
     pub(crate) trace: String,
-    /// The encoded attempts.
+    /// The delivery history, as an encoded [`Attempts`] message.
     pub(crate) attempts: Vec<u8>,
-    /// Whether the entry waits for an operator.
+    /// Whether the entry is a dead letter that requires operator action.
     pub(crate) is_dead_letter: bool,
 }
 
-impl Entry {
+impl OutboxEntry {
     pub(crate) fn attempts(&self) -> Attempts {
         Attempts::decode(&*self.attempts).unwrap_or_default()
     }
 
-    /// Returns about how many bytes the entry takes.
+    /// Returns the approximate size of the entry in bytes.
     pub(crate) fn size(&self) -> usize {
         size_of::<Self>() + self.id.method.len() + self.key.len() + self.request.len() + self.trace.len()
     }
 }
 
-/// The news that a sender has of an entry.
+/// An update from the sender about the delivery status of an outbox entry.
 #[derive(Debug, Clone)]
-pub(crate) struct Report {
+pub(crate) struct OutboxReport {
     pub(crate) id: EntryId,
-    /// `None` deletes the entry, since it is delivered.
+    /// The updated delivery history, or `None` if the entry was delivered and should be deleted.
     pub(crate) attempts: Option<Attempts>,
 }
 
-impl Report {
-    /// Returns the value of the column `attempts`.
+impl OutboxReport {
+    /// Returns the value to store in the `attempts` column.
     pub(super) fn attempts_column(&self) -> Option<Vec<u8>> {
         self.attempts.as_ref().map(Attempts::encode_to_vec)
     }
 
-    /// Returns the value of the column `due_ms`.
+    /// Returns the value to store in the `due_ms` column.
     pub(super) fn due_column(&self) -> i64 {
         match &self.attempts {
             Some(attempts) if attempts.is_dead_letter => DEAD_LETTER,

@@ -1,45 +1,47 @@
-//! Deletes the answers that are older than `store.dedupe_ttl`.
+//! Deletes cached responses that are older than `store.dedupe_ttl`.
 //!
-//! An answer that goes too early lets its call run twice. So a node deletes only those of its own cluster, and does not
-//! follow a clock that jumps ahead.
+//! Deleting a response too early would allow its call to execute twice. To prevent this, a node only deletes responses
+//! that belong to its own cluster, and it guards against forward jumps of the clock.
 
 use std::time::Duration;
 
 use outpost_proto::id::Timestamp;
 use tokio::time::{Instant, sleep};
 
-use super::database::Database;
+use super::database::StoreDatabase;
 use crate::machine::ClusterClock;
 
-/// The time between two rounds.
+/// Interval between cleanup passes.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The most answers that one statement deletes. Other writes wait for it on SQLite.
+/// Maximum number of responses deleted per statement. On SQLite, the statement blocks all other writes.
 const PAGE: i64 = 1000;
 
-/// Deletes old answers, by a clock that most nodes agree with. Never returns.
-pub(super) async fn run(database: &Database, cluster: &str, keep: Duration, clock: &ClusterClock) {
-    let mut cutoff = clock.until_trusted().await.saturating_sub(keep);
+/// Periodically deletes expired responses, based on a time that a majority of nodes agree on. Never returns.
+pub(super) async fn run(database: &StoreDatabase, cluster: &str, ttl: Duration, clock: &ClusterClock) {
+    let mut cutoff = clock.until_trusted().await.saturating_sub(ttl);
     loop {
-        let began = Instant::now();
+        let started_at = Instant::now();
         sleep(INTERVAL).await;
-        let wanted = clock.until_trusted().await.saturating_sub(keep);
-        cutoff = next_cutoff(cutoff, wanted, began.elapsed());
+        let target = clock.until_trusted().await.saturating_sub(ttl);
+        cutoff = next_cutoff(cutoff, target, started_at.elapsed());
         delete(database, cluster, cutoff).await;
     }
 }
 
-/// Returns the time before which answers may go. It catches up with a jump at twice the speed of real time.
-fn next_cutoff(last: Timestamp, wanted: Timestamp, passed: Duration) -> Timestamp {
-    wanted.min(last.saturating_add(passed).saturating_add(passed))
+/// Computes the next expiry cutoff.
+///
+/// If the clock jumps forward, the cutoff advances at no more than twice the rate of real time until it catches up.
+fn next_cutoff(last: Timestamp, target: Timestamp, elapsed: Duration) -> Timestamp {
+    target.min(last.saturating_add(elapsed).saturating_add(elapsed))
 }
 
-/// Deletes the cluster's answers from before a time. After a failure, the next round does the rest.
-pub(super) async fn delete(database: &Database, cluster: &str, before: Timestamp) {
+/// Deletes the cluster's responses that are older than `before`. Errors are ignored because the next pass will retry.
+pub(super) async fn delete(database: &StoreDatabase, cluster: &str, before: Timestamp) {
     const DELETE: &str = "DELETE FROM outpost_answers WHERE (module, key, call) IN \
                           (SELECT module, key, call FROM outpost_answers \
                           WHERE at_ms < $1 AND module || '' IN (SELECT module FROM outpost_fence WHERE owner = $2) \
                           ORDER BY at_ms LIMIT $3)";
-    // `|| ''` keeps the planners to the index of ages. By the primary key they would read all answers of a module.
+    // `|| ''` forces the planner to use the age index. With the primary key, it would scan all of a module's responses.
     let values = vec![before.into(), cluster.into(), PAGE.into()];
     while database.update(DELETE, values.clone()).await == Ok(PAGE as u64) {}
 }
@@ -49,9 +51,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cutoff_follows_a_clock_back_at_once_and_ahead_only_slowly() {
-        let wanted = [1_000, 60_000, 9_000_000].map(Timestamp);
-        let cutoffs = wanted.map(|wanted| next_cutoff(Timestamp(50_000), wanted, INTERVAL));
+    fn cutoff_moves_back_immediately_but_forward_gradually() {
+        let target = [1_000, 60_000, 9_000_000].map(Timestamp);
+        let cutoffs = target.map(|target| next_cutoff(Timestamp(50_000), target, INTERVAL));
         assert_eq!(cutoffs, [1_000, 60_000, 70_000].map(Timestamp));
     }
 }

@@ -1,44 +1,44 @@
-//! Reads `store.url`, and chooses the engine.
+//! Parses `store.url` and selects the storage engine.
 
 use std::{io, path::PathBuf, sync::Arc};
 
-use super::engine::Engine;
+use super::engine::StoreEngine;
 use crate::config::Settings;
 
-/// The name of the default file, in the data directory.
+/// File name of the default SQLite database in the data directory.
 const FILE: &str = "store.db";
 
-/// An engine that has not been asked anything yet.
+/// A configured storage engine that has not connected yet.
 #[derive(Debug)]
-pub(crate) struct Location {
-    pub(crate) engine: Arc<dyn Engine>,
-    /// The place, for people. It has no password.
-    pub(crate) place: String,
+pub(crate) struct StoreLocation {
+    pub(crate) engine: Arc<dyn StoreEngine>,
+    /// Human-readable location of the database, without the password.
+    pub(crate) display_url: String,
 }
 
-/// An unusable `store.url`. No message contains the password.
+/// Error returned when `store.url` is invalid. The messages never include the password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LocationError {
-    #[error("it must begin with `sqlite:` or `postgres://`")]
+    #[error("unsupported URL scheme; expected `sqlite:` or `postgres://`")]
     UnknownScheme,
-    #[error("write `sqlite:PATH`, without options")]
+    #[error("invalid SQLite URL; expected `sqlite:PATH` with no query parameters")]
     InvalidSqliteUrl,
-    /// The path of the SQLite file can't be made absolute.
+    /// The SQLite path could not be converted to an absolute path.
     #[error(transparent)]
     Path(#[from] io::Error),
     #[cfg(feature = "postgres")]
     #[error(transparent)]
     InvalidPostgresUrl(#[from] super::postgres::UrlError),
     #[cfg(not(feature = "sqlite"))]
-    #[error("SQLite needs the cargo feature `sqlite` of `outpost-rs`")]
+    #[error("SQLite support is disabled; enable the `sqlite` feature of `outpost-rs`")]
     SqliteDisabled,
     #[cfg(not(feature = "postgres"))]
-    #[error("PostgreSQL needs the cargo feature `postgres` of `outpost-rs`")]
+    #[error("PostgreSQL support is disabled; enable the `postgres` feature of `outpost-rs`")]
     PostgresDisabled,
 }
 
-impl Location {
-    /// Returns the location that the settings name, or `None` if the node has neither a URL nor a data directory.
+impl StoreLocation {
+    /// Resolves the store location from the settings. Returns `None` if neither a URL nor a data directory is set.
     pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, LocationError> {
         let url = settings.store.url.expose();
         let location = match url.split_once(':') {
@@ -46,7 +46,9 @@ impl Location {
                 return settings.node.data_dir.as_ref().map(|dir| sqlite(Some(dir.join(FILE)))).transpose();
             }
             #[cfg(outpost_simulation)]
-            _ if url == super::simulated::STORE => Ok(Self { engine: super::simulated::engine(), place: url.into() }),
+            _ if url == super::simulated::STORE => {
+                Ok(Self { engine: super::simulated::engine(), display_url: url.into() })
+            }
             Some(("sqlite", ":memory:")) => sqlite(None),
             Some(("sqlite", path)) => match path.strip_prefix("//").unwrap_or(path) {
                 path if path.is_empty() || path.contains('?') => Err(LocationError::InvalidSqliteUrl),
@@ -60,27 +62,27 @@ impl Location {
 }
 
 #[cfg(feature = "sqlite")]
-fn sqlite(file: Option<PathBuf>) -> Result<Location, LocationError> {
+fn sqlite(file: Option<PathBuf>) -> Result<StoreLocation, LocationError> {
     let file = file.map(std::path::absolute).transpose()?;
-    let place = file.as_ref().map_or("sqlite::memory:".to_owned(), |file| format!("sqlite:{}", file.display()));
-    Ok(Location { engine: Arc::new(super::sqlite::Sqlite::new(file)), place })
+    let display_url = file.as_ref().map_or("sqlite::memory:".to_owned(), |file| format!("sqlite:{}", file.display()));
+    Ok(StoreLocation { engine: Arc::new(super::sqlite::SqliteEngine::new(file)), display_url })
 }
 
 #[cfg(not(feature = "sqlite"))]
-fn sqlite(_: Option<PathBuf>) -> Result<Location, LocationError> {
+fn sqlite(_: Option<PathBuf>) -> Result<StoreLocation, LocationError> {
     Err(LocationError::SqliteDisabled)
 }
 
 #[cfg(feature = "postgres")]
-fn postgres(settings: &Settings) -> Result<Location, LocationError> {
-    let server = super::postgres::Server::new(&settings.store)?;
-    Ok(Location {
-        place: server.place(),
-        engine: Arc::new(super::postgres::Postgres::new(server, settings.store.timeout.get())),
+fn postgres(settings: &Settings) -> Result<StoreLocation, LocationError> {
+    let server = super::postgres::PgServer::new(&settings.store)?;
+    Ok(StoreLocation {
+        display_url: server.display_url(),
+        engine: Arc::new(super::postgres::PostgresEngine::new(server, settings.store.timeout.get())),
     })
 }
 
 #[cfg(not(feature = "postgres"))]
-fn postgres(_: &Settings) -> Result<Location, LocationError> {
+fn postgres(_: &Settings) -> Result<StoreLocation, LocationError> {
     Err(LocationError::PostgresDisabled)
 }

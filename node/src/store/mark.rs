@@ -1,6 +1,8 @@
-//! Keeps the last confirmed batch in the data directory. So the next start notices a store that was restored meanwhile.
+//! Records the last confirmed batch in the data directory, so that the node can detect on restart that the store was
+//! restored from a backup.
 //!
-//! An old mark, or none, only hides a loss. So the file is not synced, and a failure to write it is no problem.
+//! This is best effort. A stale or missing marker only means that a data loss goes undetected, so the file is not
+//! fsynced and write errors are ignored.
 
 use std::{
     fs::OpenOptions,
@@ -8,25 +10,26 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::batch::Mark;
+use super::batch::CommitMarker;
 use crate::machine::disk;
 
 const FILE: &str = "store-mark.json";
-/// Each mark fills one sector, and replaces the last one in its place. That needs no room on a disk that is full.
+/// Size of the marker file. The marker occupies a single sector and is overwritten in place, so updating it works even
+/// when the disk is full.
 const LENGTH: usize = 512;
 
-pub(super) async fn read(data_dir: &Path) -> Option<Mark> {
+pub(super) async fn read(data_dir: &Path) -> Option<CommitMarker> {
     let file = data_dir.join(FILE);
     disk::blocking(|| serde_json::from_slice(&std::fs::read(file).ok()?).ok()).await.ok()?
 }
 
-pub(super) async fn write(data_dir: PathBuf, mark: Mark) {
+pub(super) async fn write(data_dir: PathBuf, mark: CommitMarker) {
     if let Ok(Err(error)) = disk::blocking(move || overwrite(&data_dir.join(FILE), &mark)).await {
-        tracing::debug!(%error, "can't note the store's last batch in the data directory");
+        tracing::debug!(%error, "failed to write store commit marker");
     }
 }
 
-fn overwrite(path: &Path, mark: &Mark) -> io::Result<()> {
+fn overwrite(path: &Path, mark: &CommitMarker) -> io::Result<()> {
     let text = format!("{:LENGTH$}", serde_json::to_string(mark)?);
     let mut file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
     file.write_all(text.as_bytes())

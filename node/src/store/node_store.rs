@@ -1,4 +1,4 @@
-//! Runs the queues of a node's store, and watches the store while nobody uses it.
+//! Drives the node's store queues and monitors the health of the store, even while it is idle.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -12,40 +12,40 @@ use tokio::{
 };
 
 use super::{
-    batch::{FencingToken, Mark, Position, Write},
+    batch::{BatchPosition, CommitMarker, FencingToken, WriteRequest},
     committer::Committer,
-    condition::Condition,
-    database::Database,
-    engine::{Found, Lookup, StoreError},
+    condition::StoreCondition,
+    database::StoreDatabase,
+    engine::{EntityLookup, LookupResult, StoreError},
     expiry, mark,
-    queue::{Queue, Results},
+    queue::{GroupQueue, GroupResults},
 };
 use crate::{config::Settings, machine::ClusterClock};
 
-/// The time between two looks at a store. An outage is told once it has lasted as long.
+/// Interval between health checks. An outage is reported once it has lasted this long.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The store that all durable modules of a node share.
+/// The store shared by all durable modules on a node.
 #[derive(Debug)]
 pub(crate) struct NodeStore {
-    pub(crate) database: Arc<Database>,
-    condition: watch::Sender<Condition>,
-    pub(super) commits: Queue<Write, bool>,
-    pub(super) loads: Queue<Lookup, Found>,
-    /// The statements that raise the fence of one shard each.
-    pub(super) raises: Queue<String, ()>,
+    pub(crate) database: Arc<StoreDatabase>,
+    condition: watch::Sender<StoreCondition>,
+    pub(super) commits: GroupQueue<WriteRequest, bool>,
+    pub(super) loads: GroupQueue<EntityLookup, LookupResult>,
+    /// Pending fence updates. Each request is the SQL that raises one shard's fence.
+    pub(super) raises: GroupQueue<String, ()>,
     committer: OnceCell<Committer>,
     data_dir: Option<PathBuf>,
     dedupe_ttl: Duration,
 }
 
 impl NodeStore {
-    pub(crate) fn new(database: Arc<Database>, settings: &Settings) -> Self {
+    pub(crate) fn new(database: Arc<StoreDatabase>, settings: &Settings) -> Self {
         Self {
             condition: watch::Sender::default(),
-            commits: Queue::new(database.timeout),
-            loads: Queue::new(database.timeout),
-            raises: Queue::new(database.timeout),
+            commits: GroupQueue::new(database.timeout),
+            loads: GroupQueue::new(database.timeout),
+            raises: GroupQueue::new(database.timeout),
             database,
             committer: OnceCell::new(),
             data_dir: settings.node.data_dir.clone(),
@@ -53,64 +53,67 @@ impl NodeStore {
         }
     }
 
-    pub(crate) fn condition(&self) -> watch::Receiver<Condition> {
+    pub(crate) fn condition(&self) -> watch::Receiver<StoreCondition> {
         self.condition.subscribe()
     }
 
-    /// Asks the store for its id, once. A store that is away is asked again by [`NodeStore::run`].
-    pub(crate) async fn reach(&self) {
+    /// Makes a single attempt to connect and read the store ID. If it fails, [`NodeStore::run`] keeps retrying.
+    pub(crate) async fn connect(&self) {
         let id = self.database.identify().await;
         self.condition.send_modify(|condition| match id {
-            Ok(id) => condition.identified(&id),
+            Ok(id) => condition.set_id(&id),
             Err(error) => condition.outage = Some(error.to_string()),
         });
     }
 
-    /// Returns the present era, if the node reaches the store that the cluster has recorded.
+    /// Checks that this node is connected to the same store as the rest of the cluster, and returns the store's current
+    /// era.
     ///
     /// # Errors
-    /// It does not.
+    /// Returns an error if the node is connected to a different store or has not connected yet, or if the cluster has
+    /// not recorded a store.
     pub(crate) fn era_of(&self, recorded: Option<&str>) -> Result<u64, StoreError> {
-        let Condition { id, outage, era, .. } = &*self.condition.borrow();
-        let place = &self.database.place;
+        let StoreCondition { id, outage, era, .. } = &*self.condition.borrow();
+        let display_url = &self.database.display_url;
         match (id, recorded) {
             (Some(id), Some(recorded)) if id == recorded => Ok(*era),
-            (Some(id), Some(recorded)) => Err(StoreError::Refused(format!(
-                "this node reaches store {id} at {place}, and the cluster's data is in store {recorded}; see `outpost module describe`"
+            (Some(id), Some(recorded)) => Err(StoreError::Rejected(format!(
+                "this node is connected to store {id} at {display_url}, but the cluster's data is in store \
+                 {recorded}; run `outpost module describe` for details"
             ))),
-            _ => Err(StoreError::Away(format!(
-                "this node has not reached its store at {place}: {}",
-                outage.as_deref().unwrap_or("the cluster has not recorded it yet")
+            _ => Err(StoreError::Unavailable(format!(
+                "the store at {display_url} is not available yet: {}",
+                outage.as_deref().unwrap_or("waiting for the cluster to record the store ID")
             ))),
         }
     }
 
-    /// Returns whether commits have failed for so long that a new change should not even be made.
-    pub(crate) fn is_given_up(&self) -> bool {
+    /// Returns `true` if commits have been failing for so long that new changes should be rejected up front.
+    pub(crate) fn should_fail_fast(&self) -> bool {
         self.commits.outage(self.database.timeout).is_some()
     }
 
-    /// Serves the shards of a node that has joined its cluster. Never returns.
+    /// Processes store requests for this node's shards. Must be called after joining the cluster. Never returns.
     pub(crate) async fn run(&self, cluster: &str, me: &Incarnation, clock: ClusterClock) {
         let confirmed = match &self.data_dir {
             Some(data_dir) => mark::read(data_dir).await,
             None => None,
         };
-        let position = Position { generation: me.generation.cast_signed(), batch: 0 };
-        let first = Mark { store: String::new(), writer: format!("{cluster}/{}", me.node), position };
+        let position = BatchPosition { generation: me.generation.cast_signed(), batch: 0 };
+        let first = CommitMarker { store: String::new(), writer: format!("{cluster}/{}", me.node), position };
         let new = Committer::new(Arc::clone(&self.database), self.condition.clone(), clock.clone(), first, confirmed);
         let committer = self.committer.get_or_init(async || new).await;
         tokio::join!(
             self.commits.serve(|writes| committer.attempt(writes)),
             self.loads.serve(|lookups| self.load(committer, lookups)),
             self.raises.serve(|raises| self.raise(raises)),
-            self.probe_for_ever(committer),
-            self.report_for_ever(),
+            self.probe_loop(committer),
+            self.report_loop(),
             expiry::run(&self.database, cluster, self.dedupe_ttl, &clock),
         );
     }
 
-    /// Notes the last confirmed batch for the node's next start.
+    /// Saves the last confirmed batch to the data directory, to be checked on the next start.
     pub(crate) async fn write_mark(&self) {
         if let Some(data_dir) = &self.data_dir
             && let Some(mark) = self.confirmed()
@@ -119,31 +122,39 @@ impl NodeStore {
         }
     }
 
-    /// Returns whether the store has taken a batch of this process. The node sends an empty one when it starts.
+    /// Returns `true` if the store has been verified, which happens just before the first batch is sent.
+    ///
+    /// Note that this does not wait for the store to accept that batch.
     pub(crate) fn has_committed(&self) -> bool {
         self.confirmed().is_some()
     }
 
-    fn confirmed(&self) -> Option<Mark> {
+    fn confirmed(&self) -> Option<CommitMarker> {
         self.committer.get()?.confirmed()
     }
 
-    async fn raise(&self, raises: Vec<String>) -> Results<()> {
-        self.database.bounded(self.database.engine.script(raises.join("; "))).await?;
+    async fn raise(&self, raises: Vec<String>) -> GroupResults<()> {
+        self.database.with_timeout(self.database.engine.script(raises.join("; "))).await?;
         Ok(vec![Ok(()); raises.len()])
     }
 
-    /// Answers lookups from a store that has each confirmed batch. An empty table proves nothing in any other.
-    async fn load(&self, committer: &Committer, lookups: Vec<Lookup>) -> Results<Found> {
+    /// Performs a group of lookups and verifies that the read reflects every confirmed batch.
+    ///
+    /// Without this check, a missing row in a stale database would be mistaken for a nonexistent entity.
+    async fn load(&self, committer: &Committer, lookups: Vec<EntityLookup>) -> GroupResults<LookupResult> {
+        // Read this before the load, since a batch that is confirmed during the load need not be visible to it.
         let confirmed = committer.confirmed();
-        let began = Instant::now();
+        let started_at = Instant::now();
         let loading = self.database.engine.load(committer.writer.clone(), lookups.clone());
-        let loaded = self.database.bounded(loading).await?;
-        self.database.stats.loads.count(began.elapsed());
+        let loaded = self.database.with_timeout(loading).await?;
+        self.database.stats.loads.count(started_at.elapsed());
         if confirmed.is_none_or(|confirmed| loaded.position < confirmed.position) {
-            // A batch finds out whether the store has gone back, or whether the read came from a standby.
-            self.commits.ask(Write::default(), 0).await?;
-            return Err(StoreError::Away("a read lacks the node's last batch; do reads go to a standby?".to_owned()));
+            // Commit an empty batch to find out whether the store lost data or the read was served by a standby.
+            self.commits.submit(WriteRequest::default(), 0).await?;
+            return Err(StoreError::Unavailable(
+                "stale read: this node's last commit is not visible; check that reads are not routed to a standby"
+                    .to_owned(),
+            ));
         }
         let mut results = Vec::with_capacity(lookups.len());
         for (lookup, found) in lookups.iter().zip(loaded.found) {
@@ -152,31 +163,32 @@ impl NodeStore {
         Ok(results)
     }
 
-    /// Uses the store even if no shard does. So the node notices an outage, its end, and a restore.
-    async fn probe_for_ever(&self, committer: &Committer) {
+    /// Probes the store periodically, so that outages, recoveries and restores are detected even when no shard is
+    /// active.
+    async fn probe_loop(&self, committer: &Committer) {
         loop {
             if committer.confirmed().is_none() || self.commits.outage(Duration::ZERO).is_some() {
-                // The queue keeps the error.
-                let _ = self.commits.ask(Write::default(), 0).await;
+                // The result can be ignored because the queue records the error.
+                let _ = self.commits.submit(WriteRequest::default(), 0).await;
             }
             let era = self.condition.borrow().era;
             let fencing_token = Arc::new(FencingToken { shard: ModuleName::node(), token: String::new(), era });
-            let probe = Lookup { fencing_token, key: Key::new(""), call: None };
-            if matches!(self.loads.ask(probe, 0).await, Err(StoreError::Refused(_))) {
-                // The tables may be gone.
-                committer.distrust();
+            let probe = EntityLookup { fencing_token, key: Key::new(""), call: None };
+            if matches!(self.loads.submit(probe, 0).await, Err(StoreError::Rejected(_))) {
+                // The tables may have been dropped, so verify the store again.
+                committer.mark_unverified();
             }
             sleep(WATCH_INTERVAL).await;
         }
     }
 
-    async fn report_for_ever(&self) {
+    async fn report_loop(&self) {
         let mut marked = None;
         loop {
             sleep(WATCH_INTERVAL).await;
             let outage = self.commits.outage(WATCH_INTERVAL).or_else(|| self.loads.outage(WATCH_INTERVAL));
             self.condition.send_if_modified(|condition| {
-                // A store that was never reached keeps its last error.
+                // Keep the initial connection error until we have connected at least once.
                 if outage.is_none() && condition.id.is_none() {
                     return false;
                 }

@@ -1,4 +1,4 @@
-//! Reads the entries of the outbox, and changes them for operators.
+//! Queries on the outbox table, used for delivery and by operator commands.
 
 use outpost_proto::{
     id::Timestamp,
@@ -6,19 +6,19 @@ use outpost_proto::{
 };
 
 use super::{
-    database::Database,
-    engine::{Columns, StoreError, Value},
-    entry::{DEAD_LETTER, Entry, EntryId},
+    database::StoreDatabase,
+    engine::{Columns, StoreError, StoreValue},
+    entry::{DEAD_LETTER, EntryId, OutboxEntry},
 };
 
-/// The most entries of a page.
+/// Maximum number of entries in a page.
 const PAGE: i64 = 32;
-/// The bytes of requests at which a page ends.
+/// Total request size in bytes at which a page is considered full.
 const PAGE_BYTES: i64 = 64 << 10;
-/// The most rows of a survey that one query returns, and the most entries that one statement deletes.
+/// Maximum number of buckets returned by one query, and of entries deleted by one statement.
 const CHUNK: i64 = 2000;
 
-/// The entries for one module whose sending keys have one hash.
+/// Statistics for a bucket, which is the set of entries with the same receiving module and sender key hash.
 #[derive(Debug, Clone)]
 pub(crate) struct BucketSummary {
     pub(crate) hash: u16,
@@ -29,15 +29,15 @@ pub(crate) struct BucketSummary {
     pub(crate) dead_letters: u64,
 }
 
-/// The next entries of a bucket, by stream and then by number.
+/// A page of entries from a bucket, ordered by stream and sequence number.
 #[derive(Debug)]
 pub(crate) struct EntryPage {
-    pub(crate) entries: Vec<Entry>,
-    /// Whether more entries may follow, of the last stream or of later ones.
-    pub(crate) is_cut: bool,
+    pub(crate) entries: Vec<OutboxEntry>,
+    /// Whether the page was truncated. More entries may follow in the last stream or in later ones.
+    pub(crate) is_truncated: bool,
 }
 
-/// The entries that an operator means.
+/// Selects the outbox entries that an operator command applies to.
 #[derive(Debug)]
 pub(crate) struct EntryFilter<'a> {
     pub(crate) module: &'a str,
@@ -47,7 +47,7 @@ pub(crate) struct EntryFilter<'a> {
 }
 
 impl EntryFilter<'_> {
-    fn values(&self) -> Vec<Value> {
+    fn values(&self) -> Vec<StoreValue> {
         let range = self.key.map_or(self.range, |key| HashRange::of(key.key_hash()));
         vec![
             self.module.into(),
@@ -59,7 +59,7 @@ impl EntryFilter<'_> {
     }
 }
 
-/// The condition of an [`EntryFilter`].
+/// The SQL `WHERE` condition for an [`EntryFilter`].
 macro_rules! selected {
     () => {
         "module = $1 AND hash BETWEEN $2 AND $3 AND (length($4) = 0 OR key = $4) AND ($5 = '' OR method = $5)"
@@ -83,9 +83,9 @@ fn read_bucket(mut row: Columns) -> BucketSummary {
     }
 }
 
-fn read_entry(module: &str, mut row: Columns) -> Entry {
+fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
     let module = module.to_owned();
-    Entry {
+    OutboxEntry {
         id: EntryId {
             module,
             hash: row.number() as u32,
@@ -104,12 +104,12 @@ fn read_entry(module: &str, mut row: Columns) -> Entry {
     }
 }
 
-impl Database {
-    /// Returns each bucket of a range that has entries.
-    pub(crate) async fn survey(&self, module: &str, range: HashRange) -> Result<Vec<BucketSummary>, StoreError> {
-        const READ: &str = "SELECT hash, receiver, count(*), min(at_ms), max(number), count(CASE WHEN due_ms < 0 THEN 1 END) \
-                            FROM outpost_outbox WHERE module = $1 AND (hash, receiver) > ($2, $3) AND hash <= $4 \
-                            GROUP BY hash, receiver ORDER BY hash, receiver LIMIT $5";
+impl StoreDatabase {
+    /// Returns a summary of every non-empty bucket in the given hash range.
+    pub(crate) async fn scan_buckets(&self, module: &str, range: HashRange) -> Result<Vec<BucketSummary>, StoreError> {
+        const READ: &str = "SELECT hash, receiver, count(*), min(at_ms), max(number), count(CASE WHEN due_ms < 0 THEN 1 END) FROM \
+             outpost_outbox WHERE module = $1 AND (hash, receiver) > ($2, $3) AND hash <= $4 GROUP BY hash, receiver \
+             ORDER BY hash, receiver LIMIT $5";
         let mut buckets: Vec<BucketSummary> = Vec::new();
         loop {
             let hash = i64::from(buckets.last().map_or(range.first(), |last| last.hash));
@@ -125,8 +125,8 @@ impl Database {
         }
     }
 
-    /// Returns each method that saved calls wait for, with a module that has sent some, and their number.
-    pub(crate) async fn awaited_methods(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
+    /// Counts the entries in the outbox, returning a `(method, sending module, count)` tuple for each combination.
+    pub(crate) async fn pending_methods(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
         const READ: &str =
             "SELECT method, module, count(*) FROM outpost_outbox GROUP BY method, module ORDER BY method, module";
         let rows = self.query(READ, Vec::new()).await?;
@@ -137,7 +137,7 @@ impl Database {
         self.count("SELECT count(*) FROM outpost_outbox WHERE module = $1", module).await
     }
 
-    /// Returns the first entries of a bucket whose streams come after `after`.
+    /// Returns a page of entries from a bucket, starting with the first stream after `after`.
     pub(crate) async fn entries(
         &self,
         module: &str,
@@ -156,18 +156,20 @@ impl Database {
         let values =
             vec![module.into(), i64::from(hash).into(), receiver.into(), after.into(), PAGE.into(), PAGE_BYTES.into()];
         let rows = self.query(READ, values).await?;
-        let entries: Vec<Entry> = rows.into_iter().map(|row| read_entry(module, row)).collect();
+        let entries: Vec<OutboxEntry> = rows.into_iter().map(|row| read_entry(module, row)).collect();
         let bytes: usize = entries.iter().map(|entry| entry.request.len()).sum();
-        Ok(EntryPage { is_cut: entries.len() as i64 >= PAGE || bytes as i64 >= PAGE_BYTES, entries })
+        Ok(EntryPage { is_truncated: entries.len() as i64 >= PAGE || bytes as i64 >= PAGE_BYTES, entries })
     }
 
-    /// Returns the entries that have failed, without their requests, and the number of all. Dead letters come first.
+    /// Returns up to `limit` failed entries and the total number that match the filter.
+    ///
+    /// Dead letters are listed first. Request payloads are not included.
     pub(crate) async fn failed_entries(
         &self,
         filter: &EntryFilter<'_>,
         only_dead_letters: bool,
         limit: usize,
-    ) -> Result<(Vec<Entry>, u64), StoreError> {
+    ) -> Result<(Vec<OutboxEntry>, u64), StoreError> {
         const READ: &str = concat!(
             "SELECT count(*) OVER (), hash, receiver, stream, number, nonce, method, key, at_ms, \
              substr(request, 1, 0), trace, attempts, due_ms \
@@ -187,22 +189,25 @@ impl Database {
         Ok((entries, total))
     }
 
-    /// Gives dead letters all their attempts again. Returns their number.
+    /// Resets the delivery history of matching dead letters so that they are retried. Returns the number of affected
+    /// entries.
     pub(crate) async fn retry_dead_letters(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
         const RETRY: &str = concat!(
-            "UPDATE outpost_outbox SET attempts = substr(attempts, 1, 0), due_ms = 0 WHERE due_ms <> 0 AND due_ms < 0 AND ",
+            "UPDATE outpost_outbox SET attempts = substr(attempts, 1, 0), due_ms = 0 WHERE due_ms <> 0 AND due_ms < 0 \
+             AND ",
             selected!()
         );
         self.update(RETRY, filter.values()).await
     }
 
-    /// Deletes dead letters. Returns their number.
+    /// Deletes matching dead letters and returns the number of deleted entries.
     pub(crate) async fn discard_dead_letters(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
-        const SKIP: &str = concat!("DELETE FROM outpost_outbox WHERE due_ms <> 0 AND due_ms < 0 AND ", selected!());
-        self.update(SKIP, filter.values()).await
+        const DISCARD: &str = concat!("DELETE FROM outpost_outbox WHERE due_ms <> 0 AND due_ms < 0 AND ", selected!());
+        self.update(DISCARD, filter.values()).await
     }
 
-    /// Deletes the entries sent at or before `until`, whether or not they are dead letters. Returns their number.
+    /// Deletes matching entries sent at or before `until`, including dead letters. Returns the number of deleted
+    /// entries.
     pub(crate) async fn discard_entries(&self, filter: &EntryFilter<'_>, until: Timestamp) -> Result<u64, StoreError> {
         const DISCARD: &str = concat!(
             "DELETE FROM outpost_outbox WHERE (module, hash, receiver, stream, number) IN \
@@ -214,7 +219,7 @@ impl Database {
         loop {
             let deleted = self.update(DISCARD, [filter.values(), vec![until.into(), CHUNK.into()]].concat()).await?;
             total += deleted;
-            // A short chunk is not the last one if deliveries have deleted some of its entries meanwhile.
+            // Concurrent deliveries can delete some of the selected rows, so a short chunk doesn't mean we're done.
             if deleted == 0 {
                 return Ok(total);
             }

@@ -1,7 +1,10 @@
-//! Gathers requests while the last ones are under way, and sends them together: group commit, as in DeWitt and others,
-//! "Implementation techniques for main memory database systems", 1984.
+//! A group commit queue.
 //!
-//! **Invariant:** a request is sent for the last time before any later request is answered. So a later batch settles it.
+//! Requests that arrive while a group is in flight are collected and sent together as the next group. See DeWitt et
+//! al., "Implementation techniques for main memory database systems" (1984).
+//!
+//! **Invariant:** the final attempt of a request is sent before any later request completes. This guarantees that a
+//! later batch resolves the outcome of all earlier ones.
 
 use std::{
     collections::VecDeque,
@@ -17,77 +20,84 @@ use tokio::{
 
 use super::engine::StoreError;
 
-/// The most requests in a group.
+/// Maximum number of requests in a group.
 const MAX_REQUESTS: usize = 1024;
-/// The size at which a group takes no further request, in bytes.
+/// Size in bytes at which a group is considered full.
 const MAX_BYTES: usize = 4 << 20;
-/// The longest pause between two attempts.
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// Maximum delay between retries.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The result of an attempt: one for each request, or an error for all.
-pub(super) type Results<A> = Result<Vec<Result<A, StoreError>>, StoreError>;
+/// The result of an attempt: either one result per request, or an error that applies to the whole group.
+pub(super) type GroupResults<A> = Result<Vec<Result<A, StoreError>>, StoreError>;
 
-/// The requests `Q` that wait for their answers `A`. Each has a caller, so the bounds on calls are the queue's bound.
+/// A queue that batches requests of type `Q` and returns responses of type `A`.
+///
+/// The queue has no capacity limit of its own. Every request has a waiting caller, so it is bounded by the limits on
+/// concurrent calls.
 #[derive(Debug)]
-pub(super) struct Queue<Q, A> {
-    waiting: Mutex<VecDeque<Job<Q, A>>>,
-    /// Whether a request asks for a group. One that lingers only joins the next group.
+pub(super) struct GroupQueue<Q, A> {
+    waiting: Mutex<VecDeque<QueuedRequest<Q, A>>>,
+    /// Whether a group should be sent as soon as possible. A request submitted with a linger time only sets this flag
+    /// once that time has elapsed.
     is_due: AtomicBool,
     became_due: Notify,
     outage: Mutex<Option<Outage>>,
-    /// The length of an outage from which a request has only one attempt, and the longest wait for a lock.
-    lock_timeout: Duration,
+    /// Maximum time to keep retrying while a row is locked or the store is unavailable. Once an outage lasts longer
+    /// than this, requests fail after a single attempt.
+    retry_timeout: Duration,
 }
 
 #[derive(Debug)]
-struct Job<Q, A> {
+struct QueuedRequest<Q, A> {
     request: Q,
     bytes: usize,
-    /// Whether an attempt has ended without an answer.
+    /// Whether an earlier attempt failed with an unknown outcome.
     is_in_doubt: bool,
     response: oneshot::Sender<Result<A, StoreError>>,
 }
 
-/// A time in which no attempt has got an answer.
+/// An ongoing outage, during which every request to the store has gone unanswered.
 #[derive(Debug)]
 struct Outage {
     since: Instant,
     error: String,
 }
 
-impl<Q: Clone, A> Queue<Q, A> {
-    pub(super) fn new(lock_timeout: Duration) -> Self {
+impl<Q: Clone, A> GroupQueue<Q, A> {
+    pub(super) fn new(retry_timeout: Duration) -> Self {
         Self {
             waiting: Mutex::default(),
             is_due: AtomicBool::new(false),
             became_due: Notify::new(),
             outage: Mutex::default(),
-            lock_timeout,
+            retry_timeout,
         }
     }
 
-    /// Waits for the answer to a request of about this many bytes. If the future is dropped, no new attempt has the request.
-    pub(super) async fn ask(&self, request: Q, bytes: usize) -> Result<A, StoreError> {
-        self.ask_within(Duration::ZERO, request, bytes).await
+    /// Submits a request of approximately `bytes` bytes and waits for its response.
+    ///
+    /// If the future is dropped, the request is excluded from all subsequent attempts.
+    pub(super) async fn submit(&self, request: Q, bytes: usize) -> Result<A, StoreError> {
+        self.submit_with_linger(Duration::ZERO, request, bytes).await
     }
 
-    /// Asks like [`Queue::ask`], but lets the request wait this long for a group that is sent anyway.
-    pub(super) async fn ask_within(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
-        let began = Instant::now();
+    /// Submits a request like [`GroupQueue::submit`], but waits up to `linger` to share a group with other requests.
+    pub(super) async fn submit_with_linger(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
+        let started_at = Instant::now();
         loop {
-            match self.ask_once(linger, request.clone(), bytes).await {
-                // The request waits outside the queue, so the others pass it.
-                Err(StoreError::Locked(_)) if began.elapsed() < self.lock_timeout => {
-                    sleep(pause(began.elapsed())).await
+            match self.submit_once(linger, request.clone(), bytes).await {
+                // Back off outside the queue, so that other requests aren't held up.
+                Err(StoreError::Locked(_)) if started_at.elapsed() < self.retry_timeout => {
+                    sleep(retry_delay(started_at.elapsed())).await
                 }
                 result => return result,
             }
         }
     }
 
-    async fn ask_once(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
+    async fn submit_once(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
         let (response, mut responded) = oneshot::channel();
-        self.waiting.lock().push_back(Job { request, bytes, is_in_doubt: false, response });
+        self.waiting.lock().push_back(QueuedRequest { request, bytes, is_in_doubt: false, response });
         let early = if linger.is_zero() { None } else { timeout(linger, &mut responded).await.ok() };
         let response = match early {
             Some(response) => response,
@@ -97,62 +107,66 @@ impl<Q: Clone, A> Queue<Q, A> {
                 responded.await
             }
         };
-        response.unwrap_or_else(|_| Err(StoreError::Away("the node stops".to_owned())))
+        response.unwrap_or_else(|_| Err(StoreError::Unavailable("node is shutting down".to_owned())))
     }
 
-    /// Returns the last error, if no attempt has got an answer for this long.
-    pub(super) fn outage(&self, length: Duration) -> Option<String> {
+    /// Returns the last error if the store has been unavailable for at least `duration`.
+    pub(super) fn outage(&self, duration: Duration) -> Option<String> {
         let outage = self.outage.lock();
-        outage.as_ref().filter(|outage| outage.since.elapsed() >= length).map(|outage| outage.error.clone())
+        outage.as_ref().filter(|outage| outage.since.elapsed() >= duration).map(|outage| outage.error.clone())
     }
 
-    /// Sends one group after the other. Never returns.
-    pub(super) async fn serve<F: Future<Output = Results<A>>>(&self, attempt: impl Fn(Vec<Q>) -> F) {
-        // The parts of a group that the store has refused, the first one last.
-        let mut parts = Vec::new();
+    /// Sends groups one at a time. Never returns.
+    pub(super) async fn serve<F: Future<Output = GroupResults<A>>>(&self, attempt: impl Fn(Vec<Q>) -> F) {
+        // Stack of groups to retry before taking new requests, which preserves the request order.
+        let mut retries = Vec::new();
         loop {
-            let mut group = match parts.pop() {
+            let mut group = match retries.pop() {
                 Some(part) => part,
                 None => self.next_group().await,
             };
-            group.retain(|job| !job.response.is_closed());
+            // Drop requests whose callers have gone away. Retrying a cancelled write could apply it after a later batch
+            // was assumed to have resolved it.
+            group.retain(|queued| !queued.response.is_closed());
             if group.is_empty() {
                 continue;
             }
-            let began = Instant::now();
-            match attempt(group.iter().map(|job| job.request.clone()).collect()).await {
+            let started_at = Instant::now();
+            match attempt(group.iter().map(|queued| queued.request.clone()).collect()).await {
                 Ok(results) => {
                     *self.outage.lock() = None;
-                    for (job, result) in group.into_iter().zip(results) {
-                        job.end(result);
+                    for (queued, result) in group.into_iter().zip(results) {
+                        queued.end(result);
                     }
                 }
-                Err(StoreError::Away(error)) => {
-                    let length = self.note_outage(began, &error);
-                    for job in &mut group {
-                        job.is_in_doubt = true;
+                Err(StoreError::Unavailable(error)) => {
+                    let duration = self.record_outage(started_at, &error);
+                    for queued in &mut group {
+                        queued.is_in_doubt = true;
                     }
-                    if length < self.lock_timeout {
-                        parts.push(group);
-                        sleep(pause(length)).await;
+                    if duration < self.retry_timeout {
+                        retries.push(group);
+                        sleep(retry_delay(duration)).await;
                     } else {
-                        fail(group, &StoreError::Away(error));
+                        fail(group, &StoreError::Unavailable(error));
                     }
                 }
-                // One request may be the cause, and must not fail the others.
+                // A single request may be at fault. Bisect the group so that it doesn't fail the others.
                 Err(_) if group.len() > 1 => {
-                    parts.push(group.split_off(group.len() / 2));
-                    parts.push(group);
+                    // The stack is LIFO, so push the second half first.
+                    retries.push(group.split_off(group.len() / 2));
+                    retries.push(group);
                 }
-                Err(refusal) => {
+                Err(rejection) => {
+                    // The store did respond, so any outage is over.
                     *self.outage.lock() = None;
-                    fail(group, &refusal);
+                    fail(group, &rejection);
                 }
             }
         }
     }
 
-    async fn next_group(&self) -> Vec<Job<Q, A>> {
+    async fn next_group(&self) -> Vec<QueuedRequest<Q, A>> {
         while !self.is_due.swap(false, SeqCst) {
             self.became_due.notified().await;
         }
@@ -161,46 +175,47 @@ impl<Q: Clone, A> Queue<Q, A> {
         let mut bytes = 0;
         while group.len() < MAX_REQUESTS
             && bytes < MAX_BYTES
-            && let Some(job) = waiting.pop_front()
+            && let Some(queued) = waiting.pop_front()
         {
-            bytes += job.bytes;
-            group.push(job);
+            bytes += queued.bytes;
+            group.push(queued);
         }
+        // If the group is full, the remaining requests still need to be sent.
         self.is_due.fetch_or(!waiting.is_empty(), SeqCst);
         group
     }
 
-    /// Notes that an attempt has got no answer. Returns the length of the outage.
-    fn note_outage(&self, began: Instant, error: &str) -> Duration {
+    /// Records an attempt that received no response, and returns the duration of the outage so far.
+    fn record_outage(&self, started_at: Instant, error: &str) -> Duration {
         let mut outage = self.outage.lock();
-        let since = outage.as_ref().map_or(began, |outage| outage.since);
+        let since = outage.as_ref().map_or(started_at, |outage| outage.since);
         *outage = Some(Outage { since, error: error.to_owned() });
         since.elapsed()
     }
 }
 
-impl<Q, A> Job<Q, A> {
+impl<Q, A> QueuedRequest<Q, A> {
     fn end(self, result: Result<A, StoreError>) {
         let result = match result {
-            // An earlier attempt may have had the effect that this one lacks.
-            Err(StoreError::Refused(error) | StoreError::Locked(error)) if self.is_in_doubt => {
-                Err(StoreError::Away(error))
+            // This attempt had no effect, but an earlier one might have, so the overall outcome is unknown.
+            Err(StoreError::Rejected(error) | StoreError::Locked(error)) if self.is_in_doubt => {
+                Err(StoreError::Unavailable(error))
             }
             result => result,
         };
-        // The caller may have gone.
+        // The caller may have been cancelled.
         let _ = self.response.send(result);
     }
 }
 
-/// Returns the pause before the next attempt of a request that has failed for this long.
-fn pause(length: Duration) -> Duration {
-    MAX_PAUSE.min(length / 2)
+/// Returns the retry delay for a request that has been failing for `duration`.
+fn retry_delay(duration: Duration) -> Duration {
+    MAX_RETRY_DELAY.min(duration / 2)
 }
 
-fn fail<Q, A>(group: Vec<Job<Q, A>>, error: &StoreError) {
-    for job in group {
-        job.end(Err(error.clone()));
+fn fail<Q, A>(group: Vec<QueuedRequest<Q, A>>, error: &StoreError) {
+    for queued in group {
+        queued.end(Err(error.clone()));
     }
 }
 
@@ -212,15 +227,15 @@ mod tests {
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// Serves a queue while `work` runs. Each attempt takes a millisecond. Returns the groups that were sent.
+    /// Serves a queue until `work` completes and returns the groups that were sent. Each attempt takes 1 ms.
     async fn sent(
-        fate: impl Fn(&[u8], usize) -> Option<StoreError>,
-        work: impl AsyncFnOnce(&Queue<u8, u8>),
+        inject_error: impl Fn(&[u8], usize) -> Option<StoreError>,
+        work: impl AsyncFnOnce(&GroupQueue<u8, u8>),
     ) -> Vec<Vec<u8>> {
-        let queue = Queue::new(TEST_TIMEOUT);
+        let queue = GroupQueue::new(TEST_TIMEOUT);
         let groups = Mutex::new(Vec::new());
         let attempt = |group: Vec<u8>| {
-            let error = fate(&group, groups.lock().len());
+            let error = inject_error(&group, groups.lock().len());
             groups.lock().push(group.clone());
             async move {
                 sleep(Duration::from_millis(1)).await;
@@ -236,52 +251,56 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn refused_request_fails_alone_and_the_order_is_kept() {
-        let fate = |group: &[u8], _| group.contains(&2).then(|| StoreError::Refused("bad".to_owned()));
-        let groups = sent(fate, async |queue| {
-            let results = join_all((1..=4).map(|request| queue.ask(request, 0))).await;
-            assert_eq!(results, [Ok(1), Err(StoreError::Refused("bad".to_owned())), Ok(3), Ok(4)]);
+    async fn rejected_request_is_isolated_and_order_is_preserved() {
+        let inject_error = |group: &[u8], _| group.contains(&2).then(|| StoreError::Rejected("bad".to_owned()));
+        let groups = sent(inject_error, async |queue| {
+            let results = join_all((1..=4).map(|request| queue.submit(request, 0))).await;
+            assert_eq!(results, [Ok(1), Err(StoreError::Rejected("bad".to_owned())), Ok(3), Ok(4)]);
         });
         assert_eq!(groups.await, [&[1, 2, 3, 4][..], &[1, 2], &[1], &[2], &[3, 4]]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn request_that_lingers_joins_the_next_group_or_goes_alone_in_the_end() {
+    async fn lingering_request_joins_next_group_or_is_sent_after_delay() {
         let groups = sent(
             |_, _| None,
             async |queue| {
                 let later = async {
                     sleep(TEST_TIMEOUT / 2).await;
-                    queue.ask(2, 0).await
+                    queue.submit(2, 0).await
                 };
-                assert_eq!(tokio::join!(queue.ask_within(TEST_TIMEOUT, 1, 0), later), (Ok(1), Ok(2)));
-                assert_eq!(queue.ask_within(TEST_TIMEOUT, 3, 0).await, Ok(3));
+                assert_eq!(tokio::join!(queue.submit_with_linger(TEST_TIMEOUT, 1, 0), later), (Ok(1), Ok(2)));
+                assert_eq!(queue.submit_with_linger(TEST_TIMEOUT, 3, 0).await, Ok(3));
             },
         );
         assert_eq!(groups.await, [&[1, 2][..], &[3]]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn refusal_after_a_lost_answer_proves_nothing() {
-        let fate = |_: &[u8], attempt| match attempt {
-            0 => Some(StoreError::Away("cut".to_owned())),
-            _ => Some(StoreError::Refused("full".to_owned())),
+    async fn rejection_after_lost_response_is_inconclusive() {
+        let inject_error = |_: &[u8], attempt| match attempt {
+            0 => Some(StoreError::Unavailable("cut".to_owned())),
+            _ => Some(StoreError::Rejected("full".to_owned())),
         };
-        sent(fate, async |queue| assert_eq!(queue.ask(1, 0).await, Err(StoreError::Away("full".to_owned())))).await;
+        sent(inject_error, async |queue| {
+            assert_eq!(queue.submit(1, 0).await, Err(StoreError::Unavailable("full".to_owned())))
+        })
+        .await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_wait_through_a_short_outage_and_not_through_a_long_one() {
-        let away = StoreError::Away("down".to_owned());
+    async fn requests_are_retried_until_outage_exceeds_timeout() {
+        let unavailable = StoreError::Unavailable("down".to_owned());
         let groups = sent(
-            |_, _| Some(away.clone()),
+            |_, _| Some(unavailable.clone()),
             async |queue| {
-                let began = Instant::now();
-                let (given_up, failed) = tokio::join!(timeout(TEST_TIMEOUT / 2, queue.ask(1, 0)), queue.ask(2, 0));
-                assert!(given_up.is_err());
-                assert_eq!(failed, Err(away.clone()));
-                assert!(began.elapsed() >= TEST_TIMEOUT);
-                assert_eq!(queue.ask(3, 0).await, Err(away.clone()));
+                let started_at = Instant::now();
+                let (cancelled, failed) =
+                    tokio::join!(timeout(TEST_TIMEOUT / 2, queue.submit(1, 0)), queue.submit(2, 0));
+                assert!(cancelled.is_err());
+                assert_eq!(failed, Err(unavailable.clone()));
+                assert!(started_at.elapsed() >= TEST_TIMEOUT);
+                assert_eq!(queue.submit(3, 0).await, Err(unavailable.clone()));
             },
         );
         let groups = groups.await;

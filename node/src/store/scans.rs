@@ -1,4 +1,4 @@
-//! Reads many entities of a module, a page at a time: for reminders that are due, and for operators.
+//! Paginated scans over a module's entities, used to find due reminders and by operator commands.
 
 use outpost_proto::{
     id::Timestamp,
@@ -7,11 +7,11 @@ use outpost_proto::{
 
 use super::{
     batch::Row,
-    database::Database,
-    engine::{Columns, StoreError, Value},
+    database::StoreDatabase,
+    engine::{Columns, StoreError, StoreValue},
 };
 
-/// An entity with reminders.
+/// An entity that has pending reminders.
 #[derive(Debug, Clone)]
 pub(crate) struct DueEntity {
     pub(crate) key: Key,
@@ -20,7 +20,7 @@ pub(crate) struct DueEntity {
     pub(crate) reminders: Vec<u8>,
 }
 
-/// An entity as operators see it.
+/// An entity along with the metadata that is shown to operators.
 #[derive(Debug)]
 pub(crate) struct ListedEntity {
     pub(crate) key: Key,
@@ -29,27 +29,28 @@ pub(crate) struct ListedEntity {
     pub(crate) reminder_count: i64,
 }
 
-/// A place in the order of the due times. A page begins behind it.
+/// A pagination cursor over entities ordered by due time. The next page starts after the cursor.
 #[derive(Debug, Clone)]
 pub(crate) struct DueCursor {
-    /// `None` is before all times.
+    /// Due time of the last entity seen, or `None` to start from the beginning.
     due: Option<Timestamp>,
     hash: i64,
     key: Key,
 }
 
 impl DueCursor {
-    /// Returns the place before all entities.
+    /// Returns a cursor positioned before the first entity.
     pub(crate) fn start() -> Self {
+        // The maximum hash sorts after every entity with the same due time, which `after_time` relies on.
         Self { due: None, hash: i64::MAX, key: Key::new("") }
     }
 
-    /// Returns the place behind all entities that are due at a time.
-    pub(crate) fn behind_time(due: Timestamp) -> Self {
+    /// Returns a cursor positioned after all entities that are due at `due`.
+    pub(crate) fn after_time(due: Timestamp) -> Self {
         Self { due: Some(due), ..Self::start() }
     }
 
-    pub(crate) fn behind(entity: &DueEntity) -> Self {
+    pub(crate) fn after_entity(entity: &DueEntity) -> Self {
         Self { due: Some(entity.due), hash: entity.key.key_hash().into(), key: entity.key.clone() }
     }
 }
@@ -71,8 +72,8 @@ impl ListedEntity {
     }
 }
 
-impl Database {
-    /// Returns the next entities in a range of hashes that are due by `until`.
+impl StoreDatabase {
+    /// Returns the next page of entities in the hash range that are due at or before `until`.
     pub(crate) async fn due(
         &self,
         module: &str,
@@ -81,13 +82,13 @@ impl Database {
         until: Timestamp,
         limit: usize,
     ) -> Result<Vec<DueEntity>, StoreError> {
-        // `hash + 0` keeps the planners away from the primary key, where they would read the whole shard.
+        // `hash + 0` prevents the planner from using the primary key, which would scan the entire shard.
         const READ: &str = "SELECT key, due_ms, reminders FROM outpost_entities \
                             WHERE module = $1 AND (due_ms, hash, key) > ($2, $3, $4) AND due_ms <= $5 \
                             AND hash + 0 BETWEEN $6 AND $7 ORDER BY due_ms, hash, key LIMIT $8";
         let values = vec![
             module.into(),
-            cursor.due.map_or(Value::Number(-1), Value::from),
+            cursor.due.map_or(StoreValue::Number(-1), StoreValue::from),
             cursor.hash.into(),
             cursor.key.as_bytes().into(),
             until.into(),
@@ -98,19 +99,17 @@ impl Database {
         Ok(self.query(READ, values).await?.into_iter().map(DueEntity::read).collect())
     }
 
-    /// Returns the entities behind a key, in the order of their hashes. A page ends once it has a megabyte.
+    /// Returns the page of entities following `after`, ordered by key hash. Pages are limited to about 1 MiB.
     pub(crate) async fn entities(
         &self,
         module: &str,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<ListedEntity>, StoreError> {
-        const READ: &str = "SELECT key, version, state, reminders, changed_ms, reminder_count FROM ( \
-                                SELECT *, sum(length(state) + length(reminders)) OVER (ORDER BY hash, key) AS through FROM ( \
-                                    SELECT * FROM outpost_entities WHERE module = $1 AND (hash, key) > ($2, $3) \
-                                    ORDER BY hash, key LIMIT $4 \
-                                ) AS page \
-                            ) AS sized WHERE through - length(state) - length(reminders) < 1048576 ORDER BY hash, key";
+        const READ: &str = "SELECT key, version, state, reminders, changed_ms, reminder_count FROM ( SELECT *, sum(length(state) + \
+             length(reminders)) OVER (ORDER BY hash, key) AS through FROM ( SELECT * FROM outpost_entities WHERE \
+             module = $1 AND (hash, key) > ($2, $3) ORDER BY hash, key LIMIT $4 ) AS page ) AS sized WHERE through - \
+             length(state) - length(reminders) < 1048576 ORDER BY hash, key";
         let hash = after.map_or(-1, |key| key.key_hash().into());
         let key = after.map_or(&[][..], Key::as_bytes);
         self.listed(READ, vec![module.into(), hash.into(), key.into(), (limit as i64).into()]).await
@@ -136,7 +135,7 @@ impl Database {
         Ok(self.query(statement, vec![module.into()]).await?.pop().map_or(0, |mut row| row.number().cast_unsigned()))
     }
 
-    async fn listed(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<ListedEntity>, StoreError> {
+    async fn listed(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<ListedEntity>, StoreError> {
         Ok(self.query(statement, values).await?.into_iter().map(ListedEntity::read).collect())
     }
 }

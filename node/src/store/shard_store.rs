@@ -1,6 +1,7 @@
-//! Gives one instance of a shard its rows in the node's store.
+//! A shard instance's view of the node's store.
 //!
-//! **Invariant:** after a save without a sure end, the shard loads nothing until a later batch has settled that save.
+//! **Invariant:** if the outcome of a save is unknown, the shard does not load anything until a later batch guarantees
+//! that the save either has been applied or never will be.
 
 use std::{
     sync::{
@@ -14,24 +15,24 @@ use arc_swap::ArcSwapOption;
 use outpost_proto::{id::ModuleName, shard::Key};
 
 use super::{
-    batch::{CallDigest, Change, FencingToken, Row, StoredResponse, Write},
-    engine::{Found, Lookup, StoreError},
-    entry::Report,
+    batch::{CallDigest, EntityChange, FencingToken, Row, StoredResponse, WriteRequest},
+    engine::{EntityLookup, LookupResult, StoreError},
+    entry::OutboxReport,
     node_store::NodeStore,
 };
 
-/// About the bytes of a report.
+/// Estimated size of an outbox report in bytes.
 const REPORT_SIZE: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct ShardStore {
     pub(crate) node: Arc<NodeStore>,
     shard: ModuleName,
-    /// `None` until the instance has raised its fence.
+    /// The instance's fencing token, or `None` if it has not raised the fence yet.
     fencing_token: ArcSwapOption<FencingToken>,
-    /// The number of saves that have had no sure end.
+    /// Total number of saves that ended with an unknown outcome.
     unconfirmed_saves: AtomicU64,
-    /// How many of those a later batch has settled.
+    /// Number of unconfirmed saves that have since been resolved by a later batch.
     settled: AtomicU64,
 }
 
@@ -46,8 +47,9 @@ impl ShardStore {
         }
     }
 
-    /// Shuts the shard's earlier owners out. `statements` put `token` into the fence. `recorded` is the id of the cluster's
-    /// store.
+    /// Raises the shard's fence, which locks out all previous owners.
+    ///
+    /// `statements` is the SQL that writes `token` to the fence, and `recorded` is the ID of the cluster's store.
     pub(crate) async fn raise(
         &self,
         recorded: Option<&str>,
@@ -56,9 +58,13 @@ impl ShardStore {
     ) -> Result<(), StoreError> {
         let fencing_token =
             Arc::new(FencingToken { shard: self.shard.clone(), token, era: self.node.era_of(recorded)? });
-        self.node.raises.ask(statements, 0).await?;
-        // The batch checks the token. It also has a number, so the node notices if the store loses the raise.
-        self.node.commits.ask(Write { fencing_token: Some(Arc::clone(&fencing_token)), ..Write::default() }, 0).await?;
+        self.node.raises.submit(statements, 0).await?;
+        // Committing an empty batch verifies the token. It also advances our position, so we will notice if the store
+        // later loses the fence update.
+        self.node
+            .commits
+            .submit(WriteRequest { fencing_token: Some(Arc::clone(&fencing_token)), ..WriteRequest::default() }, 0)
+            .await?;
         self.fencing_token.store(Some(fencing_token));
         Ok(())
     }
@@ -68,70 +74,75 @@ impl ShardStore {
         self.fencing_token.load().as_ref().map(|fencing_token| fencing_token.era)
     }
 
-    /// Returns the token that the shard's fence has now.
+    /// Reads the token that is currently stored in the shard's fence.
     pub(crate) async fn stored_token(&self) -> Result<Option<String>, StoreError> {
         const READ: &str = "SELECT owner || ' ' || epoch || ' ' || holder FROM outpost_fence WHERE shard = $1";
         Ok(self.node.database.query(READ, vec![self.shard.as_str().into()]).await?.pop().map(|mut row| row.text()))
     }
 
-    /// Returns the row of a key. Cancel safe.
+    /// Loads the row for `key`. This method is cancel safe.
     pub(crate) async fn load(&self, key: &Key) -> Result<Option<Row>, StoreError> {
         Ok(self.look_up(key, None).await?.row)
     }
 
-    /// Returns the answer of a call, if the call has changed the entity. Cancel safe.
+    /// Loads the cached response for a call, if that call modified the entity. This method is cancel safe.
     pub(crate) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, StoreError> {
         Ok(self.look_up(key, Some(call)).await?.response)
     }
 
-    /// Commits a change. Returns `false` if the entry that has made its call has gone, so that the store has left it out.
+    /// Commits a change.
     ///
-    /// After [`StoreError::Away`], or if the future is dropped, the next load tells whether it has arrived.
-    pub(crate) async fn save(&self, change: Arc<Change>) -> Result<bool, StoreError> {
+    /// Returns `false` if the change was skipped because the outbox entry that triggered it had already been deleted.
+    ///
+    /// If this returns [`StoreError::Unavailable`] or the future is dropped, the outcome is unknown until the next load.
+    pub(crate) async fn save(&self, change: Arc<EntityChange>) -> Result<bool, StoreError> {
         let bytes = change.size();
-        self.write(Duration::ZERO, Write { change: Some(change), ..Write::default() }, bytes).await
+        self.write(Duration::ZERO, WriteRequest { change: Some(change), ..WriteRequest::default() }, bytes).await
     }
 
-    /// Commits news of entries of the outbox. They wait for `linger` to join a commit that is made anyway.
-    pub(crate) async fn report(&self, reports: Arc<[Report]>, linger: Duration) -> Result<(), StoreError> {
+    /// Commits delivery status updates for outbox entries, waiting up to `linger` to piggyback on another commit.
+    pub(crate) async fn report(&self, reports: Arc<[OutboxReport]>, linger: Duration) -> Result<(), StoreError> {
         let bytes = reports.len() * REPORT_SIZE;
-        self.write(linger, Write { reports: Some(reports), ..Write::default() }, bytes).await.map(drop)
+        self.write(linger, WriteRequest { reports: Some(reports), ..WriteRequest::default() }, bytes).await.map(drop)
     }
 
-    /// Waits until each earlier write has arrived, or never will. Cancel safe.
+    /// Waits until every earlier write has either been applied or can no longer be applied. This method is cancel safe.
     pub(crate) async fn settle(&self) -> Result<(), StoreError> {
+        // Read the counter first, because the empty batch only resolves saves that ended before it was submitted.
         let unconfirmed_saves = self.unconfirmed_saves.load(SeqCst);
         if unconfirmed_saves > self.settled.load(SeqCst) {
-            self.node.commits.ask(Write::default(), 0).await?;
+            self.node.commits.submit(WriteRequest::default(), 0).await?;
             self.settled.fetch_max(unconfirmed_saves, SeqCst);
         }
         Ok(())
     }
 
-    async fn write(&self, linger: Duration, write: Write, bytes: usize) -> Result<bool, StoreError> {
-        let write = Write { fencing_token: Some(self.fencing_token()?), ..write };
+    async fn write(&self, linger: Duration, write: WriteRequest, bytes: usize) -> Result<bool, StoreError> {
+        let write = WriteRequest { fencing_token: Some(self.fencing_token()?), ..write };
         let mut unconfirmed = UnconfirmedSave(Some(&self.unconfirmed_saves));
-        let saved = self.node.commits.ask_within(linger, write, bytes).await;
-        if !matches!(saved, Err(StoreError::Away(_))) {
+        let saved = self.node.commits.submit_with_linger(linger, write, bytes).await;
+        if !matches!(saved, Err(StoreError::Unavailable(_))) {
             unconfirmed.0 = None;
         }
         saved
     }
 
-    async fn look_up(&self, key: &Key, call: Option<CallDigest>) -> Result<Found, StoreError> {
+    async fn look_up(&self, key: &Key, call: Option<CallDigest>) -> Result<LookupResult, StoreError> {
         let fencing_token = self.fencing_token()?;
         self.settle().await?;
-        self.node.loads.ask(Lookup { fencing_token, key: key.clone(), call }, 0).await
+        self.node.loads.submit(EntityLookup { fencing_token, key: key.clone(), call }, 0).await
     }
 
     fn fencing_token(&self) -> Result<Arc<FencingToken>, StoreError> {
         self.fencing_token.load_full().ok_or_else(|| {
-            StoreError::Refused("the instance does not serve yet; wait for `Context::on_activate`".to_owned())
+            StoreError::Rejected(
+                "cannot access the store before the module is active; wait for `Context::on_activate`".to_owned(),
+            )
         })
     }
 }
 
-/// Counts a save without a sure end when it is dropped.
+/// A guard that counts a save as unconfirmed unless it is disarmed before being dropped.
 struct UnconfirmedSave<'a>(Option<&'a AtomicU64>);
 
 impl Drop for UnconfirmedSave<'_> {

@@ -1,5 +1,7 @@
-//! Gives all nodes of a simulation one store: SQLite in memory, behind a network that delays and loses. For this project's
-//! own tests only.
+//! A simulated store for Outpost's own tests.
+//!
+//! All nodes in a simulation share one in-memory SQLite database, accessed over a network that can delay and drop
+//! messages.
 
 use std::{
     cell::{Cell, RefCell},
@@ -10,52 +12,52 @@ use outpost_proto::shard::Key;
 use tokio::time::sleep;
 
 use super::{
-    batch::{Batch, Committed},
+    batch::{CommitResult, WriteBatch},
     dialect::Dialect,
-    engine::{Columns, Engine, Loaded, Lookup, StoreError, Value},
+    engine::{Columns, EntityLookup, LoadResult, StoreEngine, StoreError, StoreValue},
     entry::DEAD_LETTER,
-    sqlite::Sqlite,
+    sqlite::SqliteEngine,
 };
 use crate::machine::simulated::machine;
 
-/// The URL of the store that all nodes of a simulation share.
+/// The `store.url` that selects the shared simulated store.
 pub const STORE: &str = "simulated:";
 
 thread_local! {
-    static DATABASE: Arc<Sqlite> = Arc::new(Sqlite::new(None));
+    static DATABASE: Arc<SqliteEngine> = Arc::new(SqliteEngine::new(None));
     static IS_DISTURBED: Cell<bool> = const { Cell::new(false) };
     static IS_DOWN: Cell<bool> = const { Cell::new(false) };
-    /// The batches that are still on their way, although their nodes have given them up.
-    static LATE: RefCell<Vec<Arc<Batch>>> = RefCell::default();
+    /// Batches that are still in transit even though their senders have stopped waiting for a response.
+    static LATE: RefCell<Vec<Arc<WriteBatch>>> = RefCell::default();
 }
 
-/// Lets the store lose requests and answers, and take batches late, or ends that.
+/// Enables or disables fault injection, which drops requests and responses and delivers batches late.
 pub fn disturb_store(is_disturbed: bool) {
     IS_DISTURBED.set(is_disturbed);
 }
 
-/// Makes the store unreachable for all nodes, or reachable again.
+/// Sets whether the store is unreachable from all nodes.
 pub fn take_store_down(is_down: bool) {
     IS_DOWN.set(is_down);
 }
 
-/// Returns the state in JSON and the encoded reminders of an entity. No node may run meanwhile.
+/// Returns an entity's JSON state and encoded reminders. Must not be called while any node is running.
 #[must_use]
 pub fn stored_entity(module: &str, key: &Key) -> Option<(Vec<u8>, Vec<u8>)> {
     const READ: &str = "SELECT state, reminders FROM outpost_entities WHERE module = ?1 AND key = ?2";
     peek_row(READ, module, key, |row| Ok((row.get::<_, String>(0)?.into_bytes(), row.get(1)?)))
 }
 
-/// The state of the oldest call that an entity has sent.
+/// The status of an entity's oldest outbox entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstEntry {
-    /// It will be made.
+    /// The entry is waiting to be delivered.
     Due,
-    /// It waits for an operator.
+    /// The entry is a dead letter that requires operator action.
     DeadLetter,
 }
 
-/// Returns the state of an entity's first entry in the outbox. No node may run meanwhile.
+/// Returns the status of an entity's oldest outbox entry. Must not be called while any node is running.
 #[must_use]
 pub fn first_entry(module: &str, key: &Key) -> Option<FirstEntry> {
     const READ: &str = "SELECT due_ms FROM outpost_outbox WHERE module = ?1 AND key = ?2 ORDER BY number LIMIT 1";
@@ -63,7 +65,7 @@ pub fn first_entry(module: &str, key: &Key) -> Option<FirstEntry> {
     Some(if due == DEAD_LETTER { FirstEntry::DeadLetter } else { FirstEntry::Due })
 }
 
-/// Reads the one row that a statement selects for an entity.
+/// Executes a query that selects a single row for an entity.
 fn peek_row<T>(
     statement: &str,
     module: &str,
@@ -73,43 +75,43 @@ fn peek_row<T>(
     DATABASE.with(|database| database.peek(|sql| sql.query_one(statement, (module, key.as_bytes()), read).ok()))?
 }
 
-pub(super) fn engine() -> Arc<dyn Engine> {
-    Arc::new(Distant(DATABASE.with(Arc::clone)))
+pub(super) fn engine() -> Arc<dyn StoreEngine> {
+    Arc::new(FaultyEngine(DATABASE.with(Arc::clone)))
 }
 
 #[derive(Debug)]
-struct Distant(Arc<Sqlite>);
+struct FaultyEngine(Arc<SqliteEngine>);
 
-fn strikes() -> bool {
+fn should_inject_fault() -> bool {
     IS_DISTURBED.get() && rand::random_ratio(1, 12)
 }
 
-fn broken() -> StoreError {
-    StoreError::Away("the connection broke".to_owned())
+fn connection_error() -> StoreError {
+    StoreError::Unavailable("simulated connection failure".to_owned())
 }
 
-impl Distant {
+impl FaultyEngine {
     async fn send<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
         sleep(machine().disk()).await;
         if IS_DOWN.get() {
-            return Err(broken());
+            return Err(connection_error());
         }
-        let arrived: Vec<Arc<Batch>> =
+        let arrived: Vec<Arc<WriteBatch>> =
             LATE.with_borrow_mut(|late| late.extract_if(.., |_| rand::random_ratio(1, 4)).collect());
         for batch in arrived {
-            // Nobody waits for the answer.
+            // The sender is no longer waiting for the result.
             let _ = self.0.commit(batch).await;
         }
-        if strikes() {
-            return Err(broken());
+        if should_inject_fault() {
+            return Err(connection_error());
         }
         let response = request.await;
-        if strikes() { Err(broken()) } else { response }
+        if should_inject_fault() { Err(connection_error()) } else { response }
     }
 }
 
 #[async_trait::async_trait]
-impl Engine for Distant {
+impl StoreEngine for FaultyEngine {
     fn dialect(&self) -> Dialect {
         self.0.dialect()
     }
@@ -118,24 +120,24 @@ impl Engine for Distant {
         self.send(self.0.script(statements)).await
     }
 
-    async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
         self.send(self.0.query(statement, values)).await
     }
 
-    async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
         self.send(self.0.update(statement, values)).await
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
-        if !strikes() {
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError> {
+        if !should_inject_fault() {
             return self.send(self.0.commit(batch)).await;
         }
         LATE.with_borrow_mut(|late| late.push(batch));
-        // The connection breaks, or stays silent until the node gives it up.
-        if rand::random() { Err(broken()) } else { std::future::pending().await }
+        // Either drop the connection, or hang until the node times out.
+        if rand::random() { Err(connection_error()) } else { std::future::pending().await }
     }
 
-    async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
+    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError> {
         self.send(self.0.load(writer, lookups)).await
     }
 }

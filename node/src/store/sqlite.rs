@@ -1,6 +1,7 @@
-//! Runs the store on SQLite, with a write-ahead log that is synced at each commit.
+//! The SQLite storage engine, which uses a write-ahead log that is fsynced on every commit.
 //!
-//! One connection makes all writes of the node, so that they wait for each other in turn. Loads and scans have one each.
+//! All writes go through a single connection, so they are queued in order rather than competing for the file lock.
+//! Loads and scans each have their own connection.
 
 use std::{
     fs::{DirBuilder, OpenOptions},
@@ -19,87 +20,88 @@ use rusqlite::{
 use tokio::sync::Mutex;
 
 use super::{
-    batch::{Batch, Change, Committed, Position, Row, StoredResponse},
+    batch::{BatchPosition, CommitResult, EntityChange, Row, StoredResponse, WriteBatch},
     dialect::Dialect,
-    engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value, sql_time},
-    entry::{Entry, EntryId, Report},
+    engine::{Columns, EntityLookup, LoadResult, LookupResult, StoreEngine, StoreError, StoreValue, sql_time},
+    entry::{EntryId, OutboxEntry, OutboxReport},
 };
 use crate::machine::disk;
 
-/// The pause between two tries for the file's lock. SQLite's own pauses grow, so a busy process would starve the others.
-const BUSY_PAUSE: Duration = Duration::from_micros(100);
-/// The most tries for the lock. They take about two seconds.
-const BUSY_TRIES: i32 = 12_000;
+/// Delay between attempts to lock the database. SQLite's default backoff would let a busy process starve the others.
+const BUSY_RETRY_DELAY: Duration = Duration::from_micros(100);
+/// Maximum number of attempts to lock the database, which corresponds to about two seconds.
+const MAX_BUSY_RETRIES: i32 = 12_000;
 
-/// A connection that is opened when it is needed, and that one thread uses at a time.
-type FileLane = Arc<Mutex<Option<OpenFile>>>;
+/// A lazily opened connection that is used by one thread at a time.
+type LazyFileConnection = Arc<Mutex<Option<OpenFile>>>;
 
 #[derive(Debug)]
-pub(super) struct Sqlite {
-    /// `None` is a database in memory.
+pub(super) struct SqliteEngine {
+    /// Path to the database file, or `None` for an in-memory database.
     file: Option<PathBuf>,
-    writes: FileLane,
-    loads: FileLane,
-    scans: FileLane,
+    writes: LazyFileConnection,
+    loads: LazyFileConnection,
+    scans: LazyFileConnection,
 }
 
 #[derive(Debug)]
 struct OpenFile {
     connection: Connection,
-    /// The inode that the path had when the connection was opened.
+    /// Inode of the database file when the connection was opened.
     inode: Option<u64>,
-    /// The path of the write-ahead log, and its inode at that time.
+    /// Path and inode of the write-ahead log when the connection was opened.
     log: Option<(PathBuf, u64)>,
 }
 
-impl Sqlite {
+impl SqliteEngine {
     pub(super) fn new(file: Option<PathBuf>) -> Self {
-        let writes = FileLane::default();
+        let writes = LazyFileConnection::default();
         if file.is_none() {
-            // Each connection would have a memory of its own.
+            // In-memory databases are private to a connection, so all requests have to share one.
             return Self { file, loads: Arc::clone(&writes), scans: Arc::clone(&writes), writes };
         }
-        Self { file, writes, loads: FileLane::default(), scans: FileLane::default() }
+        Self { file, writes, loads: LazyFileConnection::default(), scans: LazyFileConnection::default() }
     }
 
-    /// Lets the simulation look at the tables.
+    /// Gives the simulation direct access to the database.
     #[cfg(outpost_simulation)]
     pub(super) fn peek<T>(&self, look: impl FnOnce(&Connection) -> T) -> Option<T> {
         Some(look(&self.writes.try_lock().ok()?.as_ref()?.connection))
     }
 
-    /// Runs work in a transaction, on a thread that may block. The first error ends the transaction.
+    /// Runs `work` in a transaction on a blocking thread. The transaction is rolled back if an error occurs.
     async fn transact<T: Send + 'static>(
         &self,
-        lane: &FileLane,
+        slot: &LazyFileConnection,
         behavior: TransactionBehavior,
         work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let mut lane = Arc::clone(lane).lock_owned().await;
+        // Move the guard to the blocking thread, so that the connection stays locked even if this future is dropped.
+        let mut slot = Arc::clone(slot).lock_owned().await;
         let file = self.file.clone();
-        let done = disk::blocking(move || transact_blocking(&mut lane, file.as_deref(), behavior, work)).await;
-        done.map_err(|error| StoreError::Away(error.to_string()))?
+        let result = disk::blocking(move || transact_blocking(&mut slot, file.as_deref(), behavior, work)).await;
+        result.map_err(|error| StoreError::Unavailable(error.to_string()))?
     }
 }
 
-/// Runs work in a transaction on a lane's connection, and opens that connection first if it is closed.
+/// Runs `work` in a transaction, opening the connection first if necessary.
 fn transact_blocking<T>(
-    lane: &mut Option<OpenFile>,
+    slot: &mut Option<OpenFile>,
     file: Option<&Path>,
     behavior: TransactionBehavior,
     work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T>,
 ) -> Result<T, StoreError> {
-    let open = match &mut *lane {
+    let open = match &mut *slot {
         Some(open) => open,
         closed => closed.insert(OpenFile::open(file)?),
     };
-    let done = open.transact(behavior, work);
-    // SQLite goes on with a file that was deleted or replaced, and nobody would ever read its commits.
+    let result = open.transact(behavior, work);
+    // SQLite keeps writing to a file that was deleted or replaced, in which case the commits would be lost.
     if open.inode != file.and_then(inode) {
-        *lane = None;
-        return Err(StoreError::Away("its file was deleted or replaced".to_owned()));
+        *slot = None;
+        return Err(StoreError::Unavailable("the database file was deleted or replaced".to_owned()));
     }
-    done
+    result
 }
 
 impl OpenFile {
@@ -107,25 +109,26 @@ impl OpenFile {
         let Some(file) = file else {
             return Ok(Self { connection: Connection::open_in_memory().map_err(error)?, inode: None, log: None });
         };
-        create(file).map_err(|error| StoreError::Away(format!("can't create its file: {error}")))?;
+        create(file)
+            .map_err(|error| StoreError::Unavailable(format!("failed to create the database file: {error}")))?;
         let inode = inode(file);
         let mut connection = Connection::open(file).map_err(error)?;
         connection.busy_handler(Some(wait_for_lock)).map_err(error)?;
-        // This change does not wait for the lock by itself.
+        // Changing the journal mode doesn't invoke the busy handler, so we have to retry manually.
         let mut tries = 0;
         while let Err(failed) = connection.execute_batch("PRAGMA journal_mode = WAL") {
-            if !is_busy(&failed) || tries == BUSY_TRIES {
+            if !is_busy(&failed) || tries == MAX_BUSY_RETRIES {
                 return Err(error(failed));
             }
-            std::thread::sleep(BUSY_PAUSE);
+            std::thread::sleep(BUSY_RETRY_DELAY);
             tries += 1;
         }
         let settings = "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 67108864; \
                         PRAGMA wal_autocheckpoint = 4000";
         connection.execute_batch(settings).map_err(error)?;
-        // The first read creates the log. It stays while any connection is open.
+        // The first read creates the write-ahead log, which then exists for as long as any connection is open.
         connection.query_one("PRAGMA schema_version", (), |_| Ok(())).map_err(error)?;
-        // SQLite has followed the links in the path.
+        // Use the path reported by SQLite, which has symlinks resolved.
         let log = connection.path().map(|path| PathBuf::from(format!("{path}-wal")));
         let log = log.and_then(|log| self::inode(&log).map(|inode| (log, inode)));
         Ok(Self { connection, inode, log })
@@ -138,36 +141,39 @@ impl OpenFile {
     ) -> Result<T, StoreError> {
         self.check_log()?;
         let transaction = self.connection.transaction_with_behavior(behavior).map_err(error)?;
-        let done = work(&transaction).map_err(error)?;
+        let result = work(&transaction).map_err(error)?;
         transaction.commit().map_err(error)?;
+        // Check again, in case the log was deleted while the transaction was running.
         self.check_log()?;
-        Ok(done)
+        Ok(result)
     }
 
-    /// Notices a log that was deleted, whose commits a crash would lose. The connection has the only way to those commits.
-    /// So it stays open, and moves them into the file.
+    /// Checks that the write-ahead log has not been deleted or replaced.
+    ///
+    /// If the log has been deleted, its commits are only reachable through this connection and would be lost in a
+    /// crash. The connection is therefore kept open and used to checkpoint them into the database file.
     fn check_log(&self) -> Result<(), StoreError> {
         let Some((log, known)) = &self.log else { return Ok(()) };
-        let present = inode(log);
-        if present == Some(*known) {
+        let current = inode(log);
+        if current == Some(*known) {
             return Ok(());
         }
-        // Once there is another log, the index that the connections share is of that one.
-        if present.is_none() {
-            // If another connection is in the way, the next request tries again.
+        // If a new log exists, the shared WAL index refers to that one, so it is too late to checkpoint.
+        if current.is_none() {
+            // If another connection blocks the checkpoint, the next request will try again.
             let _ = self.connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)");
         }
-        Err(StoreError::Away(format!(
-            "its log {} was deleted or replaced; stop all nodes, then start them again",
+        Err(StoreError::Unavailable(format!(
+            "write-ahead log {} was deleted or replaced; stop all nodes, then start them again",
             log.display()
         )))
     }
 }
 
-/// Creates a file that only the node's user can read, unless it exists.
+/// Creates the database file with owner-only permissions if it does not exist.
 fn create(file: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
-    // An existing file must not be opened here: closing it would release the locks that SQLite holds on it.
+    // We must not open an existing file here, because closing it would release SQLite's POSIX locks on it.
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
@@ -179,8 +185,8 @@ fn inode(file: &Path) -> Option<u64> {
 }
 
 fn wait_for_lock(tries: i32) -> bool {
-    std::thread::sleep(BUSY_PAUSE);
-    tries < BUSY_TRIES
+    std::thread::sleep(BUSY_RETRY_DELAY);
+    tries < MAX_BUSY_RETRIES
 }
 
 fn is_busy(error: &rusqlite::Error) -> bool {
@@ -188,8 +194,8 @@ fn is_busy(error: &rusqlite::Error) -> bool {
 }
 
 fn error(error: rusqlite::Error) -> StoreError {
-    // A damaged page fails only the requests that need it.
-    const REFUSALS: [ErrorCode; 5] = [
+    // Corruption is not treated as an outage, because a corrupt page only affects the requests that touch it.
+    const REJECTIONS: [ErrorCode; 5] = [
         ErrorCode::Unknown,
         ErrorCode::DiskFull,
         ErrorCode::ConstraintViolation,
@@ -197,26 +203,27 @@ fn error(error: rusqlite::Error) -> StoreError {
         ErrorCode::DatabaseCorrupt,
     ];
     match error.sqlite_error_code() {
-        Some(ErrorCode::DatabaseBusy) => StoreError::Away(format!(
-            "{error}: another process holds SQLite's lock; if that process is frozen, kill it"
+        Some(ErrorCode::DatabaseBusy) => StoreError::Unavailable(format!(
+            "{error}: another process is holding the SQLite lock; terminate that process if it is unresponsive"
         )),
-        Some(code) if !REFUSALS.contains(&code) => StoreError::Away(error.to_string()),
-        _ => StoreError::Refused(error.to_string()),
+        Some(code) if !REJECTIONS.contains(&code) => StoreError::Unavailable(error.to_string()),
+        _ => StoreError::Rejected(error.to_string()),
     }
 }
 
-/// Gives a statement SQLite's names for its parameters. SQLite would number `$2` and `$1` in the order of their places.
+/// Rewrites `$N` placeholders as `?N`. SQLite treats `$N` as a name and would number them in order of appearance.
 fn numbered(statement: &str) -> String {
     statement.replace('$', "?")
 }
 
-/// Converts parameters. We implement no `ToSql`, since that trait differs between the versions of rusqlite that we allow.
-fn parameters(values: Vec<Value>) -> impl Params {
+/// Converts values to rusqlite parameters. We avoid implementing `ToSql` because it differs between supported rusqlite
+/// versions.
+fn parameters(values: Vec<StoreValue>) -> impl Params {
     params_from_iter(values.into_iter().map(|value| match value {
-        Value::Null => SqlValue::Null,
-        Value::Number(number) => SqlValue::Integer(number),
-        Value::Text(text) => SqlValue::Text(text),
-        Value::Bytes(bytes) => SqlValue::Blob(bytes),
+        StoreValue::Null => SqlValue::Null,
+        StoreValue::Number(number) => SqlValue::Integer(number),
+        StoreValue::Text(text) => SqlValue::Text(text),
+        StoreValue::Bytes(bytes) => SqlValue::Blob(bytes),
     }))
 }
 
@@ -225,16 +232,16 @@ fn columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<Columns> {
     let mut values = Vec::with_capacity(count);
     for index in 0..count {
         values.push(match row.get_ref(index)? {
-            ValueRef::Integer(number) => Value::Number(number),
+            ValueRef::Integer(number) => StoreValue::Number(number),
             ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.into(),
-            ValueRef::Null | ValueRef::Real(_) => Value::Null,
+            ValueRef::Null | ValueRef::Real(_) => StoreValue::Null,
         });
     }
     Ok(Columns::new(values))
 }
 
 #[async_trait::async_trait]
-impl Engine for Sqlite {
+impl StoreEngine for SqliteEngine {
     fn dialect(&self) -> Dialect {
         Dialect::Sqlite
     }
@@ -243,76 +250,77 @@ impl Engine for Sqlite {
         self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| sql.execute_batch(&statements)).await
     }
 
-    async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
         self.transact(&self.scans, TransactionBehavior::Deferred, move |sql| query(sql, statement, values)).await
     }
 
-    async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
         self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| update(sql, statement, values)).await
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError> {
         self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| commit(sql, &batch)).await
     }
 
-    async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
+    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError> {
         self.transact(&self.loads, TransactionBehavior::Deferred, move |sql| load(sql, &writer, &lookups)).await
     }
 }
 
-fn query(sql: &Connection, statement: &str, values: Vec<Value>) -> rusqlite::Result<Vec<Columns>> {
+fn query(sql: &Connection, statement: &str, values: Vec<StoreValue>) -> rusqlite::Result<Vec<Columns>> {
     sql.prepare_cached(&numbered(statement))?.query_map(parameters(values), columns)?.collect()
 }
 
-fn update(sql: &Connection, statement: &str, values: Vec<Value>) -> rusqlite::Result<u64> {
+fn update(sql: &Connection, statement: &str, values: Vec<StoreValue>) -> rusqlite::Result<u64> {
     let changed = sql.prepare_cached(&numbered(statement))?.execute(parameters(values))?;
     Ok(changed as u64)
 }
 
-fn load(sql: &Connection, writer: &str, lookups: &[Lookup]) -> rusqlite::Result<Loaded> {
+fn load(sql: &Connection, writer: &str, lookups: &[EntityLookup]) -> rusqlite::Result<LoadResult> {
     let mut own = sql.prepare_cached("SELECT generation, batch FROM outpost_writers WHERE writer = ?1")?;
-    let position = own.query_one([writer], |row| Ok(Position { generation: row.get(0)?, batch: row.get(1)? }));
+    let position = own.query_one([writer], |row| Ok(BatchPosition { generation: row.get(0)?, batch: row.get(1)? }));
     let found = lookups.iter().map(|lookup| look_up(sql, lookup)).collect::<Result<_, _>>()?;
-    Ok(Loaded { position: position.optional()?.unwrap_or_default(), found })
+    Ok(LoadResult { position: position.optional()?.unwrap_or_default(), found })
 }
 
-fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Committed>> {
-    const COUNT: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
+fn commit(sql: &Connection, batch: &WriteBatch) -> rusqlite::Result<Option<CommitResult>> {
+    const ADVANCE_POSITION: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
                          WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
     const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
-    let Batch { writer, least, position, now, fencing_tokens, changes, reports } = batch;
-    let positions = params![writer, least.generation, least.batch, position.generation, position.batch];
-    if sql.prepare_cached(COUNT)?.execute(positions)? == 0 {
+    let WriteBatch { writer, min_position, position, now, fencing_tokens, changes, reports } = batch;
+    let positions = params![writer, min_position.generation, min_position.batch, position.generation, position.batch];
+    if sql.prepare_cached(ADVANCE_POSITION)?.execute(positions)? == 0 {
         return Ok(None);
     }
     let mut fence = sql.prepare_cached(FENCE)?;
     let held =
         fencing_tokens.iter().map(|fencing_token| fence.exists([fencing_token.shard.as_str(), &fencing_token.token]));
     let held: Vec<bool> = held.collect::<Result<_, _>>()?;
-    let mut repeats = Vec::new();
-    for (index, (place, change)) in changes.iter().enumerate().filter(|(_, (place, _))| held[*place]) {
+    let mut duplicates = Vec::new();
+    for (index, (token_index, change)) in changes.iter().enumerate().filter(|(_, (token_index, _))| held[*token_index])
+    {
         match &change.taken {
-            Some(id) if !delete_entry(sql, id)? => repeats.push(index),
-            _ => write(sql, fencing_tokens[*place].shard.module(), change, *now)?,
+            Some(id) if !delete_entry(sql, id)? => duplicates.push(index),
+            _ => write(sql, fencing_tokens[*token_index].shard.module(), change, *now)?,
         }
     }
-    for report in reports.iter().filter(|(place, _)| held[*place]).flat_map(|(_, reports)| &**reports) {
+    for report in reports.iter().filter(|(token_index, _)| held[*token_index]).flat_map(|(_, reports)| &**reports) {
         apply_report(sql, report)?;
     }
-    Ok(Some(Committed { held, repeats }))
+    Ok(Some(CommitResult { held, duplicates }))
 }
 
-/// Returns whether the entry was there.
+/// Deletes an outbox entry. Returns `true` if it existed.
 fn delete_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
-    const DELETE: &str = "DELETE FROM outpost_outbox \
-                          WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 AND nonce = ?6";
+    const DELETE: &str = "DELETE FROM outpost_outbox WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 \
+         AND nonce = ?6";
     let values = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce];
     Ok(sql.prepare_cached(DELETE)?.execute(values)? > 0)
 }
 
-fn apply_report(sql: &Connection, report: &Report) -> rusqlite::Result<()> {
-    const UPDATE: &str = "UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8 \
-                          WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 AND nonce = ?6";
+fn apply_report(sql: &Connection, report: &OutboxReport) -> rusqlite::Result<()> {
+    const UPDATE: &str = "UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8 WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND \
+         stream = ?4 AND number = ?5 AND nonce = ?6";
     let id = &report.id;
     let Some(attempts) = report.attempts_column() else { return delete_entry(sql, id).map(drop) };
     let values =
@@ -320,14 +328,14 @@ fn apply_report(sql: &Connection, report: &Report) -> rusqlite::Result<()> {
     sql.prepare_cached(UPDATE)?.execute(values).map(drop)
 }
 
-fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rusqlite::Result<()> {
-    const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT), ?6, ?7, ?8, ?9) \
-                         ON CONFLICT DO UPDATE SET version = ?4, state = excluded.state, changed_ms = ?6, reminders = ?7, \
-                         reminder_count = ?8, due_ms = ?9";
+fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) -> rusqlite::Result<()> {
+    const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT), ?6, ?7, ?8, ?9) ON CONFLICT DO UPDATE \
+         SET version = ?4, state = excluded.state, changed_ms = ?6, reminders = ?7, reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
     const RESPONSE: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
-    const SEND: &str = "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO NOTHING";
-    let Change { key, row, reminder_count, due, response: stored, sent, .. } = change;
+    const SEND: &str = "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO \
+         NOTHING";
+    let EntityChange { key, row, reminder_count, due, response: stored, sent, .. } = change;
     let now = sql_time(now);
     let hash = key.key_hash();
     let key = key.as_bytes();
@@ -341,7 +349,7 @@ fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rus
     if let Some(StoredResponse { call, response }) = stored {
         sql.prepare_cached(RESPONSE)?.execute(params![module, key, call, now, response])?;
     }
-    for Entry { id, sent_at, request, trace, .. } in sent.iter().map(Arc::as_ref) {
+    for OutboxEntry { id, sent_at, request, trace, .. } in sent.iter().map(Arc::as_ref) {
         let values = params![
             module,
             hash,
@@ -360,7 +368,10 @@ fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rus
     Ok(())
 }
 
-fn look_up(sql: &Connection, Lookup { fencing_token, key, call }: &Lookup) -> rusqlite::Result<Found> {
+fn look_up(
+    sql: &Connection,
+    EntityLookup { fencing_token, key, call }: &EntityLookup,
+) -> rusqlite::Result<LookupResult> {
     const ENTITY: &str =
         "SELECT version, state, reminders FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
     const RESPONSE: &str = "SELECT response FROM outpost_answers WHERE module = ?1 AND key = ?2 AND call = ?3";
@@ -369,8 +380,8 @@ fn look_up(sql: &Connection, Lookup { fencing_token, key, call }: &Lookup) -> ru
         let row = sql.prepare_cached(ENTITY)?.query_one(params![module, key.key_hash(), key.as_bytes()], columns);
         let row =
             row.optional()?.map(|mut row| Row { version: row.number(), state: row.bytes(), reminders: row.bytes() });
-        return Ok(Found { row, response: None });
+        return Ok(LookupResult { row, response: None });
     };
     let response = sql.prepare_cached(RESPONSE)?.query_one(params![module, key.as_bytes(), call], |row| row.get(0));
-    Ok(Found { row: None, response: response.optional()?.map(|response| StoredResponse { call, response }) })
+    Ok(LookupResult { row: None, response: response.optional()?.map(|response| StoredResponse { call, response }) })
 }

@@ -1,22 +1,22 @@
-//! Counts what a node asks of its store.
+//! Metrics for store requests.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::engine::StoreError;
-use crate::observe::counters::Durations;
+use crate::observe::counters::LatencyHistogram;
 
-/// The upper bounds of the buckets for the sizes of batches.
+/// Upper bounds of the buckets in the batch size histogram.
 pub(crate) const BATCH_BOUNDS: [u64; 6] = [1, 4, 16, 64, 256, 1024];
 
 #[derive(Debug, Default)]
 pub(crate) struct StoreStats {
-    pub(crate) commits: Durations,
-    pub(crate) loads: Durations,
-    /// The committed batches with changes, by the bucket of their size.
+    pub(crate) commits: LatencyHistogram,
+    pub(crate) loads: LatencyHistogram,
+    /// Histogram of committed batches by number of changes. Batches without changes are not counted.
     pub(crate) batches: [AtomicU64; BATCH_BOUNDS.len()],
-    /// The changes in those batches.
+    /// Total number of changes in committed batches.
     pub(crate) changes: AtomicU64,
-    pub(crate) refused: AtomicU64,
+    pub(crate) rejected: AtomicU64,
     pub(crate) no_response: AtomicU64,
 }
 
@@ -29,7 +29,7 @@ impl StoreStats {
     }
 
     pub(super) fn count_error(&self, error: &StoreError) {
-        let count = if matches!(error, StoreError::Away(_)) { &self.no_response } else { &self.refused };
+        let count = if matches!(error, StoreError::Unavailable(_)) { &self.no_response } else { &self.rejected };
         count.fetch_add(1, Relaxed);
     }
 }

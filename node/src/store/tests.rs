@@ -9,29 +9,29 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
-    batch::{Batch, Change, Committed, Row},
+    batch::{CommitResult, EntityChange, Row, WriteBatch},
     checkpoints::CheckpointTable,
-    database::Database,
+    database::StoreDatabase,
     dialect::Dialect,
-    engine::{Columns, Engine, Loaded, Lookup, StoreError, Value},
+    engine::{Columns, EntityLookup, LoadResult, StoreEngine, StoreError, StoreValue},
     expiry,
-    location::Location,
+    location::StoreLocation,
     node_store::NodeStore,
     shard_store::ShardStore,
-    sqlite::Sqlite,
+    sqlite::SqliteEngine,
 };
 use crate::{config::Settings, machine::ClusterClock};
 
-/// SQLite behind a network that withholds each batch with the state `late`.
+/// A SQLite engine that intercepts any batch containing the state `late` and reports a connection failure.
 #[derive(Debug)]
-struct Withholding {
-    sqlite: Sqlite,
-    withheld: Mutex<Vec<Arc<Batch>>>,
+struct WithholdingEngine {
+    sqlite: SqliteEngine,
+    withheld: Mutex<Vec<Arc<WriteBatch>>>,
     has_withheld: Notify,
 }
 
 #[async_trait::async_trait]
-impl Engine for Withholding {
+impl StoreEngine for WithholdingEngine {
     fn dialect(&self) -> Dialect {
         Dialect::Sqlite
     }
@@ -40,24 +40,24 @@ impl Engine for Withholding {
         self.sqlite.script(statements).await
     }
 
-    async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
+    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
         self.sqlite.query(statement, values).await
     }
 
-    async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
+    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
         self.sqlite.update(statement, values).await
     }
 
-    async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError> {
         if !batch.changes.iter().any(|(_, change)| change.row == row("late")) {
             return self.sqlite.commit(batch).await;
         }
         self.withheld.lock().push(batch);
         self.has_withheld.notify_one();
-        Err(StoreError::Away("the connection broke".to_owned()))
+        Err(StoreError::Unavailable("simulated connection failure".to_owned()))
     }
 
-    async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
+    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError> {
         self.sqlite.load(writer, lookups).await
     }
 }
@@ -66,8 +66,8 @@ fn row(state: &str) -> Option<Row> {
     Some(Row { version: 1, state: state.into(), reminders: Vec::new() })
 }
 
-fn change(state: &str) -> Change {
-    Change {
+fn change(state: &str) -> EntityChange {
+    EntityChange {
         key: Key::new("ada"),
         row: row(state),
         reminder_count: 0,
@@ -78,19 +78,26 @@ fn change(state: &str) -> Change {
     }
 }
 
-fn database(engine: Arc<dyn Engine>) -> Arc<Database> {
-    Arc::new(Database::new(Location { engine, place: String::new() }, Duration::from_secs(60), Arc::default()))
+fn database(engine: Arc<dyn StoreEngine>) -> Arc<StoreDatabase> {
+    Arc::new(StoreDatabase::new(
+        StoreLocation { engine, display_url: String::new() },
+        Duration::from_secs(60),
+        Arc::default(),
+    ))
 }
 
-/// Runs a node's store while `test` runs.
-async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &Withholding)) {
-    let engine =
-        Arc::new(Withholding { sqlite: Sqlite::new(None), withheld: Mutex::default(), has_withheld: Notify::new() });
+/// Runs `test` against a running node store.
+async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &WithholdingEngine)) {
+    let engine = Arc::new(WithholdingEngine {
+        sqlite: SqliteEngine::new(None),
+        withheld: Mutex::default(),
+        has_withheld: Notify::new(),
+    });
     let node = Arc::new(NodeStore::new(database(Arc::clone(&engine) as _), &Settings::default()));
-    node.reach().await;
+    node.connect().await;
     let me = Incarnation { node: NodeId::parse("n1").unwrap(), generation: 1 };
     tokio::select! {
-        () = node.run("blue", &me, ClusterClock::with_error(Arc::default())) => {}
+        () = node.run("blue", &me, ClusterClock::with_skew(Arc::default())) => {}
         () = test(&node, &engine) => {}
     }
 }
@@ -105,7 +112,7 @@ async fn owner(node: &Arc<NodeStore>, epoch: u64) -> ShardStore {
 
 /// INV-12.
 #[tokio::test]
-async fn save_that_was_given_up_can_not_arrive_after_the_next_load() {
+async fn cancelled_save_cannot_commit_after_next_load() {
     with_store(async |node, engine| {
         let shard = owner(node, 1).await;
         shard.save(change("first").into()).await.unwrap();
@@ -124,7 +131,7 @@ async fn save_that_was_given_up_can_not_arrive_after_the_next_load() {
 
 /// INV-12.
 #[tokio::test]
-async fn former_owner_writes_nothing_in_a_batch_that_it_shares_with_its_successor() {
+async fn previous_owner_is_fenced_in_batch_shared_with_successor() {
     with_store(async |node, _| {
         let former = owner(node, 1).await;
         let present = owner(node, 2).await;
@@ -136,12 +143,12 @@ async fn former_owner_writes_nothing_in_a_batch_that_it_shares_with_its_successo
 }
 
 #[tokio::test]
-async fn cluster_expires_only_its_own_old_answers() {
-    let database = database(Arc::new(Sqlite::new(None)));
+async fn expiry_deletes_only_old_responses_of_own_cluster() {
+    let database = database(Arc::new(SqliteEngine::new(None)));
     database.identify().await.unwrap();
     let rows = "INSERT INTO outpost_fence VALUES ('cart', 'cart', 'blue', 1, 'n1'), ('bank', 'bank', 'green', 1, 'n1'); \
-                INSERT INTO outpost_answers VALUES \
-                ('cart', x'00', x'01', 5, NULL), ('cart', x'00', x'02', 20, NULL), ('bank', x'00', x'03', 6, NULL)";
+         INSERT INTO outpost_answers VALUES ('cart', x'00', x'01', 5, NULL), ('cart', x'00', x'02', 20, NULL), \
+         ('bank', x'00', x'03', 6, NULL)";
     database.engine.script(rows.to_owned()).await.unwrap();
     expiry::delete(&database, "blue", Timestamp(10)).await;
     let left = database.query("SELECT at_ms FROM outpost_answers ORDER BY at_ms", Vec::new()).await.unwrap();
@@ -149,8 +156,8 @@ async fn cluster_expires_only_its_own_old_answers() {
 }
 
 #[tokio::test]
-async fn checkpoint_of_many_parts_is_read_whole_and_leaves_no_part() {
-    let database = database(Arc::new(Sqlite::new(None)));
+async fn multipart_checkpoint_round_trips_and_deletes_cleanly() {
+    let database = database(Arc::new(SqliteEngine::new(None)));
     let table = CheckpointTable::new(Arc::clone(&database));
     let chunks = [3, 0, 5 << 19, 1 << 19].map(|size| (0..size).map(|at| (at % 251) as u8).collect::<Bytes>());
     for name in ["1", "2"] {

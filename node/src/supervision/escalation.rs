@@ -1,9 +1,10 @@
-//! Counts the failures of one module on one node, and decides how far each one reaches. Pure.
+//! Counts a module's failures on one node and decides how far to escalate each of them. This module performs no I/O.
 //!
 //! ```text
 //! task restarts ─ over the limit ─▶ module restarts ─ over the limit ─▶ module leaves ─ fails again ─▶ node not ready
 //! ```
-//! The limit is OTP's restart intensity, in exact time, with growing pauses.
+//!
+//! The limit is modeled on OTP's restart intensity, but uses an exact sliding window and adds backoff between restarts.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -11,30 +12,31 @@ use outpost_placement::RestartLimit;
 
 use crate::util::Backoff;
 
-/// Time since the node began.
+/// Time elapsed since the node started.
 pub(crate) type Tick = Duration;
 
-const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// How long a node asks not to host a module. Without this memory, a module that fails everywhere would move for ever.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+/// How long the scheduler is asked to keep a failing module off this node. This prevents a module that fails on every
+/// node from being moved endlessly.
 const AVOID_FOR: Duration = Duration::from_secs(300);
-/// Fewer panics within the limit's time are no failure of the module.
+/// Minimum number of panics within the restart window for the module to be considered failed.
 const MIN_PANICS: u64 = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Escalation {
-    /// The times of the last restarts of tasks.
+    /// Times of the task restarts within the current window.
     task_restarts: VecDeque<Tick>,
-    /// The module's failures since it was last healthy.
+    /// Number of module failures since the module was last healthy.
     failures: u64,
-    /// The time since which the module has not been down.
+    /// Time at which the module came back up after its last failure.
     up_since: Option<Tick>,
     avoided_until: Tick,
-    /// The totals of calls and of panics at the last looks.
+    /// Recent samples of the cumulative call and panic counts, as `(time, calls, panics)`.
     totals: VecDeque<(Tick, u64, u64)>,
 }
 
 impl Escalation {
-    /// Counts a restart of a task. Returns the pause before it, or `None` if the module has failed.
+    /// Records a task restart and returns the delay before it, or `None` if the restart limit has been exceeded.
     pub(crate) fn restart_task(&mut self, now: Tick, limit: RestartLimit) -> Option<Duration> {
         self.task_restarts.retain(|at| now - *at <= limit.within);
         let before = self.task_restarts.len() as u64;
@@ -42,11 +44,12 @@ impl Escalation {
             return None;
         }
         self.task_restarts.push_back(now);
-        // All pauses together take less than half of the limit's time. So a task that always fails reaches the limit.
-        Some(limit.within.mul_f64(before as f64 / (limit.max * limit.max) as f64).min(MAX_PAUSE))
+        // The delays add up to less than half of the window, so a task that always fails is guaranteed to hit the
+        // limit.
+        Some(limit.within.mul_f64(before as f64 / (limit.max * limit.max) as f64).min(MAX_RESTART_DELAY))
     }
 
-    /// Counts a failure of the module. Returns the pause before its restart.
+    /// Records a module failure and returns the delay before restarting it.
     pub(crate) fn restart_module(&mut self, now: Tick, limit: RestartLimit) -> Duration {
         let before = self.failures(now, limit);
         *self = Self { failures: before + 1, avoided_until: self.avoided_until, ..Self::default() };
@@ -54,23 +57,25 @@ impl Escalation {
             self.avoid(now);
         }
         let first = (limit.within / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
-        if before == 0 { Duration::ZERO } else { Backoff::new(first, MAX_PAUSE).delay(before as u32) }
+        if before == 0 { Duration::ZERO } else { Backoff::new(first, MAX_RESTART_DELAY).delay(before as u32) }
     }
 
-    /// Notes that the module serves again, or has left.
+    /// Records that the module is serving again or has left the node.
     pub(crate) fn recovered(&mut self, now: Tick) {
         self.task_restarts.clear();
         self.up_since.get_or_insert(now);
     }
 
-    /// Returns the module's failures in a row. A module needs time to start and to fail, so the row lasts longer than the
-    /// limit's time: twelve times as long, but a minute is enough.
+    /// Returns the number of consecutive module failures.
+    ///
+    /// The count resets once the module has stayed up for twelve times the restart window, since a module takes a while
+    /// to start and fail again. That period is capped at one minute, but is never shorter than the window.
     pub(crate) fn failures(&self, now: Tick, limit: RestartLimit) -> u64 {
         let healthy_after = (limit.within * 12).min(Duration::from_secs(60)).max(limit.within);
         if self.up_since.is_some_and(|since| now - since > healthy_after) { 0 } else { self.failures }
     }
 
-    /// Asks for another node for the module.
+    /// Requests that the module be placed on another node for the next [`AVOID_FOR`].
     pub(crate) fn avoid(&mut self, now: Tick) {
         self.avoided_until = now + AVOID_FOR;
     }
@@ -79,17 +84,22 @@ impl Escalation {
         now < self.avoided_until
     }
 
-    /// Returns whether the module has failed here again after it should have left.
+    /// Returns `true` if the module should have moved to another node but has failed on this one again.
     pub(crate) fn is_exhausted(&self, now: Tick, limit: RestartLimit) -> bool {
         self.failures(now, limit) > limit.max + 1
     }
 
-    /// Takes the totals of ended calls and of panics. Returns the recent panics, if they are a failure of the module. They
-    /// must be most of the calls: otherwise one client with a bad request would take the module from all others.
+    /// Records the cumulative number of completed calls and panics. If there have been enough recent panics for the
+    /// module to count as failed, returns how many.
+    ///
+    /// More than half of the recent calls must have panicked. Otherwise, a single client sending a bad request could
+    /// take the module down for everyone.
     pub(crate) fn panics(&mut self, now: Tick, limit: RestartLimit, calls: u64, panics: u64) -> Option<u64> {
+        // Retain one sample from before the window, which serves as the baseline.
         while self.totals.get(1).is_some_and(|(at, ..)| now - *at >= limit.within) {
             self.totals.pop_front();
         }
+        // Store about 20 samples per window at most, however often this is called.
         if self.totals.back().is_none_or(|(at, ..)| now - *at >= limit.within / 20) {
             self.totals.push_back((now, calls, panics));
         }
@@ -98,6 +108,7 @@ impl Escalation {
         let panics = panics.saturating_sub(panics_before);
         let has_failed = panics >= MIN_PANICS && panics * 2 > calls;
         if has_failed {
+            // Start over, so that the same panics are not reported twice.
             self.totals.clear();
         }
         has_failed.then_some(panics)
@@ -111,14 +122,14 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Returns the number of the crash that fails the module, from 1.
+    /// Returns the one-based index of the crash that causes the module to fail.
     fn fatal(limit: RestartLimit, crashes_ms: impl IntoIterator<Item = u32>) -> Option<usize> {
         let mut escalation = Escalation::default();
         crashes_ms.into_iter().position(|at| escalation.restart_task(at * MS, limit).is_none()).map(|index| index + 1)
     }
 
     #[test]
-    fn fourth_crash_passes_the_default_limit() {
+    fn fourth_crash_exceeds_the_default_limit() {
         assert_eq!(fatal(RestartLimit::default(), [0; 9]), Some(4));
         assert_eq!(fatal(RestartLimit { max: 0, within: SECOND }, [0; 9]), Some(1));
     }
@@ -139,17 +150,17 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_from_zero_and_let_each_limit_be_reached() {
+    fn backoff_grows_from_zero_and_still_reaches_limit() {
         for max in [3, 10, 1000] {
             let mut escalation = Escalation::default();
             let limit = RestartLimit { max, within: 5 * SECOND };
-            let mut pauses: Vec<Duration> = Vec::new();
-            while let Some(pause) = escalation.restart_task(pauses.iter().sum(), limit) {
-                pauses.push(pause);
-                assert!(pauses.len() as u64 <= max);
+            let mut delays: Vec<Duration> = Vec::new();
+            while let Some(delay) = escalation.restart_task(delays.iter().sum(), limit) {
+                delays.push(delay);
+                assert!(delays.len() as u64 <= max);
             }
-            assert!(pauses[0].is_zero() && pauses.is_sorted_by(|a, b| a < b), "{pauses:?}");
-            assert!(pauses.iter().sum::<Duration>() > SECOND, "a second without a database fails the module");
+            assert!(delays[0].is_zero() && delays.is_sorted_by(|a, b| a < b), "{delays:?}");
+            assert!(delays.iter().sum::<Duration>() > SECOND, "the module should survive a one-second outage");
         }
     }
 
@@ -162,7 +173,7 @@ mod tests {
         while now < 3600 * SECOND {
             crashes += 1;
             match escalation.restart_task(now, limit) {
-                Some(pause) => now += pause,
+                Some(delay) => now += delay,
                 None => {
                     now += escalation.restart_module(now, limit);
                     escalation.recovered(now);
@@ -173,13 +184,17 @@ mod tests {
                 (crashes >= 16, crashes >= 20)
             );
         }
-        assert!(escalation.failures(now, limit) < 125, "two restarts a minute");
-        assert_eq!(escalation.restart_module(now + 61 * SECOND, limit), Duration::ZERO, "a good minute ends the row");
+        assert!(escalation.failures(now, limit) < 125, "expected about two restarts per minute");
+        assert_eq!(
+            escalation.restart_module(now + 61 * SECOND, limit),
+            Duration::ZERO,
+            "a healthy minute should reset the backoff"
+        );
         assert!(!escalation.is_avoided(now + AVOID_FOR));
     }
 
     #[test]
-    fn panics_fail_a_module_only_if_they_are_many_recent_and_most_calls() {
+    fn module_fails_only_if_many_and_most_recent_calls_panic() {
         let fails = |calls_a_second: u64, panics_a_second: u64| {
             let mut escalation = Escalation::default();
             let limit = RestartLimit::default();

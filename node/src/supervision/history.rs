@@ -1,4 +1,4 @@
-//! Remembers what has happened to one module on one node, and puts it into words. Pure.
+//! Records a module's incidents on one node and formats them for operators. This module performs no I/O.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,21 +9,21 @@ use outpost_proto::{admin::v1 as admin, id::Timestamp};
 
 use super::{Stall, escalation::Tick};
 
-/// The number of incidents that are kept.
-const KEPT: usize = 20;
-/// The most bytes of an error that are kept. The node's log has the rest.
+/// Number of recent incidents to retain.
+const MAX_INCIDENTS: usize = 20;
+/// Maximum length of a stored error message, in bytes. The full message is available in the node's logs.
 const MAX_TEXT: usize = 400;
-/// The cluster hears of a repeated incident once within this time. Its list of events is short.
+/// Minimum interval between cluster events for the same incident, so that repeats do not flood the short event log.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
-/// A trouble that comes in bursts, such as a stall, has no end of its own. It is over when it has not come for this long.
-const OVER_AFTER: Duration = Duration::from_secs(10);
+/// An intermittent symptom, such as a stall, is considered resolved if it does not recur for this long.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// The kinds of events that supervision reports.
+/// The kind of an event reported by supervision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Incident {
     TaskRestarted,
     TaskFailed,
-    TaskEnded,
+    TaskExited,
     ModuleFailed,
     ModuleRestarted,
     ModuleEscalated,
@@ -37,12 +37,12 @@ pub(crate) enum Incident {
 }
 
 impl Incident {
-    /// Returns the kind of the event. Scripts may rely on these words.
+    /// Returns the event kind as a string. These values are stable, since scripts may depend on them.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::TaskRestarted => "task-restarted",
             Self::TaskFailed => "task-failed",
-            Self::TaskEnded => "task-ended",
+            Self::TaskExited => "task-exited",
             Self::ModuleFailed => "module-failed",
             Self::ModuleRestarted => "module-restarted",
             Self::ModuleEscalated => "module-escalated",
@@ -57,18 +57,20 @@ impl Incident {
     }
 }
 
-/// The states of a task. If several tasks have one name, operators see the first of their states.
+/// The state of a supervised task.
+///
+/// If several tasks share a name, operators are shown whichever of their states comes first in this enum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TaskState {
-    /// The task has failed, and does not start again in this instance.
+    /// The task failed and will not be restarted in this instance.
     Failed,
     Restarting,
     Running,
-    /// An operator has stopped the task.
+    /// The task was stopped by an operator.
     Stopped,
-    /// The task waits until its instance serves.
+    /// The task is waiting for its instance to start serving.
     Waiting,
-    /// The task has ended without an error, and does not start again in this instance.
+    /// The task completed successfully and will not be restarted in this instance.
     Ended,
 }
 
@@ -80,43 +82,44 @@ impl TaskState {
             Self::Running => "running",
             Self::Stopped => "stopped",
             Self::Waiting => "waiting",
-            Self::Ended => "ended",
+            Self::Ended => "exited",
         }
     }
 }
 
-/// The runs of a task on a schedule, in milliseconds since 1970. 0 stands for none.
+/// The last and next run times of a scheduled task, in milliseconds since the Unix epoch. Zero means that there is no
+/// such run.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RunTimes {
     pub(crate) last_ms: u64,
     pub(crate) next_ms: u64,
-    /// Whether the runs are those of a calendar.
+    /// Whether the task is a job that runs on a calendar schedule.
     pub(crate) is_job: bool,
 }
 
-/// The tasks of one name.
+/// Aggregated status of all tasks that share a name.
 #[derive(Debug, Default)]
-pub(super) struct Task {
-    /// The restart rule; empty for a task of `Context::spawn`.
-    pub(super) rule: &'static str,
+pub(super) struct TaskStatus {
+    /// The restart policy. Empty for tasks started with `Context::spawn`.
+    pub(super) policy: &'static str,
     pub(super) times: RunTimes,
-    /// The number of live tasks in each state.
+    /// Number of live tasks in each state.
     pub(super) live: BTreeMap<TaskState, u64>,
-    /// The worst final state of a task of the present instance.
+    /// The most severe terminal state that any of these tasks has reached in the current instance.
     pub(super) end: Option<TaskState>,
     pub(super) restarts: u64,
     pub(super) failures: u64,
     pub(super) last_error: Option<(Tick, String)>,
 }
 
-impl Task {
+impl TaskStatus {
     fn state(&self) -> TaskState {
         let live = self.live.iter().filter(|(_, count)| **count > 0).map(|(state, _)| *state);
         live.chain(self.end).min().unwrap_or(TaskState::Ended)
     }
 }
 
-/// The stalls of one method or task.
+/// Stall statistics for one method or task.
 #[derive(Debug, Default)]
 struct StallStats {
     count: u64,
@@ -126,33 +129,37 @@ struct StallStats {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct History {
-    pub(super) tasks: BTreeMap<&'static str, Task>,
+pub(super) struct IncidentHistory {
+    pub(super) tasks: BTreeMap<&'static str, TaskStatus>,
     pub(super) restarts: u64,
     pub(super) failed_starts: u64,
-    /// The module's last failure, with what followed.
+    /// Describes the module's most recent failure and what happened as a result.
     pub(super) last_failure: String,
-    /// The last failure that no restart has followed. Its reporter repeats it while it lasts.
-    pub(super) unmended: Option<(Tick, String)>,
+    /// The most recent failure that did not trigger a restart. It is reported repeatedly for as long as it persists.
+    pub(super) unresolved_failure: Option<(Tick, String)>,
     stalls: BTreeMap<String, StallStats>,
     incidents: VecDeque<(Timestamp, Incident, String)>,
     announced: BTreeMap<(Incident, String), Tick>,
 }
 
-impl History {
-    /// Keeps an incident. Returns whether the cluster should hear of it: it is the first about `subject` for a while.
+impl IncidentHistory {
+    /// Records an incident.
+    ///
+    /// Returns `true` if the incident should be published to the cluster. Returns `false` if the same incident was
+    /// recently published for `subject`.
     pub(super) fn add(&mut self, now: Tick, at: Timestamp, incident: Incident, subject: &str, text: &str) -> bool {
         self.announced.retain(|_, at| now - *at < REPEAT_AFTER);
         let key = (incident, subject.to_owned());
-        let is_news = !self.announced.contains_key(&key);
+        let is_notable = !self.announced.contains_key(&key);
         self.announced.entry(key).or_insert(now);
-        if is_news || !matches!(incident, Incident::ModuleStalled | Incident::ModuleStuck) {
-            if self.incidents.len() == KEPT {
+        // Stalls can repeat rapidly, so skip the repeats to keep them from evicting other incidents.
+        if is_notable || !matches!(incident, Incident::ModuleStalled | Incident::ModuleStuck) {
+            if self.incidents.len() == MAX_INCIDENTS {
                 self.incidents.pop_front();
             }
             self.incidents.push_back((at, incident, text.to_owned()));
         }
-        is_news
+        is_notable
     }
 
     pub(super) fn stalled(&mut self, now: Tick, by: &str, stall: Stall) {
@@ -163,36 +170,44 @@ impl History {
         stalled.last = now;
     }
 
-    /// Returns the present troubles of the module and its tasks, the worst first.
-    pub(super) fn troubles(&self, now: Tick) -> impl Iterator<Item = String> {
-        let failure = self.unmended.iter().filter(move |(at, _)| now - *at < OVER_AFTER).map(|(_, text)| text.clone());
+    /// Returns descriptions of the current failures of the module and its tasks, starting with the module's own.
+    pub(super) fn current_failures(&self, now: Tick) -> impl Iterator<Item = String> {
+        let failure = self
+            .unresolved_failure
+            .iter()
+            .filter(move |(at, _)| now - *at < QUIET_PERIOD)
+            .map(|(_, text)| text.clone());
         let tasks = self.tasks.iter().filter_map(move |(name, task)| match (task.state(), &task.last_error) {
-            (TaskState::Failed, Some((_, error))) => Some(format!("task `{name}` has failed for good: {error}")),
-            (TaskState::Stopped, _) => Some(format!("task `{name}` is stopped (`stopped_tasks` of the placement)")),
-            (state, Some((at, error))) if state == TaskState::Restarting || now - *at < OVER_AFTER => {
-                Some(format!("task `{name}` has failed {}: {error}", times(task.failures)))
+            (TaskState::Failed, Some((_, error))) => Some(format!("task `{name}` failed permanently: {error}")),
+            (TaskState::Stopped, _) => {
+                Some(format!("task `{name}` is stopped because the placement lists it in `stopped_tasks`"))
             }
-            (TaskState::Ended, _) if task.end.is_some() => Some(format!("task `{name}` has ended without an error")),
+            (state, Some((at, error))) if state == TaskState::Restarting || now - *at < QUIET_PERIOD => {
+                Some(format!("task `{name}` failed {}: {error}", times(task.failures)))
+            }
+            (TaskState::Ended, _) if task.end.is_some() => Some(format!("task `{name}` exited without an error")),
             _ => None,
         });
         failure.chain(tasks)
     }
 
-    /// Returns a warning for a name in `stopped_tasks` that no supervised task has had on this node.
+    /// Returns a warning if `name`, an entry in `stopped_tasks`, does not match any supervised task seen on this node.
     pub(super) fn unknown_task(&self, name: &str) -> Option<String> {
         let known: Vec<&str> =
-            self.tasks.iter().filter(|(_, task)| !task.rule.is_empty()).map(|(name, _)| *name).collect();
+            self.tasks.iter().filter(|(_, task)| !task.policy.is_empty()).map(|(name, _)| *name).collect();
         (!known.contains(&name)).then(|| {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            clip(&format!("`stopped_tasks` names the unknown task `{name}`; the module's supervised tasks: {known}"))
+            truncate_message(&format!(
+                "unknown task `{name}` in `stopped_tasks` (supervised tasks in this module: {known})"
+            ))
         })
     }
 
-    /// Describes the method or task that has held shared threads for the longest time, if that was recently.
+    /// Describes the worst recent stall: the method or task that has blocked shared threads for the longest total time.
     pub(super) fn worst_stall(&self, now: Tick) -> Option<String> {
-        let recent = self.stalls.iter().filter(|(_, stalled)| now - stalled.last < OVER_AFTER);
+        let recent = self.stalls.iter().filter(|(_, stalled)| now - stalled.last < QUIET_PERIOD);
         let (by, stalled) = recent.max_by_key(|(_, stalled)| stalled.total)?;
-        Some(format!("{by} has held a shared thread {}, for up to {:.1?}", times(stalled.count), stalled.longest))
+        Some(format!("{by} blocked a shared worker thread {}, for up to {:.1?}", times(stalled.count), stalled.longest))
     }
 
     pub(super) fn has_incidents(&self) -> bool {
@@ -202,7 +217,7 @@ impl History {
     pub(super) fn report(&self) -> admin::SupervisedModule {
         let tasks = self.tasks.iter().map(|(name, task)| admin::SupervisedTask {
             name: (*name).to_owned(),
-            restart: task.rule.to_owned(),
+            restart: task.policy.to_owned(),
             state: task.state().as_str().to_owned(),
             running: task.live.get(&TaskState::Running).copied().unwrap_or_default(),
             restarts: task.restarts,
@@ -235,8 +250,8 @@ impl History {
     }
 }
 
-/// Returns the beginning of an error, on one line.
-pub(super) fn clip(error: &str) -> String {
+/// Truncates an error message to [`MAX_TEXT`] bytes and replaces control characters so that it fits on one line.
+pub(super) fn truncate_message(error: &str) -> String {
     error[..error.floor_char_boundary(MAX_TEXT)].replace(char::is_control, " ")
 }
 
@@ -249,15 +264,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn task_that_runs_again_is_no_trouble() {
-        let mut history = History::default();
+    fn recovered_task_is_no_longer_reported() {
+        let mut history = IncidentHistory::default();
         let last_error = Some((Tick::ZERO, "no feed".to_owned()));
         let live = BTreeMap::from([(TaskState::Restarting, 1)]);
-        history.tasks.insert("rates", Task { failures: 1, last_error, live, ..Task::default() });
+        history.tasks.insert("rates", TaskStatus { failures: 1, last_error, live, ..TaskStatus::default() });
         let later = Duration::from_secs(20);
-        assert_eq!(history.troubles(later).collect::<Vec<_>>(), ["task `rates` has failed once: no feed"]);
+        assert_eq!(history.current_failures(later).collect::<Vec<_>>(), ["task `rates` failed once: no feed"]);
         history.tasks.get_mut("rates").unwrap().live = BTreeMap::from([(TaskState::Running, 1)]);
-        assert_eq!(history.troubles(later).count(), 0);
+        assert_eq!(history.current_failures(later).count(), 0);
         assert_eq!(history.report().tasks[0].last_error, "no feed");
     }
 }

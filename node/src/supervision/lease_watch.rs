@@ -1,27 +1,30 @@
-//! Judges from samples of this node's lease whether operators should hear of it. Pure.
+//! Derives the health of the node's lease from periodic samples. This module performs no I/O.
 
 use std::{collections::VecDeque, time::Duration};
 
 use super::escalation::Tick;
 use crate::membership::LeaseHealth;
 
-/// A shorter gap only delays calls. Each node has one at its start.
+/// Maximum time that the node can be without a lease before this is reported. Short gaps only delay calls, and every
+/// node has one at startup.
 const TOLERATED_GAP: Duration = Duration::from_secs(1);
-/// A lease that is lost this often within [`WINDOW`] is unstable, however short the gaps are.
+/// The lease is reported as unstable if it is lost this many times within [`WINDOW`], even if only briefly.
 const UNSTABLE_LOSSES: usize = 3;
 const WINDOW: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub(crate) struct LeaseWatch {
     missing_since: Option<Tick>,
-    /// The last term of the lease; 0 before the first one.
+    /// The most recently seen lease term, or 0 if the node has never held a lease.
     term: u64,
-    /// The times at which the lease was seen in a new term.
+    /// Times at which the term changed, each of which indicates that the lease was lost.
     losses: VecDeque<Tick>,
 }
 
 impl LeaseWatch {
-    /// Takes the term of the lease, if the lease holds. The term reveals gaps between two samples.
+    /// Records a sample and returns the lease's health. `term` is `None` if the node does not hold a lease.
+    ///
+    /// A change of term reveals that the lease was lost and reacquired between two samples.
     pub(crate) fn sample(&mut self, now: Tick, term: Option<u64>) -> LeaseHealth {
         self.losses.retain(|at| now - *at < WINDOW);
         if let Some(term) = term {

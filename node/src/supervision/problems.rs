@@ -1,39 +1,42 @@
-//! Keeps the problems that one module has now on one node. Pure.
+//! Tracks a module's active problems on one node. This module performs no I/O.
 //!
-//! A problem belongs to a shard, and operators see one line for all shards. It ends in one of three ways: its reporter says
-//! so, the shard leaves the node, or a new instance of the shard serves and has not reported it again.
+//! Problems are tracked per shard, but are shown to operators as a single line for the whole module. A problem is
+//! resolved when its reporter clears it, when the shard leaves the node, or when a new instance of the shard starts
+//! serving without having reported it again.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use outpost_proto::{admin::v1 as admin, id::ModuleName};
 
-use super::{escalation::Tick, history::clip};
+use super::{escalation::Tick, history::truncate_message};
 
-/// How long a problem is kept for a shard that the node does not list. A new instance is listed a moment after it begins.
+/// How long to retain a problem for a shard that is not in the node's instance list. A new instance takes a moment to
+/// appear in the list.
 const UNLISTED_FOR: Duration = Duration::from_secs(1);
 
-/// The kinds of problems that last, and that no restart mends. The worst come first.
+/// A kind of persistent problem that a restart would not fix, ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Problem {
-    /// This version of the program can't read the state that other nodes have. The node need not host the module.
+    /// This version of the program cannot read the state held by other nodes. This can be reported even if the node
+    /// does not host the module.
     Unreadable,
-    /// The data belongs to another cluster, or the fence is off.
+    /// The module's data belongs to another cluster, or fencing is disabled.
     Fence,
-    /// The node's store does not answer.
-    StoreAway,
-    /// The store of the entities fails for some keys.
+    /// The node's store is unreachable.
+    StoreUnreachable,
+    /// Store operations are failing for some entity keys.
     Store,
-    /// A checkpoint is not written.
+    /// Checkpoints cannot be written.
     Checkpoint,
-    /// The stored reminders of an entity can't be read.
-    DamagedEntity,
-    /// Deliveries wait for an operator.
+    /// An entity's stored reminders cannot be decoded.
+    CorruptEntity,
+    /// Dead-lettered deliveries are waiting for an operator to retry or discard them.
     DeadLetters,
-    /// Deliveries are late, keep failing, or are too many.
+    /// Deliveries are overdue, failing repeatedly, or piling up.
     Backlog,
-    /// An entity is near its size limit, or a change has exceeded it.
+    /// An entity is close to its size limit, or an update exceeded the limit.
     LargeEntity,
-    /// The health checks of a module fail, and the module may not restart.
+    /// The module is failing its health checks and is not allowed to restart.
     Health,
 }
 
@@ -41,25 +44,25 @@ impl Problem {
     pub(super) const ALL: &[Self] = &[
         Self::Unreadable,
         Self::Fence,
-        Self::StoreAway,
+        Self::StoreUnreachable,
         Self::Store,
         Self::Checkpoint,
-        Self::DamagedEntity,
+        Self::CorruptEntity,
         Self::DeadLetters,
         Self::Backlog,
         Self::LargeEntity,
         Self::Health,
     ];
 
-    /// Returns the word for events and metrics. Scripts may rely on these words.
+    /// Returns the name used in events and metric labels. These values are stable, since scripts may depend on them.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Unreadable => "unreadable-state",
             Self::Fence => "fence",
-            Self::StoreAway => "store-unreachable",
+            Self::StoreUnreachable => "store-unreachable",
             Self::Store => "store",
             Self::Checkpoint => "checkpoint",
-            Self::DamagedEntity => "damaged-entity",
+            Self::CorruptEntity => "corrupt-entity",
             Self::DeadLetters => "dead-letters",
             Self::Backlog => "backlog",
             Self::LargeEntity => "large-entity",
@@ -67,40 +70,40 @@ impl Problem {
         }
     }
 
-    /// Returns the bit of this kind in [`Problems::mask`].
+    /// Returns the bit that represents this kind in [`ActiveProblems::mask`].
     pub(super) fn bit(self) -> u32 {
         1 << self as u32
     }
 }
 
-/// The last report of a problem of one shard.
+/// The most recent report of a problem for one shard.
 #[derive(Debug)]
-struct Report {
+struct ProblemReport {
     at: Tick,
     text: String,
-    /// Whether an earlier instance of the shard has made the report.
+    /// Whether the report was made by a previous instance of the shard.
     is_inherited: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Problems {
-    /// The shards that have each problem. No inner map is empty.
-    present: BTreeMap<Problem, BTreeMap<ModuleName, Report>>,
-    /// The number of reports of each kind.
+pub(super) struct ActiveProblems {
+    /// The affected shards for each active problem. The inner maps are never empty.
+    present: BTreeMap<Problem, BTreeMap<ModuleName, ProblemReport>>,
+    /// Total number of reports for each kind of problem.
     failures: BTreeMap<Problem, u64>,
 }
 
-impl Problems {
-    /// Keeps a report. Returns whether no shard had this problem before.
+impl ActiveProblems {
+    /// Records a problem for `shard`. Returns `true` if no shard was affected by this problem before.
     pub(super) fn begin(&mut self, now: Tick, problem: Problem, shard: &ModuleName, text: &str) -> bool {
         *self.failures.entry(problem).or_default() += 1;
         let shards = self.present.entry(problem).or_default();
         let is_first = shards.is_empty();
-        shards.insert(shard.clone(), Report { at: now, text: clip(text), is_inherited: false });
+        shards.insert(shard.clone(), ProblemReport { at: now, text: truncate_message(text), is_inherited: false });
         is_first
     }
 
-    /// Ends a problem of one shard. Returns the problem if no shard has it any more.
+    /// Clears a problem for `shard`. Returns the problem if no other shard is affected by it.
     pub(super) fn end(&mut self, problem: Problem, shard: &ModuleName) -> Vec<Problem> {
         if let Some(shards) = self.present.get_mut(&problem) {
             shards.remove(shard);
@@ -108,7 +111,7 @@ impl Problems {
         self.take_ended()
     }
 
-    /// Notes that a new instance of a shard begins.
+    /// Marks the shard's existing reports as inherited, because a new instance is starting.
     pub(super) fn inherit(&mut self, shard: &ModuleName) {
         let of_instances = self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable);
         for report in of_instances.filter_map(|(_, shards)| shards.get_mut(shard)) {
@@ -116,7 +119,8 @@ impl Problems {
         }
     }
 
-    /// Ends the problems that only earlier instances of a shard have reported. Returns those that no shard has any more.
+    /// Clears the problems that were only reported by previous instances of `shard`. Returns the problems that are now
+    /// fully resolved.
     pub(super) fn end_inherited(&mut self, shard: &ModuleName) -> Vec<Problem> {
         for shards in self.present.values_mut() {
             if shards.get(shard).is_some_and(|report| report.is_inherited) {
@@ -126,7 +130,8 @@ impl Problems {
         self.take_ended()
     }
 
-    /// Ends the problems of the shards that are not `hosted`, a sorted list. Returns those that no shard has any more.
+    /// Clears the problems of shards that are not in `hosted`, which must be sorted. Returns the problems that are now
+    /// fully resolved.
     pub(super) fn end_elsewhere(&mut self, now: Tick, hosted: &[&ModuleName]) -> Vec<Problem> {
         for (_, shards) in self.present.iter_mut().filter(|(problem, _)| **problem != Problem::Unreadable) {
             shards.retain(|shard, report| now - report.at < UNLISTED_FOR || hosted.binary_search(&shard).is_ok());
@@ -138,35 +143,40 @@ impl Problems {
         self.present.extract_if(.., |_, shards| shards.is_empty()).map(|(problem, _)| problem).collect()
     }
 
-    /// Returns the present kinds as bits.
+    /// Returns a bitmask of the active problem kinds.
     pub(super) fn mask(&self) -> u32 {
         self.present.keys().map(|problem| problem.bit()).sum()
     }
 
-    /// Returns the words of the present kinds.
+    /// Returns the names of the active problem kinds.
     pub(super) fn kinds(&self) -> Vec<String> {
         self.present.keys().map(|problem| problem.kind().to_owned()).collect()
     }
 
-    /// Returns one line for each present kind, the worst first.
+    /// Returns one status line per active problem, starting with the most severe.
     pub(super) fn lines(&self) -> impl Iterator<Item = (Problem, String)> {
         self.present.keys().filter_map(|problem| Some((*problem, self.line(*problem)?)))
     }
 
-    /// Describes a problem. The first shard speaks for all, so that the line does not change with each report.
+    /// Returns the status line for a problem.
+    ///
+    /// The line always quotes the first affected shard, so that it stays stable as other shards report the same
+    /// problem.
     pub(super) fn line(&self, problem: Problem) -> Option<String> {
         let shards = self.present.get(&problem)?;
-        let (shard, Report { text, .. }) = shards.first_key_value()?;
+        let (shard, ProblemReport { text, .. }) = shards.first_key_value()?;
         Some(match shards.len() {
-            // The store belongs to the node, so an outage is the same for all shards and modules.
-            _ if problem == Problem::StoreAway => text.clone(),
+            // The store is shared by the whole node, so an outage is not specific to any shard.
+            _ if problem == Problem::StoreUnreachable => text.clone(),
             1 if shard.is_shard() => format!("in shard {shard}: {text}"),
             1 => text.clone(),
-            count => format!("in {count} shards; in {shard}, for example: {text}"),
+            count => format!("in {count} shards, including {shard}: {text}"),
         })
     }
 
-    /// Describes the kinds that were ever reported. With `all`, the others too, so that their metrics begin at 0.
+    /// Returns the status of every problem kind that has ever been reported.
+    ///
+    /// If `all` is set, kinds that have never been reported are included too, so that their metrics start at zero.
     pub(super) fn report(&self, all: bool) -> Vec<admin::SupervisedProblem> {
         let listed = Problem::ALL.iter().filter(|problem| all || self.failures.contains_key(problem));
         let described = listed.map(|problem| admin::SupervisedProblem {
@@ -190,14 +200,14 @@ mod tests {
     }
 
     #[test]
-    fn problem_of_many_shards_is_one_line_and_ends_with_the_last() {
-        let mut problems = Problems::default();
+    fn shared_problem_is_one_line_until_last_shard_resolves_it() {
+        let mut problems = ActiveProblems::default();
         let shards = shards(256);
-        let beginnings = shards.iter().filter(|shard| problems.begin(START, Problem::Store, shard, "no connection"));
-        assert_eq!(beginnings.count(), 1);
+        let first_reports = shards.iter().filter(|shard| problems.begin(START, Problem::Store, shard, "no connection"));
+        assert_eq!(first_reports.count(), 1);
         problems.begin(START, Problem::Store, &shards[0], &"x".repeat(500));
         let lines: Vec<String> = problems.lines().map(|(_, line)| line).collect();
-        assert_eq!(lines, [format!("in 256 shards; in cart/0, for example: {}", "x".repeat(400))]);
+        assert_eq!(lines, [format!("in 256 shards, including cart/0: {}", "x".repeat(400))]);
         assert_eq!(problems.report(false)[0].failures, 257);
         for shard in &shards[1..] {
             assert_eq!(problems.end(Problem::Store, shard), []);
@@ -207,24 +217,28 @@ mod tests {
     }
 
     #[test]
-    fn new_instance_keeps_only_the_problems_that_it_reports_itself() {
-        let mut problems = Problems::default();
+    fn new_instance_clears_problems_unless_reported_again() {
+        let mut problems = ActiveProblems::default();
         let shard = &shards(2)[0];
         problems.begin(START, Problem::Fence, shard, "another cluster");
-        problems.begin(START, Problem::DamagedEntity, shard, "key 7");
+        problems.begin(START, Problem::CorruptEntity, shard, "key 7");
         problems.inherit(shard);
-        problems.begin(START, Problem::DamagedEntity, shard, "key 7");
+        problems.begin(START, Problem::CorruptEntity, shard, "key 7");
         assert_eq!(problems.end_inherited(shard), [Problem::Fence]);
-        assert_eq!(problems.kinds(), ["damaged-entity"]);
+        assert_eq!(problems.kinds(), ["corrupt-entity"]);
     }
 
     #[test]
-    fn problem_ends_when_its_shard_has_left() {
-        let mut problems = Problems::default();
+    fn problem_is_resolved_when_shard_leaves() {
+        let mut problems = ActiveProblems::default();
         let shards = shards(2);
         problems.begin(START, Problem::Fence, &shards[0], "stays");
         problems.begin(START, Problem::Store, &shards[1], "leaves");
-        assert_eq!(problems.end_elsewhere(START, &[]), [], "the node may not list a new instance yet");
+        assert_eq!(
+            problems.end_elsewhere(START, &[]),
+            [],
+            "problems of instances that are not listed yet should be retained"
+        );
         assert_eq!(problems.end_elsewhere(UNLISTED_FOR, &[&shards[0]]), [Problem::Store]);
     }
 }

@@ -1,42 +1,46 @@
-//! Finds stalls in the samples of threads: polls that hold a thread for too long. Pure.
+//! Detects stalls, which are polls that block a thread for too long. This module performs no I/O.
 //!
-//! Time is counted in samples. So a process that was stopped as a whole blames no module.
+//! Time is measured in samples rather than by the clock, so that no module is blamed when the whole process is
+//! suspended.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::context::marks::{Hold, Site};
+use crate::context::marks::{LongPoll, PollSite};
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// The samples for which a poll is remembered without being seen. Its calls of other modules hide it.
+/// How long to remember a poll after it was last seen, in samples. A poll can disappear temporarily while it calls into
+/// another module.
 const REMEMBERED: u64 = 200;
 
-/// A poll that holds its thread now.
+/// A poll that is currently blocking its thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stall {
-    pub(crate) site: Site,
+    pub(crate) site: PollSite,
     pub(crate) held: Duration,
-    /// The part of `held` that earlier samples have reported.
+    /// The portion of `held` that was already reported by earlier samples.
     pub(crate) reported: Duration,
 }
 
 #[derive(Debug)]
-pub(crate) struct Stalls {
+pub(crate) struct StallDetector {
     threshold: Duration,
-    /// The stalls, each with the last sample that has seen it.
-    known: BTreeMap<Hold, u64>,
-    /// The last sample at which the shared workers had moved on.
+    /// Maps each known stall to the sample in which it was last seen.
+    known: BTreeMap<LongPoll, u64>,
+    /// The last sample in which the shared workers made progress.
     moved_at: u64,
-    /// The time that each shared worker has worked, with the first sample that has seen that value.
+    /// Each shared worker's total busy time, along with the sample in which that value was first seen.
     workers: Vec<(Option<Duration>, u64)>,
 }
 
-impl Stalls {
+impl StallDetector {
     pub(crate) fn new(threshold: Duration) -> Self {
         Self { threshold, known: BTreeMap::new(), moved_at: 0, workers: Vec::new() }
     }
 
-    /// Returns the first sample at which a poll can have begun that still holds a shared worker. An older poll runs on some
-    /// other thread, as in `block_in_place`. `worked` has the time that each worker has worked, or `None` if it sleeps.
+    /// Returns a lower bound, as a sample number, on the start of any poll that is still running on a shared worker.
+    ///
+    /// Any older poll must be running on another thread, for example inside `block_in_place`. `worked` contains each
+    /// worker's total busy time, or `None` if the worker is parked.
     pub(crate) fn horizon(&mut self, sample: u64, worked: Vec<Option<Duration>>) -> u64 {
         self.workers.resize(worked.len(), (None, sample));
         for (known, worked) in self.workers.iter_mut().zip(worked) {
@@ -44,15 +48,15 @@ impl Stalls {
                 *known = (worked, sample);
             }
         }
-        // The marks and the workers are not read at the same instant.
+        // Allow one sample of slack, because the marks and the worker metrics are not read atomically.
         self.workers.iter().map(|(_, since)| since.saturating_sub(1)).min().unwrap_or_default()
     }
 
-    /// Returns the stalls of a sample.
-    pub(crate) fn look(&mut self, sample: u64, holds: Vec<Hold>) -> Vec<Stall> {
+    /// Processes a sample and returns the polls that have exceeded the stall threshold.
+    pub(crate) fn detect(&mut self, sample: u64, polls: Vec<LongPoll>) -> Vec<Stall> {
         self.known.retain(|_, seen| sample - *seen <= REMEMBERED);
         let mut stalls = Vec::new();
-        for hold in holds {
+        for hold in polls {
             let held = time(sample - hold.since);
             if held >= self.threshold {
                 let reported = self.known.insert(hold, sample).map_or(Duration::ZERO, |seen| time(seen - hold.since));
@@ -62,8 +66,9 @@ impl Stalls {
         stalls
     }
 
-    /// Returns for how long no shared worker has begun anything. `moved` says whether one has since the last sample.
-    pub(crate) fn standstill(&mut self, sample: u64, moved: bool) -> Duration {
+    /// Returns how long the shared workers have gone without making progress. `moved` indicates whether any worker has
+    /// made progress since the previous sample.
+    pub(crate) fn time_without_progress(&mut self, sample: u64, moved: bool) -> Duration {
         if moved {
             self.moved_at = sample;
         }
@@ -80,14 +85,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stall_is_new_once_and_its_time_counts_once() {
-        let mut stalls = Stalls::new(time(5));
-        let site = Site::new();
-        let hold = Hold { site, thread: 1, since: 10 };
-        assert_eq!(stalls.look(14, vec![hold]), []);
-        assert_eq!(stalls.look(15, vec![hold]), [Stall { site, held: time(5), reported: time(0) }]);
-        assert_eq!(stalls.look(16, vec![]), []);
-        let seen = stalls.look(17, vec![hold, Hold { thread: 2, ..hold }]);
+    fn stall_time_is_not_counted_twice() {
+        let mut stalls = StallDetector::new(time(5));
+        let site = PollSite::new();
+        let hold = LongPoll { site, thread: 1, since: 10 };
+        assert_eq!(stalls.detect(14, vec![hold]), []);
+        assert_eq!(stalls.detect(15, vec![hold]), [Stall { site, held: time(5), reported: time(0) }]);
+        assert_eq!(stalls.detect(16, vec![]), []);
+        let seen = stalls.detect(17, vec![hold, LongPoll { thread: 2, ..hold }]);
         assert_eq!(seen, [time(5), time(0)].map(|reported| Stall { site, held: time(7), reported }));
     }
 }

@@ -1,27 +1,30 @@
-//! Records whether a module's factory works on this node. Pure.
+//! Tracks whether a module's factory succeeds on this node. This module performs no I/O.
 //!
-//! The shards of a module share one factory, so the result of one run predicts the next run for all of them.
+//! All shards of a module share the same factory, so the outcome for one shard predicts the outcome for the others.
 
 use std::time::Duration;
 
-/// A factory that runs for longer than this is overdue, unless it is known to be slow. A stopping node has half of
-/// `node.stop_timeout` for its moves, and must still have time to try another target.
+/// Minimum time that a factory may run before it is considered overdue. Factories known to be slow are given longer.
+///
+/// This is short because a stopping node only has half of `node.stop_timeout` to move its modules, and needs time to
+/// try another target.
 const MIN_START_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_START_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Starts {
+pub(crate) struct FactoryStats {
     /// Whether the factory has ever succeeded in this process.
     pub(crate) has_succeeded: bool,
-    /// The reason why the last run failed or is overdue. The next success clears it.
+    /// The error message if the factory's last run failed or is overdue. Cleared by the next successful run.
     pub(crate) failure: Option<String>,
-    /// The longest time that a run is known to take.
+    /// The longest time that the factory has been observed to take.
     longest: Duration,
 }
 
-impl Starts {
-    /// Returns the time after which a run is overdue. It doubles with each overdue run, so a factory that is only slow
-    /// eventually gets the time that it needs.
+impl FactoryStats {
+    /// Returns how long the factory may run before it is considered overdue.
+    ///
+    /// The timeout doubles after each overdue run, so a factory that is merely slow is eventually given enough time.
     pub(crate) fn start_timeout(&self) -> Duration {
         (self.longest * 2).clamp(MIN_START_TIMEOUT, MAX_START_TIMEOUT)
     }
@@ -43,8 +46,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_doubles_once_for_runs_that_are_overdue_together() {
-        let mut starts = Starts::default();
+    fn timeout_doubles_once_for_concurrent_overdue_runs() {
+        let mut starts = FactoryStats::default();
         for _shard in 0..8 {
             starts.failed(MIN_START_TIMEOUT, "overdue".to_owned());
         }

@@ -1,6 +1,7 @@
-//! Defines [`Supervisor`], which each module has on each node. A supervisor outlives the module's instances.
+//! The per-module [`Supervisor`].
 //!
-//! The shards of a module share its budget and its history. Each shard fails, restarts and leaves by itself.
+//! Each node has one supervisor per module, and the supervisor outlives the module's instances. Shards share their
+//! module's budget and history, but fail, restart, and move independently.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,178 +23,191 @@ use tokio::{
 use super::{
     Incident, Problem, Stall, TaskState,
     escalation::{Escalation, Tick},
-    history::{History, clip, times},
-    problems::Problems,
-    starts::Starts,
+    history::{IncidentHistory, times, truncate_message},
+    problems::ActiveProblems,
+    starts::FactoryStats,
 };
 use crate::{
-    call::{module::ModuleFacts, pool::Pool},
-    context::marks::Site,
+    call::{module::ModuleInfo, pool::Pool},
+    context::marks::PollSite,
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
         queue::QueueLimits,
         shard::Shard,
     },
     machine::{Threads, clock},
-    membership::{InstanceReport, Symptom, Trouble},
+    membership::{InstanceReport, ModuleHealth, Symptom},
 };
 
-/// The budget in force, and the means that enforce it.
+/// A module's current budget, together with the limiter, executor, and pool that enforce it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Terms {
+pub(crate) struct ActiveBudget {
     pub(crate) budget: Budget,
-    /// Whether the module may be started anew. A module that would lose its state must ask for that by name (INV-11).
+    /// Whether the module may be restarted. If a restart would lose the module's state, it must be enabled explicitly
+    /// for that module (INV-11).
     restarts: bool,
-    /// The tasks that the placement stops in this module by name. A default may name tasks of other modules.
+    /// The `stopped_tasks` value from this module's own placement rules. The default value is ignored, since it may
+    /// name tasks that belong to other modules.
     named_tasks: Option<BTreeSet<String>>,
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) executor: Option<Executor>,
     pub(crate) pool: Option<Arc<Pool>>,
 }
 
+/// Enforces a module's budget on this node, and tracks its failures, restarts, and active problems.
 #[derive(Debug)]
 pub(crate) struct Supervisor {
-    pub(crate) facts: Arc<ModuleFacts>,
+    pub(crate) info: Arc<ModuleInfo>,
     class: StateClass,
     registered: Budget,
-    terms: watch::Sender<Terms>,
-    record: Mutex<Record>,
-    /// The kinds of the present problems, as bits. So a success takes no lock while all is well.
+    active_budget: watch::Sender<ActiveBudget>,
+    record: Mutex<SupervisorState>,
+    /// Bitmask of the active problem kinds, which lets the success path avoid locking `record`.
     present: AtomicU32,
     notices: mpsc::Sender<Notice>,
-    /// Wakes the driver, which restarts modules.
+    /// Wakes the driver so that it restarts failed modules.
     pub(crate) driver: Arc<Notify>,
-    began: Instant,
+    started_at: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Record {
-    history: History,
-    problems: Problems,
-    starts: Starts,
-    /// The number of instances that have lost state here.
+struct SupervisorState {
+    history: IncidentHistory,
+    problems: ActiveProblems,
+    starts: FactoryStats,
+    /// Number of instances that have lost state on this node.
     losses: usize,
-    /// The standing of the module, and of each of its shards.
-    standings: BTreeMap<ModuleName, Standing>,
-    /// The start of the minute in which stalls are added up, and their sum.
+    /// Supervision state of the module and each of its shards.
+    statuses: BTreeMap<ModuleName, ShardStatus>,
+    /// Start of the current one-minute window, and the total stall time within it.
     stalled: (Tick, Duration),
 }
 
 #[derive(Debug, Default)]
-struct Standing {
+struct ShardStatus {
     escalation: Escalation,
-    /// Whether the instance waits for its restart.
+    /// Whether the instance is waiting to be restarted.
     down: bool,
-    /// The reason why the instance does not serve, if it has failed or can't start.
+    /// Why the instance is not serving, if it has failed or cannot start.
     failure: Option<String>,
-    /// The last time at which a checkpoint was known to have the instance's state, or at which the instance began to serve.
+    /// The last time the checkpoint was known to be up to date. Initially, this is when the instance started serving.
     checkpointed_at: Option<Tick>,
-    /// The reason why the instance should be on another node.
-    avoided_for: String,
+    /// Why the instance should be moved to another node.
+    avoid_reason: String,
 }
 
-impl Record {
-    fn of(&mut self, shard: &ModuleName) -> &mut Standing {
-        self.standings.entry(shard.clone()).or_default()
+impl SupervisorState {
+    fn of(&mut self, shard: &ModuleName) -> &mut ShardStatus {
+        self.statuses.entry(shard.clone()).or_default()
     }
 
-    /// Says in one line why instances among the `hosted` do not serve. Forgets the failures of the others.
+    /// Returns a one-line summary of the failures that prevent instances in `hosted` from serving. Failures recorded
+    /// for any other instance are cleared.
     fn failure(&mut self, hosted: &[&ModuleName]) -> Option<String> {
-        for (shard, standing) in &mut self.standings {
+        for (shard, status) in &mut self.statuses {
             if hosted.binary_search(&shard).is_err() {
-                standing.failure = None;
+                status.failure = None;
             }
         }
-        let mut failures = self.standings.values().filter_map(|standing| standing.failure.as_ref());
+        let mut failures = self.statuses.values().filter_map(|status| status.failure.as_ref());
         let first = failures.next()?;
         Some(match failures.count() {
             0 => first.clone(),
-            others => format!("{} shards do not serve; {first}", others + 1),
+            others => format!("{} shards are not serving; {first}", others + 1),
         })
     }
 }
 
-/// The default time for which a call waits behind a budget. An overload may last, so this is shorter than a take-over.
+/// Default timeout for calls that are queued because the module has exhausted its budget. Calls wait less time here
+/// than during a failover, because an overload can last indefinitely.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most shards of a module whose troubles other nodes hear of at a time.
-const TROUBLED_SHARDS: usize = 16;
+/// Maximum number of unhealthy shards to gossip per module.
+const MAX_GOSSIPED_SHARDS: usize = 16;
 
 impl Supervisor {
     pub(crate) fn new(
-        facts: Arc<ModuleFacts>,
+        info: Arc<ModuleInfo>,
         class: StateClass,
         registered: Budget,
         notices: mpsc::Sender<Notice>,
         driver: Arc<Notify>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            facts,
+            info,
             class,
             registered,
-            terms: watch::Sender::default(),
+            active_budget: watch::Sender::default(),
             record: Mutex::default(),
             present: AtomicU32::new(0),
             notices,
             driver,
-            began: Instant::now(),
+            started_at: Instant::now(),
         })
     }
 
-    /// Returns a supervisor outside of any node. It restarts tasks, and no module.
+    /// Creates a supervisor that is not attached to a node. It can restart tasks, but not the module itself.
     pub(crate) fn detached(module: ModuleName) -> Arc<Self> {
-        Self::new(ModuleFacts::plain(module), StateClass::Fixed, Budget::default(), mpsc::channel(1).0, Arc::default())
+        Self::new(ModuleInfo::plain(module), StateClass::Fixed, Budget::default(), mpsc::channel(1).0, Arc::default())
     }
 
     pub(crate) fn module(&self) -> &ModuleName {
-        &self.facts.name
+        &self.info.name
     }
 
-    /// Locks the record. The time is read under the lock, so it never goes back.
-    fn record(&self) -> (MutexGuard<'_, Record>, Tick) {
-        (self.record.lock(), self.began.elapsed())
+    /// Locks the record and returns it with the current time. Reading the time under the lock keeps timestamps
+    /// monotonic.
+    fn record(&self) -> (MutexGuard<'_, SupervisorState>, Tick) {
+        (self.record.lock(), self.started_at.elapsed())
     }
 
-    /// Returns the terms, as they change.
-    pub(crate) fn terms(&self) -> watch::Receiver<Terms> {
-        self.terms.subscribe()
+    /// Subscribes to changes of the module's budget.
+    pub(crate) fn active_budget(&self) -> watch::Receiver<ActiveBudget> {
+        self.active_budget.subscribe()
     }
 
     pub(crate) fn limit(&self) -> RestartLimit {
-        self.terms.borrow().budget.restart.unwrap_or_default()
+        self.active_budget.borrow().budget.restart.unwrap_or_default()
     }
 
-    /// Returns the number of the module's own threads; 0 if it uses the shared workers.
+    /// Returns the number of threads dedicated to the module, or 0 if it runs on the shared workers.
     pub(crate) fn threads(&self) -> u64 {
-        let terms = self.terms.borrow();
-        terms.executor.as_ref().and(terms.budget.threads).unwrap_or_default()
+        let active_budget = self.active_budget.borrow();
+        active_budget.executor.as_ref().and(active_budget.budget.threads).unwrap_or_default()
     }
 
-    /// Puts the budget of a placement in force. Returns whether the terms have changed. Must run on a shared worker.
+    /// Applies the module's budget from the placement spec. Returns `true` if anything changed.
+    ///
+    /// This must be called on a shared worker thread.
     pub(crate) fn apply(&self, spec: &Spec, hosting: Option<&Hosting>) -> bool {
         let own = spec.modules.get(self.module()).map(|rules| rules.budget.clone()).unwrap_or_default();
         let restarts = self.class != StateClass::Fixed || own.restart.or(self.registered.restart).is_some();
-        let of_pool = matches!(hosting, Some(Hosting::Pool { .. })).then(Budget::of_pool);
-        let budget = own.or(&spec.default.budget).or(&self.registered).or(&of_pool.clone().unwrap_or_default());
-        let before = self.terms.borrow().clone();
+        let pool_defaults = matches!(hosting, Some(Hosting::Pool { .. })).then(Budget::pool_defaults);
+        // In order of precedence: the module's placement rules, the placement defaults, the budget declared in code,
+        // and the pool defaults.
+        let budget = own.or(&spec.default.budget).or(&self.registered).or(&pool_defaults.clone().unwrap_or_default());
+        let before = self.active_budget.borrow().clone();
         if (&before.budget, before.restarts, &before.named_tasks) == (&budget, restarts, &own.stopped_tasks)
-            && before.pool.is_some() == of_pool.is_some()
+            && before.pool.is_some() == pool_defaults.is_some()
         {
             return false;
         }
-        let usual = self.facts.queue_limits;
+        let defaults = self.info.queue_limits;
         let limits = QueueLimits {
             wait: budget.queue_timeout.unwrap_or(QUEUE_TIMEOUT),
-            max: budget.queue.map_or(usual.max, saturating_usize),
-            max_bytes: budget.queue_bytes.map_or(usual.max_bytes, saturating_usize),
+            max: budget.queue.map_or(defaults.max, saturating_usize),
+            max_bytes: budget.queue_bytes.map_or(defaults.max_bytes, saturating_usize),
         };
-        let pool = of_pool.and(budget.concurrency).map(saturating_usize).map(|concurrency| {
+        let pool = pool_defaults.and(budget.concurrency).map(saturating_usize).map(|concurrency| {
             let same = before.pool.filter(|pool| (pool.concurrency, pool.limits) == (concurrency, limits));
             same.unwrap_or_else(|| Pool::new(concurrency, limits))
         });
-        // A pool's queue is at its callers. A call with a seat waits here only for a cancelled one that still computes.
-        let limits = if pool.is_some() { QueueLimits { wait: limits.wait, ..usual } } else { limits };
+        // Calls to a pool are queued on the calling node. Once admitted, a call only waits here if a cancelled call is
+        // still running.
+        let limits = if pool.is_some() { QueueLimits { wait: limits.wait, ..defaults } } else { limits };
         let limiter = budget.concurrency.map(saturating_usize).map(|concurrency| {
+            // Reuse the limiter if its limits are unchanged, because a new one would not count the calls that are
+            // already running.
             let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, limits));
             same.unwrap_or_else(|| Limiter::new(concurrency, limits))
         });
@@ -203,45 +217,56 @@ impl Supervisor {
             Some(count) => match Threads::for_module(self.module().as_str(), count) {
                 Ok(threads) => Some(Executor::new(threads, Threads::current())),
                 Err(error) => {
-                    self.report_failure(&format!("can't start {count} threads, and shares the workers: {error}"));
+                    self.report_failure(&format!(
+                        "failed to spawn {count} dedicated threads and will run on the shared workers: {error}"
+                    ));
                     None
                 }
             },
         };
-        self.terms.send_replace(Terms { budget, restarts, named_tasks: own.stopped_tasks, limiter, executor, pool });
+        self.active_budget.send_replace(ActiveBudget {
+            budget,
+            restarts,
+            named_tasks: own.stopped_tasks,
+            limiter,
+            executor,
+            pool,
+        });
         true
     }
 
-    /// Keeps an incident in the history, and tells the cluster unless it has just heard of the same `subject`. Returns
-    /// whether the incident is news.
+    /// Records an incident and publishes it to the cluster. Returns `true` if it was published.
+    ///
+    /// Publishing is skipped if the same incident was recently published for `subject`.
     pub(crate) fn note(&self, incident: Incident, subject: &str, text: &str) -> bool {
         let (mut record, now) = self.record();
         self.note_in(&mut record, now, incident, subject, text)
     }
 
-    /// Does the work of [`Supervisor::note`] under the caller's lock, so that events keep their order.
-    fn note_in(&self, record: &mut Record, now: Tick, incident: Incident, subject: &str, text: &str) -> bool {
-        let text = clip(text);
-        let is_news = record.history.add(now, clock::wall(), incident, subject, &text);
-        if is_news {
-            // The queue is full while the log has no leader. The history and the metrics still have the incident.
+    /// Records an incident like [`Supervisor::note`], but under the caller's lock so that events stay in order.
+    fn note_in(&self, record: &mut SupervisorState, now: Tick, incident: Incident, subject: &str, text: &str) -> bool {
+        let text = truncate_message(text);
+        let is_notable = record.history.add(now, clock::wall(), incident, subject, &text);
+        if is_notable {
+            // The queue can fill up while there is no leader. Dropping the notice is fine, because the incident is
+            // still visible in the history and metrics.
             let _ =
                 self.notices.try_send(Notice { module: self.module().clone(), kind: incident.kind().to_owned(), text });
         }
-        is_news
+        is_notable
     }
 
-    /// Notes that a task changes its state. `None` stands for a task that does not exist.
-    pub(crate) fn task_changes(
+    /// Records a task's state transition. `from` is `None` for a new task, and `to` is `None` for a task that is gone.
+    pub(crate) fn task_state_changed(
         &self,
         name: &'static str,
-        rule: &'static str,
+        policy: &'static str,
         from: Option<TaskState>,
         to: Option<TaskState>,
     ) {
         let (mut record, _) = self.record();
         let task = record.history.tasks.entry(name).or_default();
-        task.rule = rule;
+        task.policy = policy;
         if let Some(from) = from {
             *task.live.entry(from).or_default() -= 1;
         }
@@ -252,20 +277,21 @@ impl Supervisor {
         }
     }
 
-    pub(crate) fn task_timed(&self, name: &'static str, times: super::history::RunTimes) {
+    pub(crate) fn set_task_times(&self, name: &'static str, times: super::history::RunTimes) {
         self.record().0.history.tasks.entry(name).or_default().times = times;
     }
 
-    /// Counts a failure of a task.
+    /// Logs and records a task failure.
     pub(crate) fn task_failed(&self, name: &'static str, error: &str) {
-        tracing::error!(module = %self.module(), task = name, error, "a task failed");
+        tracing::error!(module = %self.module(), task = name, error, "task failed");
         let (mut record, now) = self.record();
         let task = record.history.tasks.entry(name).or_default();
         task.failures += 1;
-        task.last_error = Some((now, clip(error)));
+        task.last_error = Some((now, truncate_message(error)));
     }
 
-    /// Counts a restart of a task against the limit. Returns the pause before it, or `None` if the limit is used up.
+    /// Counts a task restart against the restart limit. Returns the delay before restarting, or `None` if the limit has
+    /// been reached.
     pub(crate) fn may_restart_task(&self, shard: &ModuleName) -> Option<Duration> {
         let limit = self.limit();
         let (mut record, now) = self.record();
@@ -274,11 +300,11 @@ impl Supervisor {
 
     pub(crate) fn task_restarts(&self, name: &'static str, reason: &str) {
         self.record().0.history.tasks.entry(name).or_default().restarts += 1;
-        self.note(Incident::TaskRestarted, name, &format!("task `{name}` restarts: {reason}"));
+        self.note(Incident::TaskRestarted, name, &format!("restarting task `{name}`: {reason}"));
     }
 
-    /// Notes that a new instance begins, with new tasks.
-    pub(crate) fn instance_begins(&self, shard: &ModuleName) {
+    /// Records that a new instance is starting, and resets any of its tasks that are in a terminal state.
+    pub(crate) fn instance_starting(&self, shard: &ModuleName) {
         let (mut record, _) = self.record();
         record.problems.inherit(shard);
         for task in record.history.tasks.values_mut() {
@@ -286,19 +312,22 @@ impl Supervisor {
         }
     }
 
-    /// Notes that an instance serves. What has kept it from that is over, and so are the problems of earlier instances.
-    pub(crate) fn instance_serves(&self, shard: &ModuleName) {
-        if let Some(standing) = self.record().0.standings.get_mut(shard) {
-            standing.failure = None;
+    /// Records that an instance is serving, which clears its startup failure and any problems inherited from previous
+    /// instances.
+    pub(crate) fn instance_serving(&self, shard: &ModuleName) {
+        if let Some(status) = self.record().0.statuses.get_mut(shard) {
+            status.failure = None;
         }
         self.end_problems(|problems, _| problems.end_inherited(shard));
     }
 
-    /// Reports that a shard has a problem now, and counts a failure. A later call replaces the text.
+    /// Reports an active problem for `shard` and increments its failure count. Reporting the problem again replaces the
+    /// text.
     ///
-    /// The problem lasts until [`Supervisor::problem_ends`], until the shard leaves the node, or until a new instance serves
-    /// that has not reported it. So it outlasts an activation that fails and is tried again.
-    pub(crate) fn problem_begins(&self, problem: Problem, shard: &ModuleName, text: &str) {
+    /// The problem remains active until [`Supervisor::resolve_problem`] is called, the shard leaves the node, or a new
+    /// instance starts serving without having reported it. In particular, it persists across failed activation
+    /// attempts.
+    pub(crate) fn report_problem(&self, problem: Problem, shard: &ModuleName, text: &str) {
         let (mut record, now) = self.record();
         if !record.problems.begin(now, problem, shard, text) {
             return;
@@ -310,91 +339,95 @@ impl Supervisor {
         }
     }
 
-    /// Reports that a shard does not have a problem. If no shard has it, this is one atomic load.
-    pub(crate) fn problem_ends(&self, problem: Problem, shard: &ModuleName) {
+    /// Clears a problem for `shard`. If no shard is affected by the problem, this costs a single atomic load.
+    pub(crate) fn resolve_problem(&self, problem: Problem, shard: &ModuleName) {
         if self.has_problem(problem) {
             self.end_problems(|problems, _| problems.end(problem, shard));
         }
     }
 
-    /// Lets `end` end problems, and tells the cluster of the kinds that it returns.
-    fn end_problems(&self, end: impl FnOnce(&mut Problems, Tick) -> Vec<Problem>) {
+    /// Runs `end` to clear problems, and publishes an event for each resolved problem that it returns.
+    fn end_problems(&self, end: impl FnOnce(&mut ActiveProblems, Tick) -> Vec<Problem>) {
         let (mut record, now) = self.record();
         for problem in end(&mut record.problems, now) {
             self.present.store(record.problems.mask(), Ordering::Relaxed);
-            let text = format!("{}: the problem has ended on this node", problem.kind());
+            let text = format!("{}: problem resolved on this node", problem.kind());
             if self.note_in(&mut record, now, Incident::ProblemResolved, problem.kind(), &text) {
                 tracing::info!(module = %self.module(), "{text}");
             }
         }
     }
 
-    /// Returns whether some shard has a problem.
+    /// Returns `true` if any shard is affected by `problem`.
     pub(crate) fn has_problem(&self, problem: Problem) -> bool {
         self.present.load(Ordering::Relaxed) & problem.bit() != 0
     }
 
-    /// Notes that a shard has a checkpoint of its present state, or begins to serve. The age of its checkpoint counts from now.
-    pub(crate) fn checkpoint_is_good(&self, shard: &ModuleName) {
+    /// Resets the shard's checkpoint age. Called when its checkpoint is up to date, and when it starts serving.
+    pub(crate) fn reset_checkpoint_age(&self, shard: &ModuleName) {
         let (mut record, now) = self.record();
         record.of(shard).checkpointed_at = Some(now);
     }
 
-    /// Reports that an instance ends without having saved state that its class promises to keep. If the node is stopping,
-    /// its process exits with a code that says so.
+    /// Reports that an instance stopped without saving its state, even though its state class requires it to.
+    ///
+    /// If this happens during shutdown, the process exit code reflects the loss.
     pub(crate) fn state_lost(&self, shard: &ModuleName, text: &str) {
-        tracing::error!(module = %shard, "state is lost: {text}");
+        tracing::error!(module = %shard, "module state was lost: {text}");
         self.record().0.losses += 1;
-        self.note(Incident::StateLost, "", &format!("{} has lost state: {text}", subject(shard)));
+        self.note(Incident::StateLost, "", &format!("{} lost state: {text}", subject(shard)));
     }
 
-    /// Returns how often [`Supervisor::state_lost`] was called.
+    /// Returns the number of times [`Supervisor::state_lost`] has been called.
     pub(crate) fn losses(&self) -> usize {
         self.record().0.losses
     }
 
-    /// Returns the reason why the module has failed, if most of its recent calls have panicked.
+    /// Returns a failure reason if most of the shard's recent calls have panicked.
     pub(crate) fn panics(&self, shard: &Shard) -> Option<String> {
         let calls = shard.usage().calls();
         let panics = shard.panics.load(Ordering::Relaxed);
         let limit = self.limit();
         let (mut record, now) = self.record();
         let panics = record.of(&shard.name).escalation.panics(now, limit, calls, panics)?;
-        Some(format!("{panics} calls have panicked, more than half of all"))
+        Some(format!("more than half of recent calls panicked ({panics} panics)"))
     }
 
-    /// Returns whether a failure of the module leads to a restart. If not, reports the failure.
-    pub(crate) fn restarts_after(&self, reason: &str) -> bool {
-        let restarts = self.terms.borrow().restarts;
+    /// Returns `true` if the module should be restarted after a failure. Otherwise, reports the failure and returns
+    /// `false`.
+    pub(crate) fn should_restart_after(&self, reason: &str) -> bool {
+        let restarts = self.active_budget.borrow().restarts;
         if !restarts {
             self.report_failure(&format!(
-                "has failed, and serves on, since a restart would lose its memory (allow that with `restart`): {reason}"
+                "failed but was not restarted, because that would lose its in-memory state (set `restart` to allow \
+                 this): {reason}"
             ));
         }
         restarts
     }
 
-    /// Reports a failure of the module that no restart follows. `text` follows the words "the module".
+    /// Reports a module failure that does not trigger a restart. `text` is appended to the words "the module".
     fn report_failure(&self, text: &str) {
         self.report(Incident::ModuleFailed, "", &format!("the module {text}"));
     }
 
-    /// Reports an incident that no restart follows. `outpost status` shows it as long as it is repeated.
+    /// Reports an incident that does not trigger a restart. It appears in `outpost status` for as long as it keeps
+    /// recurring.
     pub(crate) fn report(&self, incident: Incident, subject: &str, text: &str) {
         self.note_failure(incident, subject, text);
         let (mut record, now) = self.record();
-        record.history.unmended = Some((now, clip(text)));
+        record.history.unresolved_failure = Some((now, truncate_message(text)));
     }
 
     fn note_failure(&self, incident: Incident, subject: &str, text: &str) {
         if self.note(incident, subject, text) {
             tracing::error!(module = %self.module(), "{text}");
         }
-        self.record().0.history.last_failure = clip(text);
+        self.record().0.history.last_failure = truncate_message(text);
     }
 
-    /// Returns what is known about the module's factory on this node.
-    pub(crate) fn starts(&self) -> Starts {
+    /// Returns startup statistics for the module's factory on this node.
+    pub(crate) fn starts(&self) -> FactoryStats {
         self.record().0.starts.clone()
     }
 
@@ -402,101 +435,106 @@ impl Supervisor {
         self.record().0.starts.succeeded(took);
     }
 
-    /// Records that the factory has returned an error.
+    /// Records that the factory returned an error.
     pub(crate) fn factory_failed(&self, error: &str) {
-        self.record().0.starts.failed(Duration::ZERO, clip(error));
+        self.record().0.starts.failed(Duration::ZERO, truncate_message(error));
     }
 
-    /// Records that the factory is still running after `start_timeout`. Returns the reason, for people.
+    /// Records that the factory is still running after `start_timeout`, and returns a message describing this.
     pub(crate) fn factory_is_overdue(&self, start_timeout: Duration) -> String {
-        let reason = format!("its factory has not returned within {start_timeout:.0?}");
+        let reason = format!("the module's factory did not return within {start_timeout:.0?}");
         self.record().0.starts.failed(start_timeout, reason.clone());
         reason
     }
 
-    /// Reports that an instance can't start. `outpost status` shows that until the shard serves, or leaves the node.
+    /// Reports that an instance failed to start. This appears in `outpost status` until the shard starts serving or
+    /// leaves the node.
     pub(crate) fn start_failed(&self, shard: &ModuleName, error: &str) {
-        let text = format!("{} can't start: {error}", subject(shard));
+        let text = format!("{} failed to start: {error}", subject(shard));
         self.note_failure(Incident::ModuleFailed, "", &text);
         let (mut record, _) = self.record();
         record.history.failed_starts += 1;
-        record.of(shard).failure = Some(clip(&text));
+        record.of(shard).failure = Some(truncate_message(&text));
     }
 
-    /// Counts a failure of the module, which is down now. Returns the pause before its restart.
+    /// Records a module failure and marks the instance as down. Returns the delay before restarting it.
     pub(crate) fn module_failed(&self, shard: &ModuleName, reason: &str) -> Duration {
         let limit = self.limit();
         let (mut record, now) = self.record();
-        let standing = record.of(shard);
+        let status = record.of(shard);
         let subject = subject(shard);
-        let pause = standing.escalation.restart_module(now, limit);
-        let failures = standing.escalation.failures(now, limit);
-        standing.down = true;
+        let delay = status.escalation.restart_module(now, limit);
+        let failures = status.escalation.failures(now, limit);
+        status.down = true;
         let row = if failures > 1 { " in a row" } else { "" };
         if failures > limit.max {
-            standing.avoided_for = format!("{subject} has failed there {}{row}", times(failures));
+            status.avoid_reason = format!("{subject} failed {}{row} on the node", times(failures));
         }
         drop(record);
-        let loss = if self.class == StateClass::Fixed { ", and loses its memory" } else { "" };
-        let text = format!("{subject} has failed {}{row}{loss}: {reason}", times(failures));
+        let loss = if self.class == StateClass::Fixed { " and will lose its in-memory state" } else { "" };
+        let text = format!("{subject} failed {}{row}{loss}: {reason}", times(failures));
+        // Including the count in the deduplication key publishes each of the first five failures as its own event.
         self.note_failure(Incident::ModuleFailed, &failures.min(5).to_string(), &text);
-        self.record().0.of(shard).failure = Some(clip(&text));
+        self.record().0.of(shard).failure = Some(truncate_message(&text));
         if failures == limit.max + 1 {
             self.note(
                 Incident::ModuleEscalated,
                 "",
-                &format!("restarts do not help: {subject} moves, if another node may take it"),
+                &format!("{subject} exceeded its restart limit and will be moved if another node can host it"),
             );
         }
-        pause
+        delay
     }
 
-    /// Notes that the module serves again.
+    /// Records that the module has restarted and is serving again.
     pub(crate) fn module_restarted(&self, shard: &ModuleName) {
         self.module_left(shard);
         self.record().0.history.restarts += 1;
         let how = match self.class {
             StateClass::None => "",
-            StateClass::Fixed => "; what it had in memory is lost",
-            _ => " with its state",
+            StateClass::Fixed => " and lost its in-memory state",
+            _ => " with its state intact",
         };
-        let text = &format!("{} has restarted{how}", subject(shard));
-        tracing::warn!(module = %self.module(), "{text}");
+        let text = &format!("{} restarted{how}", subject(shard));
+        tracing::info!(module = %self.module(), "{text}");
         self.note(Incident::ModuleRestarted, "", text);
     }
 
-    /// Notes that the module's instance is gone.
+    /// Records that the module's instance no longer exists on this node.
     pub(crate) fn module_left(&self, shard: &ModuleName) {
         let (mut record, now) = self.record();
-        let standing = record.of(shard);
-        standing.down = false;
-        standing.checkpointed_at = None;
-        standing.escalation.recovered(now);
+        let status = record.of(shard);
+        status.down = false;
+        status.checkpointed_at = None;
+        status.escalation.recovered(now);
     }
 
-    /// Returns the task of this module that has this site.
-    pub(crate) fn task_at(&self, site: Site) -> Option<&'static str> {
-        self.record().0.history.tasks.keys().copied().find(|name| self.facts.host.site.at(name) == site)
+    /// Returns the name of the module's task that corresponds to `site`.
+    pub(crate) fn task_at(&self, site: PollSite) -> Option<&'static str> {
+        self.record().0.history.tasks.keys().copied().find(|name| self.info.host.site.at(name) == site)
     }
 
-    /// Counts a stall of a shared thread `by` a method or task. If the stalls of one minute add up to `eject_after`, asks
-    /// for another node.
-    pub(crate) fn stalled(&self, by: &str, stall: Stall, eject_after: Option<Duration>) {
+    /// Records that a method or task stalled a shared thread. `by` is the name of the method or task.
+    ///
+    /// If the total stall time within one minute reaches `evict_after`, the module is marked for eviction from this
+    /// node.
+    pub(crate) fn stalled(&self, by: &str, stall: Stall, evict_after: Option<Duration>) {
         let (mut record, now) = self.record();
         record.history.stalled(now, by, stall);
         if now - record.stalled.0 > Duration::from_secs(60) {
             record.stalled = (now, Duration::ZERO);
         }
         record.stalled.1 += stall.held - stall.reported;
-        if self.class != StateClass::Fixed && eject_after.is_some_and(|limit| record.stalled.1 >= limit) {
-            let standing = record.of(self.module());
-            standing.escalation.avoid(now);
-            "the module has held the shared threads there (supervision.evict_on_stall)"
-                .clone_into(&mut standing.avoided_for);
+        if self.class != StateClass::Fixed && evict_after.is_some_and(|limit| record.stalled.1 >= limit) {
+            let status = record.of(self.module());
+            status.escalation.avoid(now);
+            "the module blocked the node's shared worker threads for too long (`supervision.evict_on_stall`)"
+                .clone_into(&mut status.avoid_reason);
         }
         drop(record);
         if stall.reported.is_zero() {
-            let text = format!("{by} has held a shared thread for {:.0?} or more; {}", stall.held, self.advice());
+            let text =
+                format!("{by} blocked a shared worker thread for at least {:.0?}; {}", stall.held, self.advice());
             if self.note(Incident::ModuleStalled, by, &text) {
                 tracing::warn!(module = %self.module(), "{text}");
             }
@@ -504,96 +542,110 @@ impl Supervisor {
     }
 
     fn advice(&self) -> String {
-        format!("set `threads = 1` in [module.{}] of the placement, or move the module", self.module())
+        format!(
+            "set `threads = 1` under [module.{}] in the placement, or move the module to another node",
+            self.module()
+        )
     }
 
-    /// Returns what other nodes should know of the module and its shards. `hosted` names the instances here, in
-    /// order. The problems of other shards end.
-    pub(crate) fn troubles(&self, hosted: &[&ModuleName]) -> Vec<(ModuleName, Trouble)> {
+    /// Returns the health reports to gossip for the module and its shards.
+    ///
+    /// `hosted` is the sorted list of instances on this node. Problems of any other shards are cleared as a side
+    /// effect.
+    pub(crate) fn health_reports(&self, hosted: &[&ModuleName]) -> Vec<(ModuleName, ModuleHealth)> {
         self.end_problems(|problems, now| problems.end_elsewhere(now, hosted));
-        let stopped = self.terms.borrow().named_tasks.clone();
-        let wants_threads = self.terms.borrow().budget.threads.is_some_and(|count| count > 0);
+        let stopped = self.active_budget.borrow().named_tasks.clone();
+        let wants_threads = self.active_budget.borrow().budget.threads.is_some_and(|count| count > 0);
         let limit = self.limit();
-        let shares = self.threads() == 0;
+        let uses_shared_workers = self.threads() == 0;
         let (mut record, now) = self.record();
-        let stall = if shares { record.history.worst_stall(now) } else { None };
+        let stall = if uses_shared_workers { record.history.worst_stall(now) } else { None };
         let stall = stall.map(|stall| format!("{stall}; {}", self.advice()));
-        let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
-        let threadless = (wants_threads && shares).then(|| "the module's own threads did not start".to_owned());
+        let unknown_task = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
+        let missing_threads =
+            (wants_threads && uses_shared_workers).then(|| "the module's dedicated threads failed to start".to_owned());
         let mut symptoms: Vec<_> = record.problems.lines().map(|(it, line)| Symptom::new(it.kind(), line)).collect();
         symptoms.extend(record.failure(hosted).map(|text| Symptom::new(Symptom::FAILED, text)));
         if !hosted.is_empty() {
-            let others = record.history.troubles(now).chain(threadless).chain(stall).chain(misspelt);
+            let others = record.history.current_failures(now).chain(missing_threads).chain(stall).chain(unknown_task);
             symptoms.extend(others.map(Symptom::from));
         }
-        let mut trial = self.has_problem(Problem::Unreadable).then(|| "its version can't read the state".to_owned());
+        let mut unreadable_reason = self
+            .has_problem(Problem::Unreadable)
+            .then(|| "the node's version cannot read the module's state".to_owned());
         let mut problems = record.problems.kinds();
         let mut cannot_start = record.starts.failure.is_some();
-        // The module sorts before its shards, and so gets the symptoms.
+        // Make sure that the module itself has an entry. It sorts before its shards, so it receives the symptoms.
         record.of(self.module());
-        let troubles = record.standings.iter().filter_map(|(name, Standing { escalation, down, avoided_for, .. })| {
-            let trouble = Trouble {
-                symptoms: std::mem::take(&mut symptoms),
-                problems: std::mem::take(&mut problems),
-                down: *down,
-                unreached: None,
-                cannot_start: std::mem::take(&mut cannot_start),
-                avoid: trial.take().or_else(|| escalation.is_avoided(now).then(|| avoided_for.clone())),
-                exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
-            };
-            (trouble != Trouble::default()).then(|| (name.clone(), trouble))
-        });
-        let mut troubles: Vec<_> = troubles.collect();
-        troubles.sort_by_key(|(name, _)| (name.is_shard(), !hosted.contains(&name)));
-        troubles.truncate(1 + TROUBLED_SHARDS);
-        troubles
+        let reports =
+            record.statuses.iter().filter_map(|(name, ShardStatus { escalation, down, avoid_reason, .. })| {
+                let health = ModuleHealth {
+                    symptoms: std::mem::take(&mut symptoms),
+                    problems: std::mem::take(&mut problems),
+                    down: *down,
+                    unreached: None,
+                    cannot_start: std::mem::take(&mut cannot_start),
+                    avoid: unreadable_reason
+                        .take()
+                        .or_else(|| escalation.is_avoided(now).then(|| avoid_reason.clone())),
+                    exhausted: escalation.is_exhausted(now, limit) && hosted.contains(&name),
+                };
+                (health != ModuleHealth::default()).then(|| (name.clone(), health))
+            });
+        let mut reports: Vec<_> = reports.collect();
+        // Sort so that truncation preserves the module's own entry first, followed by the shards that are hosted here.
+        reports.sort_by_key(|(name, _)| (name.is_shard(), !hosted.contains(&name)));
+        reports.truncate(1 + MAX_GOSSIPED_SHARDS);
+        reports
     }
 
-    /// Returns whether the module has had an incident on this node, or has turned calls away.
+    /// Returns `true` if the module has had any incidents or has rejected any calls on this node.
     pub(crate) fn has_history(&self) -> bool {
-        let counts = &self.facts.observer.metrics;
+        let counts = &self.info.observer.metrics;
         counts.over_budget.load(Ordering::Relaxed) + counts.shed.load(Ordering::Relaxed) > 0
             || self.record().0.history.has_incidents()
     }
 
-    /// Describes the module for operators. `state` is the state of its instance, apart from supervision. `hosting` has all
-    /// instances of the node.
+    /// Returns the module's supervision status for the admin API.
+    ///
+    /// The instance state is reported as `state` unless the module has failed or is restarting. `hosting` contains all
+    /// instances on the node.
     pub(crate) fn describe(
         &self,
         state: &str,
         hosting: &BTreeMap<ModuleName, InstanceReport>,
     ) -> admin::SupervisedModule {
-        let terms = self.terms.borrow().clone();
-        let backlogs = self.facts.whole.leaves().iter().flat_map(|shard| shard.usage().deliveries.backlogs()).collect();
+        let active_budget = self.active_budget.borrow().clone();
+        let backlogs = self.info.whole.leaves().iter().flat_map(|shard| shard.usage().deliveries.backlogs()).collect();
         let limit = self.limit();
         let (record, now) = self.record();
-        let worst = record.standings.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
+        let worst = record.statuses.values().map(|it| (it.down, it.escalation.is_exhausted(now, limit))).max();
         let state = match worst.unwrap_or_default() {
             (true, true) => "failed",
             (true, false) => "restarting",
             (false, _) => state,
         };
-        // A shard that has left may have written one more checkpoint.
-        let standings = record.standings.iter().filter(|(shard, _)| hosting.contains_key(*shard));
-        let checkpointed_at = standings.filter_map(|(_, standing)| standing.checkpointed_at).min();
+        // Skip shards that have left the node, since a late checkpoint may have set their timestamp again.
+        let statuses = record.statuses.iter().filter(|(shard, _)| hosting.contains_key(*shard));
+        let checkpointed_at = statuses.filter_map(|(_, status)| status.checkpointed_at).min();
         admin::SupervisedModule {
             checkpoint_age_ms: checkpointed_at.map(|at| (now - at).as_millis() as u64),
             name: self.module().to_string(),
             state: state.to_owned(),
             consecutive_failures: record
-                .standings
+                .statuses
                 .values()
                 .map(|it| it.escalation.failures(now, limit))
                 .max()
                 .unwrap_or_default(),
-            panics: self.facts.observer.metrics.panics.load(Ordering::Relaxed),
-            budget: terms.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
-            queued_us: self.facts.observer.metrics.queued_us.load(Ordering::Relaxed),
-            store_us: self.facts.observer.metrics.store_us.load(Ordering::Relaxed),
-            queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64)
-                + terms.pool.map_or(0, |pool| pool.waiting() as u64),
-            rejected: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),
-            shed: self.facts.observer.metrics.shed.load(Ordering::Relaxed),
+            panics: self.info.observer.metrics.panics.load(Ordering::Relaxed),
+            budget: active_budget.budget.values().into_iter().map(|(key, value)| format!("{key} = {value}")).collect(),
+            queued_us: self.info.observer.metrics.queued_us.load(Ordering::Relaxed),
+            store_us: self.info.observer.metrics.store_us.load(Ordering::Relaxed),
+            queued: active_budget.limiter.map_or(0, |limiter| limiter.waiting() as u64)
+                + active_budget.pool.map_or(0, |pool| pool.waiting() as u64),
+            rejected: self.info.observer.metrics.over_budget.load(Ordering::Relaxed),
+            shed: self.info.observer.metrics.shed.load(Ordering::Relaxed),
             backlogs: admin::Backlog::merged(backlogs),
             problems: record.problems.report(self.class.is_some()),
             ..record.history.report()
@@ -601,7 +653,7 @@ impl Supervisor {
     }
 }
 
-/// Returns the subject of a sentence about a module or a shard.
+/// Returns the phrase used to refer to a module or shard in messages.
 fn subject(name: &ModuleName) -> String {
     if name.is_shard() { format!("shard {name}") } else { "the module".to_owned() }
 }

@@ -1,8 +1,8 @@
-//! Defines [`Backoff`], the delay before a retry.
+//! Exponential backoff for retries.
 
 use std::time::Duration;
 
-/// Exponential backoff: the delay doubles with each failure in a row, up to a limit.
+/// An exponential backoff policy. The delay doubles with each consecutive failure, up to a maximum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -14,14 +14,15 @@ impl Backoff {
         Self { first, max }
     }
 
-    /// Returns the delay after this many failures in a row. Zero failures count as one.
+    /// Returns the delay after `failures` consecutive failures. A value of 0 is treated as 1.
     pub(crate) fn delay(self, failures: u32) -> Duration {
         let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
         self.first.saturating_mul(factor).min(self.max)
     }
 
-    /// Returns [`Backoff::delay`] plus or minus 20%, as in gRPC's connection backoff protocol. So callers that failed
-    /// together do not retry together.
+    /// Returns [`Backoff::delay`] with ±20% jitter, as in gRPC's connection backoff protocol.
+    ///
+    /// The jitter prevents callers that failed at the same time from retrying in lockstep.
     pub(crate) fn jittered(self, failures: u32) -> Duration {
         self.delay(failures).mul_f64(rand::random_range(0.8..1.2))
     }

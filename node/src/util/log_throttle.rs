@@ -1,10 +1,10 @@
-//! Keeps a flood of equal events from filling the log.
+//! Rate limiting for repetitive log messages.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A filter that lets one line a second into the log.
+/// A rate limiter that allows at most one log message per second.
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle {
     last: Option<Instant>,
@@ -30,11 +30,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_flood_is_logged_once_a_second() {
-        let mut seldom = LogThrottle::default();
-        assert!(seldom.may_log());
-        assert!(!seldom.may_log());
+    async fn allows_one_message_per_second() {
+        let mut throttle = LogThrottle::default();
+        assert!(throttle.may_log());
+        assert!(!throttle.may_log());
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(seldom.may_log());
+        assert!(throttle.may_log());
     }
 }

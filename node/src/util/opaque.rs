@@ -1,12 +1,14 @@
-//! Hides the fields of a type from the compiler's proofs of `Send` and `Sync`.
+//! A wrapper that reduces compile times by hiding a type from auto trait checks.
 
 use std::{borrow::Borrow, fmt, ops::Deref, sync::Arc};
 
-/// An `Arc<T>` that is known to be `Send` and `Sync`. Each access costs an indirect call.
+/// A type-erased `Arc<T>` that the compiler knows is `Send` and `Sync` without inspecting `T`.
 ///
-/// The compiler proves `Send` anew for each kind of `async_trait` method, through every type that the method's service
-/// can reach. The types of tokio's runtime, hyper, rustls and Raft are large and refer to each other. Behind a handle,
-/// they cost the application half a second for each proof.
+/// For each kind of `async_trait` method, the compiler checks `Send` by walking every type reachable from the service.
+/// The types in tokio's runtime, hyper, rustls and Raft are large and mutually recursive, so exposing them through a
+/// handle adds about half a second to the application's build for each check.
+///
+/// The trade-off is a virtual call on every access.
 pub(crate) struct Opaque<T>(Arc<dyn Borrow<T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {

@@ -1,8 +1,11 @@
-//! Sends a task to the back of its worker's queue.
+//! A lightweight way to yield to the scheduler.
 
 use std::{future::poll_fn, task::Poll};
 
-/// Yields once, and wakes the task at once. tokio's `yield_now` wakes the task only after the next look at the sockets.
+/// Yields once, moving the task to the back of its worker's run queue.
+///
+/// Unlike tokio's `yield_now`, this wakes the task immediately instead of deferring the wakeup until the I/O driver has
+/// been polled.
 pub(crate) async fn requeue() {
     let mut yielded = false;
     poll_fn(|cx| {

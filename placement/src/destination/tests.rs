@@ -1,20 +1,20 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::{AssignmentChange, MoveCause, peer::Stage, scheduler::world::World};
+use crate::{AssignmentChange, MoveCause, peer::InstanceStage, scheduler::world::SchedulerWorld};
 
-type Members = Peers<Member>;
+type FakePeers = Peers<FakePeer>;
 
 #[derive(Clone)]
-struct Member {
+struct FakePeer {
     generation: u64,
     alive: bool,
     zone: Option<String>,
-    /// The state of its instance of `cart`.
-    instance: Option<Stage>,
+    /// State of the member's `cart` instance, if it has one.
+    instance: Option<InstanceStage>,
 }
 
-impl Peer for Member {
+impl Peer for FakePeer {
     fn generation(&self) -> u64 {
         self.generation
     }
@@ -36,7 +36,7 @@ impl Peer for Member {
     }
 
     fn serves(&self, module: &ModuleName) -> bool {
-        *module == cart() && self.instance == Some(Stage::Serving)
+        *module == cart() && self.instance == Some(InstanceStage::Serving)
     }
 }
 
@@ -52,9 +52,9 @@ fn me() -> Incarnation {
     Incarnation { node: node("a"), generation: 1 }
 }
 
-fn members(others: &[(&str, bool, Option<Stage>)]) -> Members {
-    let member = |(name, alive, instance): &(&str, bool, Option<Stage>)| {
-        let member = Member { generation: 1, alive: *alive, zone: None, instance: *instance };
+fn members(others: &[(&str, bool, Option<InstanceStage>)]) -> FakePeers {
+    let member = |(name, alive, instance): &(&str, bool, Option<InstanceStage>)| {
+        let member = FakePeer { generation: 1, alive: *alive, zone: None, instance: *instance };
         (node(name), member.into())
     };
     others.iter().map(member).collect()
@@ -76,57 +76,61 @@ fn replicated(names: &[&str]) -> Assignment {
     assigned(hosting)
 }
 
-fn go(assignment: &Assignment, own: LocalState, members: &Members, hint: Option<(u64, &str)>) -> Destination {
+fn resolve(assignment: &Assignment, own: LocalState, members: &FakePeers, hint: Option<(u64, &str)>) -> Destination {
     let hint = hint.map(|(epoch, name)| (Epoch(epoch), node(name)));
-    let prefer = Preference { local: true, zone: Some(("zone".to_owned(), "x".to_owned())) };
-    let to = Callee { name: &cart(), assignment: Some(assignment), own, hint, address: None };
-    destination(&Viewpoint { me: &me(), members, prefer: &prefer }, &to)
+    let prefer = LocalityPreference { local: true, zone: Some(("zone".to_owned(), "x".to_owned())) };
+    let to = RoutedModule { name: &cart(), assignment: Some(assignment), own, hint, address: None };
+    destination(&RoutingContext { me: &me(), members, prefer: &prefer }, &to)
 }
 
 fn to(epoch: u64, replicated: bool, hosts: &[&str]) -> Destination {
     let hosts: Vec<NodeId> = hosts.iter().map(|name| node(name)).collect();
-    Destination::Elsewhere { epoch: Epoch(epoch), replicated, near: hosts.len(), hosts, and_here: false }
+    Destination::Remote { epoch: Epoch(epoch), replicated, near: hosts.len(), hosts, includes_local: false }
 }
 
 #[test]
-fn an_owner_is_called_even_if_gossip_calls_it_dead() {
+fn owner_is_called_even_if_gossip_reports_it_dead() {
     let seen = members(&[("b", false, None)]);
-    assert_eq!(go(&owned_by("b"), LocalState::Nothing, &seen, None), to(3, false, &["b"]));
-    assert!(matches!(go(&owned_by("c"), LocalState::Nothing, &seen, None), Destination::Nowhere(_)));
+    assert_eq!(resolve(&owned_by("b"), LocalState::Nothing, &seen, None), to(3, false, &["b"]));
+    assert!(matches!(resolve(&owned_by("c"), LocalState::Nothing, &seen, None), Destination::Nowhere(_)));
 }
 
 #[test]
 fn newer_owner_hint_wins_unless_module_is_local() {
     let seen = members(&[("b", true, None), ("c", true, None)]);
-    assert_eq!(go(&owned_by("b"), LocalState::Nothing, &seen, Some((4, "c"))), to(4, false, &["c"]));
-    assert_eq!(go(&owned_by("b"), LocalState::Nothing, &seen, Some((3, "c"))), to(3, false, &["b"]));
-    assert_eq!(go(&owned_by("a"), LocalState::Instance, &seen, Some((9, "c"))), Destination::Here);
-    assert!(matches!(go(&owned_by("b"), LocalState::Nothing, &seen, Some((4, "a"))), Destination::Nowhere(_)));
+    assert_eq!(resolve(&owned_by("b"), LocalState::Nothing, &seen, Some((4, "c"))), to(4, false, &["c"]));
+    assert_eq!(resolve(&owned_by("b"), LocalState::Nothing, &seen, Some((3, "c"))), to(3, false, &["b"]));
+    assert_eq!(resolve(&owned_by("a"), LocalState::Instance, &seen, Some((9, "c"))), Destination::Local);
+    assert!(matches!(resolve(&owned_by("b"), LocalState::Nothing, &seen, Some((4, "a"))), Destination::Nowhere(_)));
 }
 
 #[test]
 fn live_serving_replicas_come_first() {
     let assignment = replicated(&["b", "c"]);
-    let hosts = |seen: &Members| match go(&assignment, LocalState::Nothing, seen, None) {
-        Destination::Elsewhere { hosts, .. } => hosts,
+    let hosts = |seen: &FakePeers| match resolve(&assignment, LocalState::Nothing, seen, None) {
+        Destination::Remote { hosts, .. } => hosts,
         other => panic!("{other:?}"),
     };
-    let serving = Some(Stage::Serving);
-    assert_eq!(hosts(&members(&[("b", true, serving), ("c", true, Some(Stage::Starting))])), [node("b")]);
+    let serving = Some(InstanceStage::Serving);
+    assert_eq!(hosts(&members(&[("b", true, serving), ("c", true, Some(InstanceStage::Starting))])), [node("b")]);
     assert_eq!(hosts(&members(&[("b", false, serving), ("c", true, None)])), [node("c")]);
     assert_eq!(hosts(&members(&[("b", false, serving), ("c", false, serving)])), [node("b"), node("c")]);
 }
 
 #[test]
 fn replicas_in_the_same_zone_come_first() {
-    let serving = Some(Stage::Serving);
+    let serving = Some(InstanceStage::Serving);
     let assignment = replicated(&["b", "c", "d"]);
     let mut seen = members(&[("b", true, serving), ("c", true, serving), ("d", true, serving)]);
-    let hosts = |seen: &Members| match go(&assignment, LocalState::Nothing, seen, None) {
-        Destination::Elsewhere { hosts, near, .. } => (hosts, near),
+    let hosts = |seen: &FakePeers| match resolve(&assignment, LocalState::Nothing, seen, None) {
+        Destination::Remote { hosts, near, .. } => (hosts, near),
         other => panic!("{other:?}"),
     };
-    assert_eq!(hosts(&seen), (["b", "c", "d"].map(node).to_vec(), 3), "nobody says where it is");
+    assert_eq!(
+        hosts(&seen),
+        (["b", "c", "d"].map(node).to_vec(), 3),
+        "all hosts should be preferred if none has a zone label"
+    );
     let mut put = |name: &str, zone: &str| {
         let member = Arc::make_mut(seen.get_mut(&node(name)).unwrap());
         member.zone = Some(zone.to_owned());
@@ -135,54 +139,63 @@ fn replicas_in_the_same_zone_come_first() {
     put("d", "y");
     assert_eq!(hosts(&seen), (["c", "b", "d"].map(node).to_vec(), 1));
     Arc::make_mut(seen.get_mut(&node("c")).unwrap()).instance = None;
-    assert_eq!(hosts(&seen), (["b", "d"].map(node).to_vec(), 2), "what is near does not serve");
-    // The instance here is near, and takes its share.
+    assert_eq!(
+        hosts(&seen),
+        (["b", "d"].map(node).to_vec(), 2),
+        "other zones should be used if no host in the same zone is serving"
+    );
+    // The local instance counts as being in the same zone, so the remote hosts are only a fallback.
     let assignment = replicated(&["a", "b", "d"]);
-    let prefer = Preference { local: false, zone: Some(("zone".to_owned(), "x".to_owned())) };
-    let to =
-        Callee { name: &cart(), assignment: Some(&assignment), own: LocalState::Instance, hint: None, address: None };
-    let chosen = destination(&Viewpoint { me: &me(), members: &seen, prefer: &prefer }, &to);
+    let prefer = LocalityPreference { local: false, zone: Some(("zone".to_owned(), "x".to_owned())) };
+    let to = RoutedModule {
+        name: &cart(),
+        assignment: Some(&assignment),
+        own: LocalState::Instance,
+        hint: None,
+        address: None,
+    };
+    let chosen = destination(&RoutingContext { me: &me(), members: &seen, prefer: &prefer }, &to);
     let hosts = ["b", "d"].map(node).to_vec();
-    let expected = Destination::Elsewhere { epoch: Epoch(3), replicated: true, hosts, near: 0, and_here: true };
+    let expected = Destination::Remote { epoch: Epoch(3), replicated: true, hosts, near: 0, includes_local: true };
     assert_eq!(chosen, expected);
 }
 
 #[test]
 fn local_instance_is_preferred_unless_it_failed() {
     let assignment = replicated(&["a", "b"]);
-    let seen = members(&[("b", true, Some(Stage::Serving))]);
-    assert_eq!(go(&assignment, LocalState::Instance, &seen, None), Destination::Here);
-    assert_eq!(go(&assignment, LocalState::Starting, &members(&[]), None), Destination::Starting);
-    assert_eq!(go(&assignment, LocalState::Failed, &seen, None), to(3, true, &["b"]));
-    assert!(matches!(go(&owned_by("a"), LocalState::Failed, &seen, None), Destination::Nowhere(_)));
-    assert!(matches!(go(&owned_by("a"), LocalState::Held, &seen, None), Destination::Nowhere(_)));
+    let seen = members(&[("b", true, Some(InstanceStage::Serving))]);
+    assert_eq!(resolve(&assignment, LocalState::Instance, &seen, None), Destination::Local);
+    assert_eq!(resolve(&assignment, LocalState::Starting, &members(&[]), None), Destination::Starting);
+    assert_eq!(resolve(&assignment, LocalState::Failed, &seen, None), to(3, true, &["b"]));
+    assert!(matches!(resolve(&owned_by("a"), LocalState::Failed, &seen, None), Destination::Nowhere(_)));
+    assert!(matches!(resolve(&owned_by("a"), LocalState::Held, &seen, None), Destination::Nowhere(_)));
 }
 
 #[test]
-fn instance_that_restarts_leaves_its_calls_to_other_replicas() {
-    let seen = members(&[("b", true, Some(Stage::Serving))]);
-    assert_eq!(go(&replicated(&["a", "b"]), LocalState::Restarting, &seen, None), to(3, true, &["b"]));
-    assert_eq!(go(&replicated(&["a"]), LocalState::Restarting, &seen, None), nowhere(RESTARTS));
-    assert_eq!(go(&owned_by("a"), LocalState::Restarting, &seen, None), nowhere(RESTARTS));
+fn restarting_instance_is_skipped_in_favor_of_other_replicas() {
+    let seen = members(&[("b", true, Some(InstanceStage::Serving))]);
+    assert_eq!(resolve(&replicated(&["a", "b"]), LocalState::Restarting, &seen, None), to(3, true, &["b"]));
+    assert_eq!(resolve(&replicated(&["a"]), LocalState::Restarting, &seen, None), unavailable(RESTARTING));
+    assert_eq!(resolve(&owned_by("a"), LocalState::Restarting, &seen, None), unavailable(RESTARTING));
 }
 
 #[test]
-fn pool_prefers_no_host_and_is_a_destination_without_any() {
-    let seen = members(&[("b", true, Some(Stage::Serving))]);
+fn pool_ignores_locality_and_may_have_no_hosts() {
+    let seen = members(&[("b", true, Some(InstanceStage::Serving))]);
     let pool = |names: &[&str]| assigned(Hosting::Pool { hosts: names.iter().map(|name| node(name)).collect() });
-    let seats = |hosts, and_here| Destination::Pool { epoch: Epoch(3), hosts, and_here };
-    assert_eq!(go(&pool(&["a", "b"]), LocalState::Instance, &seen, None), seats(vec![node("b")], true));
-    assert_eq!(go(&pool(&["a"]), LocalState::Starting, &seen, None), seats(Vec::new(), false));
-    assert_eq!(go(&pool(&[]), LocalState::Nothing, &seen, None), seats(Vec::new(), false));
+    let seats = |hosts, includes_local| Destination::Pool { epoch: Epoch(3), hosts, includes_local };
+    assert_eq!(resolve(&pool(&["a", "b"]), LocalState::Instance, &seen, None), seats(vec![node("b")], true));
+    assert_eq!(resolve(&pool(&["a"]), LocalState::Starting, &seen, None), seats(Vec::new(), false));
+    assert_eq!(resolve(&pool(&[]), LocalState::Nothing, &seen, None), seats(Vec::new(), false));
 }
 
 #[test]
-fn address_in_the_log_comes_before_hosts_and_settings() {
+fn address_in_log_overrides_hosts_and_settings() {
     let external = |address: &str| Destination::External(address.to_owned());
     let seen = members(&[("b", true, None)]);
     let with_settings = |assignment: Option<&Assignment>, own| {
-        let to = Callee { name: &cart(), assignment, own, hint: None, address: Some(&"settings".to_owned()) };
-        destination(&Viewpoint { me: &me(), members: &seen, prefer: &Preference::default() }, &to)
+        let to = RoutedModule { name: &cart(), assignment, own, hint: None, address: Some(&"settings".to_owned()) };
+        destination(&RoutingContext { me: &me(), members: &seen, prefer: &LocalityPreference::default() }, &to)
     };
     let outside =
         |address: Option<&str>| assigned(Hosting::External { address: address.map(str::to_owned), returns_to: None });
@@ -192,20 +205,20 @@ fn address_in_the_log_comes_before_hosts_and_settings() {
     assert_eq!(with_settings(Some(&outside(None)), LocalState::NoCode), external("settings"));
     assert_eq!(with_settings(None, LocalState::NoCode), external("settings"));
     assert_eq!(with_settings(Some(&owned_by("b")), LocalState::Nothing), to(3, false, &["b"]));
-    let without = nowhere("it is external, and has no address; set `external.cart.address`");
-    assert_eq!(go(&outside(None), LocalState::NoCode, &seen, None), without);
+    let without = unavailable("no address is configured for the external module; set `external.cart.address`");
+    assert_eq!(resolve(&outside(None), LocalState::NoCode, &seen, None), without);
 }
 
 #[test]
 fn change_affects_only_the_modules_that_depend_on_it() {
-    let mut world = World::new(&["a", "b", "c"], &["cart", "mail", "stock"]);
+    let mut world = SchedulerWorld::new(&["a", "b", "c"], &["cart", "mail", "stock"]);
     for (module, owner) in [("cart", "b"), ("stock", "c")] {
         world.assignment(module, AssignmentChange::Assign(world.incarnation(owner)));
         world.assignment(module, AssignmentChange::Activated);
     }
     let state = world.state.clone();
     let known = members(&[("b", true, None), ("c", true, None)]);
-    let since = |old: &State, state: &State, members: &Members| {
+    let since = |old: &State, state: &State, members: &FakePeers| {
         affected(old, &known, state, members).into_iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(since(&state, &state, &known), "");
@@ -217,9 +230,17 @@ fn change_affects_only_the_modules_that_depend_on_it() {
 
     world.assignment("mail", AssignmentChange::Replicate([node("b")].into()));
     assert_eq!(since(&state, &world.state, &known), "mail");
-    world.assignment("cart", AssignmentChange::BeginMove { to: world.incarnation("c"), cause: MoveCause::Operator });
+    world.assignment("cart", AssignmentChange::StartMove { to: world.incarnation("c"), cause: MoveCause::Operator });
     world.assignment("cart", AssignmentChange::Handover);
     assert_eq!(since(&state, &world.state, &known), "cart mail");
-    assert_eq!(since(&world.state, &world.state, &known.clone()), "mail", "replicas depend on all that gossip says");
-    assert_eq!(since(&world.state, &world.state, &restarted), "cart mail", "the source still serves");
+    assert_eq!(
+        since(&world.state, &world.state, &known.clone()),
+        "mail",
+        "any membership update should affect replicated modules"
+    );
+    assert_eq!(
+        since(&world.state, &world.state, &restarted),
+        "cart mail",
+        "a restart of the move's source should affect the module"
+    );
 }

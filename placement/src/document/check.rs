@@ -1,61 +1,62 @@
-//! Checks whether a document can be put in force with the modules and nodes that there are now.
+//! Validates a placement document against the modules and nodes that are currently in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::id::{ModuleName, NodeId};
 
-use super::{Document, Fault, MAX_FAULTS, in_order, kinds, meant};
+use super::{Document, DocumentError, MAX_ERRORS, kinds, sort_and_truncate, suggestion};
 use crate::{
-    scheduler::{Facts, NodeFacts, Obstacle, Standing, missing_label, satisfies},
-    spec::{Count, EffectiveRules, Kind, KindName, Origin, Pin, Rules},
+    scheduler::{FilterReason, NodeCondition, NodeSchedulingInfo, SchedulingInfo, missing_label, satisfies},
+    spec::{EffectiveRules, HostingKind, KindName, Pin, ReplicaCount, RuleOrigin, Rules},
     state::ModuleDeclaration,
 };
 
-/// The number of nodes that a fault names.
-const NAMED: usize = 10;
+/// Maximum number of nodes to list in an error message.
+const MAX_LISTED_NODES: usize = 10;
 
-/// Returns all faults of a document, those found while reading included, in the order of their lines. Only the facts
-/// about nodes, modules and the time count, not the spec and the assignments.
+/// Validates a document and returns all errors, including parse errors, sorted by line number.
 ///
-/// A ready node counts as a possible host. A cordoned node does, too: it keeps what it has, and a cordon must not prevent
-/// the placement from being put in force again.
-pub fn check(document: &Document, facts: &Facts<'_>) -> Vec<Fault> {
-    let mut check = Check { document, facts, faults: Vec::new(), of_default: BTreeMap::new() };
+/// The result depends only on the cluster's nodes, its declared modules and the current time. The active spec and the
+/// current assignments are ignored.
+///
+/// Any ready node is considered a possible host, even if it is cordoned. A cordoned node keeps the modules that it
+/// already hosts, and a cordon should not prevent the same placement from being applied again.
+pub fn check(document: &Document, info: &SchedulingInfo<'_>) -> Vec<DocumentError> {
+    let mut check = Validator { document, info, errors: Vec::new(), default_errors: BTreeMap::new() };
     check.rules("default", None, &document.spec.default);
-    // The search for similar names is expensive, so it stops after enough faults.
+    // Searching for similar names is expensive, so stop once we have more errors than will be reported.
     for (module, rules) in &document.spec.modules {
-        if check.faults.len() > MAX_FAULTS {
+        if check.errors.len() > MAX_ERRORS {
             break;
         }
         check.rules(&format!("module.{module}"), Some(module), rules);
     }
-    let effective: BTreeMap<&ModuleName, EffectiveRules> = facts
+    let effective: BTreeMap<&ModuleName, EffectiveRules> = info
         .declared
         .iter()
-        .map(|(module, declared)| (module, document.spec.effective(module, declared, facts.now)))
+        .map(|(module, declared)| (module, document.spec.effective(module, declared, info.now)))
         .collect();
-    for (module, rules) in effective
-        .iter()
-        .filter(|(_, rules)| rules.external.is_none() && matches!(rules.kind, Kind::Exclusive | Kind::Replicated(_)))
-    {
+    for (module, rules) in effective.iter().filter(|(_, rules)| {
+        rules.external.is_none() && matches!(rules.kind, HostingKind::Exclusive | HostingKind::Replicated(_))
+    }) {
         check.effective(module, rules, &effective);
     }
     check.finish()
 }
 
-struct Check<'a> {
+struct Validator<'a> {
     document: &'a Document,
-    facts: &'a Facts<'a>,
-    faults: Vec<Fault>,
-    /// The faults that each rule of the default causes in modules: the first module's problem, and the number of such
-    /// modules.
-    of_default: BTreeMap<&'static str, (String, usize)>,
+    info: &'a SchedulingInfo<'a>,
+    errors: Vec<DocumentError>,
+    /// Errors caused by rules in the `[default]` section, keyed by rule. To avoid repeating an error for every module,
+    /// only the first message and the number of affected modules are stored.
+    default_errors: BTreeMap<&'static str, (String, usize)>,
 }
 
-impl Check<'_> {
-    fn fault(&mut self, rule: &str, problem: impl Into<String>) {
+impl Validator<'_> {
+    fn error(&mut self, rule: &str, problem: impl Into<String>) {
         let line = self.document.line(rule);
-        self.faults.push(Fault {
+        self.errors.push(DocumentError {
             name: self.document.name.clone(),
             line,
             rule: rule.to_owned(),
@@ -63,48 +64,50 @@ impl Check<'_> {
         });
     }
 
-    /// Adds a fault of a module's rule, at the place where the rule was given.
-    fn fault_of(&mut self, module: &ModuleName, rule: &'static str, from: Origin, problem: String) {
+    /// Records an error for one of a module's effective rules, attributing it to the section that defined the rule.
+    fn error_at_origin(&mut self, module: &ModuleName, rule: &'static str, from: RuleOrigin, problem: String) {
         match from {
-            Origin::Module => self.fault(&format!("module.{module}.{rule}"), problem),
-            Origin::Default => {
-                let (_, modules) = self.of_default.entry(rule).or_insert((format!("module {module}: {problem}"), 0));
+            RuleOrigin::Module => self.error(&format!("module.{module}.{rule}"), problem),
+            RuleOrigin::Default => {
+                let (_, modules) =
+                    self.default_errors.entry(rule).or_insert((format!("module `{module}`: {problem}"), 0));
                 *modules += 1;
             }
-            // Nobody asked for the rule in this document.
-            Origin::Registration => {}
+            // The rule is not part of this document, so there is nothing to report.
+            RuleOrigin::Registration => {}
         }
     }
 
-    fn finish(mut self) -> Vec<Fault> {
-        // If a section could not be read in full, other faults of the section may be wrong. The check leaves them out.
+    fn finish(mut self) -> Vec<DocumentError> {
+        // Validation errors in a section that failed to parse may be spurious, so report only its parse errors.
         let section =
             |rule: &str| rule.split('.').take(if rule.starts_with("module.") { 2 } else { 1 }).collect::<String>();
-        let unread: BTreeSet<String> = self.document.unread.iter().map(|fault| section(&fault.rule)).collect();
-        if !unread.is_empty() {
-            self.of_default.clear();
+        let parse_failures: BTreeSet<String> =
+            self.document.parse_failures.iter().map(|error| section(&error.rule)).collect();
+        if !parse_failures.is_empty() {
+            self.default_errors.clear();
         }
-        self.faults.retain(|fault| !unread.contains(&section(&fault.rule)));
-        self.faults.extend(self.document.unread.iter().cloned());
-        for (rule, (problem, modules)) in std::mem::take(&mut self.of_default) {
+        self.errors.retain(|error| !parse_failures.contains(&section(&error.rule)));
+        self.errors.extend(self.document.parse_failures.iter().cloned());
+        for (rule, (problem, modules)) in std::mem::take(&mut self.default_errors) {
             let others = match modules {
                 0 | 1 => String::new(),
                 modules => format!(" (and {} other modules)", modules - 1),
             };
-            self.fault(&format!("default.{rule}"), format!("{problem}{others}"));
+            self.error(&format!("default.{rule}"), format!("{problem}{others}"));
         }
-        in_order(self.faults, &self.document.name)
+        sort_and_truncate(self.errors, &self.document.name)
     }
 
     fn unknown_module(&mut self, rule: &str, name: &ModuleName) {
-        let remedy = meant(name.as_str(), self.facts.declared.keys().map(ModuleName::as_str));
-        self.fault(rule, format!("no program in the cluster has a module `{name}`; {remedy}"));
+        let remedy = suggestion(name.as_str(), self.info.declared.keys().map(ModuleName::as_str));
+        self.error(rule, format!("module `{name}` not found in the cluster; {remedy}"));
     }
 
-    /// Checks the rules of a section, without those that it gets from elsewhere.
+    /// Validates the rules defined directly in a section, ignoring inherited rules.
     fn rules(&mut self, section: &str, module: Option<&ModuleName>, rules: &Rules) {
         if let Some(name) = module
-            && !self.facts.declared.contains_key(name)
+            && !self.info.declared.contains_key(name)
         {
             self.unknown_module(section, name);
         }
@@ -112,26 +115,31 @@ impl Check<'_> {
             let path = format!("{section}.{rule}");
             for other in others.iter().flatten() {
                 if Some(other) == module {
-                    self.fault(&path, "it names the module itself; delete it there");
-                } else if !self.facts.declared.contains_key(other) {
+                    self.error(&path, "a module cannot refer to itself; remove it from the list");
+                } else if !self.info.declared.contains_key(other) {
                     self.unknown_module(&path, other);
-                } else if self.facts.shards.is_split(other.as_str())
-                    && (rule == "affinity" || module.is_some_and(|module| self.facts.shards.is_split(module.as_str())))
+                } else if self.info.shards.is_split(other.as_str())
+                    && (rule == "affinity" || module.is_some_and(|module| self.info.shards.is_split(module.as_str())))
                 {
-                    self.fault(
+                    self.error(
                         &path,
-                        format!("`{other}` is sharded over many nodes; use `require` with labels instead"),
+                        format!(
+                            "cannot refer to module `{other}` because it is sharded across nodes; use `require` with \
+                             labels instead"
+                        ),
                     );
                 }
             }
         }
-        let declared = module.and_then(|module| self.facts.declared.get(module));
+        let declared = module.and_then(|module| self.info.declared.get(module));
+        // Skip unknown modules, which would otherwise be mistaken for the `[default]` section.
         if declared.is_some() == module.is_some() {
-            for (key, problem) in kinds::faults(rules, declared) {
-                self.fault(&format!("{section}.{key}"), problem);
+            for (key, problem) in kinds::errors(rules, declared) {
+                self.error(&format!("{section}.{key}"), problem);
             }
         }
-        // A pool's machines come when it wants them, and an external module needs none.
+        // Skip the node checks. A pool's nodes are provisioned on demand and may not exist yet, and an external module
+        // does not run on a node.
         if matches!(rules.kind, Some(KindName::External | KindName::Pool)) {
             return;
         }
@@ -151,122 +159,133 @@ impl Check<'_> {
 
     fn kind(&mut self, section: &str, rules: &Rules, declared: &ModuleDeclaration) {
         if declared.sharding.is_some() && rules.kind == Some(KindName::Replicated) {
-            self.fault(
-                &format!("{section}.kind"),
-                "the module is sharded, so it can't be replicated; add nodes to spread it",
-            );
+            self.error(&format!("{section}.kind"), "a sharded module cannot be replicated; add nodes to scale it out");
         } else if declared.state.is_some() && rules.kind == Some(KindName::Replicated) {
-            let problem = "a second host would not see the module's state; let `kind` be \"exclusive\", or register the module with \
-                           `.stateless()` if it has none";
-            self.fault(&format!("{section}.kind"), problem);
+            let problem = "a stateful module cannot be replicated; set `kind = \"exclusive\"`, or register the module with \
+                 `.stateless()` if it has no state";
+            self.error(&format!("{section}.kind"), problem);
         }
-        let asked = rules.kind.or(self.document.spec.default.kind);
-        let exclusive = asked.unwrap_or(declared.kind.name()) == KindName::Exclusive || declared.state.is_some();
-        // A section that itself says that the module is exclusive was refused when it was read.
+        let requested = rules.kind.or(self.document.spec.default.kind);
+        let exclusive = requested.unwrap_or(declared.kind.name()) == KindName::Exclusive || declared.state.is_some();
+        // If the section sets `kind = "exclusive"` explicitly, the parser has already rejected `replicas`.
         if exclusive && rules.replicas.is_some() && rules.kind.is_none() {
-            let from = if asked.is_some() { "the default says so" } else { "its registration says so" };
+            let from = if requested.is_some() { "the [default] section" } else { "the module's registration" };
             let remedy = if declared.state.is_some() {
-                "delete `replicas`"
+                "remove `replicas`"
             } else {
-                "add `kind = \"replicated\"`, or delete `replicas`"
+                "set `kind = \"replicated\"` or remove `replicas`"
             };
-            self.fault(
+            self.error(
                 &format!("{section}.replicas"),
-                format!("the module is exclusive ({from}), with one host; {remedy}"),
+                format!("an exclusive module cannot have replicas (`kind` is inherited from {from}); {remedy}"),
             );
         }
         if exclusive && rules.spread.is_some() {
-            let problem = "the module is exclusive: there is one host, and nothing to spread; delete `spread`";
-            self.fault(&format!("{section}.spread"), problem);
+            let problem = "an exclusive module has a single host and cannot be spread; remove `spread`";
+            self.error(&format!("{section}.spread"), problem);
         }
     }
 
-    /// Checks that some node has a label. If none has, the label is a mistake, or asks for a node that has not joined yet.
+    /// Checks that at least one node has the given label and, if specified, a matching value.
+    ///
+    /// A label that matches no node is either a typo or refers to a node that has not joined yet.
     fn label(&mut self, rule: &str, label: &str, value: Option<&str>) {
-        let nodes = || self.facts.nodes.values().filter(|node| node.standing != Standing::Left);
+        let nodes = || self.info.nodes.values().filter(|node| node.condition != NodeCondition::Left);
         let values: BTreeSet<&str> = nodes().filter_map(|node| node.labels.get(label)).map(String::as_str).collect();
         let problem = match value {
             _ if values.is_empty() => {
                 let labels: BTreeSet<&str> = nodes().flat_map(|node| node.labels.keys()).map(String::as_str).collect();
                 let remedy = if labels.is_empty() {
-                    "none has any label; give it to a node".to_owned()
+                    "add the label to at least one node".to_owned()
                 } else {
-                    meant(label, labels)
+                    suggestion(label, labels)
                 };
-                format!("no node has a label `{label}`; {remedy}")
+                format!("label `{label}` not found on any node; {remedy}")
             }
             Some(value) if !values.iter().any(|has| satisfies(has, value)) => {
-                format!("no node has {label} = \"{value}\"; the nodes have {}", Vec::from_iter(values).join(", "))
+                format!(
+                    "no node matches {label} = \"{value}\" (available values: {})",
+                    Vec::from_iter(values).join(", ")
+                )
             }
             _ => return,
         };
-        self.fault(rule, problem);
+        self.error(rule, problem);
     }
 
     fn pin(&mut self, rule: &str, module: Option<&ModuleName>, pin: &Pin) {
-        if !pin.holds(self.facts.now) {
+        if !pin.holds(self.info.now) {
             let expires = pin.expires.map(|expires| expires.to_string()).unwrap_or_default();
-            self.fault(rule, format!("it expired at {expires}; delete it, or let it expire later"));
+            self.error(rule, format!("pin expired at {expires}; remove the pin or set `expires` to a later time"));
         }
-        match self.facts.nodes.get(&pin.node) {
-            Some(node) if node.standing == Standing::Left => {
-                self.fault(rule, format!("node `{}` has left; pin it to one that is there", pin.node));
+        match self.info.nodes.get(&pin.node) {
+            Some(node) if node.condition == NodeCondition::Left => {
+                self.error(
+                    rule,
+                    format!("node `{}` has left the cluster; pin the module to a different node", pin.node),
+                );
             }
             Some(node) => {
-                if let Some(module) = module.filter(|module| self.facts.declared.contains_key(*module))
+                if let Some(module) = module.filter(|module| self.info.declared.contains_key(*module))
                     && !node.has_code(module)
                 {
-                    let problem =
-                        format!("the program of node `{}` has no module `{module}`; pin it to another", pin.node);
-                    self.fault(rule, problem);
+                    let problem = format!(
+                        "the program on node `{}` does not include module `{module}`; pin the module to a \
+                             different node",
+                        pin.node
+                    );
+                    self.error(rule, problem);
                 }
             }
             None => {
-                let remedy = meant(pin.node.as_str(), self.facts.nodes.keys().map(NodeId::as_str));
-                self.fault(rule, format!("there is no node `{}`; {remedy}", pin.node));
+                let remedy = suggestion(pin.node.as_str(), self.info.nodes.keys().map(NodeId::as_str));
+                self.error(rule, format!("node `{}` not found; {remedy}", pin.node));
             }
         }
     }
 
-    /// Checks the rules that hold for a module: its own, and the default's.
+    /// Validates a module's effective rules, including those inherited from `[default]`.
     fn effective(&mut self, module: &ModuleName, rules: &EffectiveRules, all: &BTreeMap<&ModuleName, EffectiveRules>) {
         let from = &rules.origins;
-        if from.kept_exclusive && from.kind == Origin::Default {
+        if from.kept_exclusive && from.kind == RuleOrigin::Default {
             let problem = format!(
-                "a second host would not see its state; write `kind = \"exclusive\"` in [module.{module}], or register it with \
-                 `.stateless()` if it has none"
+                "a stateful module cannot be replicated; set `kind = \"exclusive\"` in [module.{module}], or register \
+                 the module with `.stateless()` if it has no state"
             );
-            self.fault_of(module, "kind", Origin::Default, problem);
+            self.error_at_origin(module, "kind", RuleOrigin::Default, problem);
         }
-        if let (Some(pin), Kind::Replicated(count)) = (&rules.pin, rules.kind)
-            && count != Count::Exactly(1)
+        if let (Some(pin), HostingKind::Replicated(count)) = (&rules.pin, rules.kind)
+            && count != ReplicaCount::Exactly(1)
         {
             let hosts = match count {
-                Count::Every => "every node".to_owned(),
-                Count::Exactly(count) => format!("{count} nodes"),
+                ReplicaCount::Every => "every node".to_owned(),
+                ReplicaCount::Exactly(count) => format!("{count} nodes"),
             };
             let problem = format!(
-                "it binds the module to the one node {}, and the module is replicated on {hosts}; \
-                 let `kind` be \"exclusive\", or choose its hosts with `require`",
+                "cannot pin the module to `{}` because it is replicated on {hosts}; set `kind = \"exclusive\"`, or \
+                 use `require` to select its hosts",
                 pin.node
             );
-            self.fault(&format!("module.{module}.pin"), problem);
+            self.error(&format!("module.{module}.pin"), problem);
         }
         for other in rules.with.intersection(&rules.apart) {
             let (rule, origin) =
-                if from.apart == Origin::Module { ("anti_affinity", from.apart) } else { ("affinity", from.with) };
-            let problem = format!("`affinity` and `anti_affinity` both name `{other}`; delete it in one of the two");
-            self.fault_of(module, rule, origin, problem);
+                if from.apart == RuleOrigin::Module { ("anti_affinity", from.apart) } else { ("affinity", from.with) };
+            let problem = format!(
+                "module `{other}` is listed in both `affinity` and `anti_affinity`; remove it from one of them"
+            );
+            self.error_at_origin(module, rule, origin, problem);
         }
         if let Some(pin) = &rules.pin {
             self.pinned(module, rules, pin, all);
         }
-        if self.possible(module, rules) {
-            self.companions(module, rules, all);
+        // Without enough eligible nodes, any affinity errors would only be a consequence of that problem.
+        if self.check_capacity(module, rules) {
+            self.check_affinity(module, rules, all);
         }
     }
 
-    /// Checks that a pin contradicts no rule and no other pin.
+    /// Checks that a pin does not conflict with the module's other rules or with the pins of related modules.
     fn pinned(
         &mut self,
         module: &ModuleName,
@@ -276,96 +295,108 @@ impl Check<'_> {
     ) {
         let path = format!("module.{module}.pin");
         if let Some(missing) =
-            self.facts.nodes.get(&pin.node).and_then(|node| missing_label(&rules.require, &node.labels))
+            self.info.nodes.get(&pin.node).and_then(|node| missing_label(&rules.require, &node.labels))
         {
             let problem =
-                format!("node `{}` is not what `require` asks for: {missing}; change one of the two", pin.node);
-            self.fault(&path, problem);
+                format!("node `{}` does not satisfy `require`: {missing}; change either `pin` or `require`", pin.node);
+            self.error(&path, problem);
         }
         let pin_of = |other: &ModuleName| all.get(other).and_then(|other| other.pin.as_ref());
         for other in &rules.with {
             if let Some(others) = pin_of(other).filter(|others| others.node != pin.node) {
                 let problem = format!(
-                    "it must share its node with {other}, which is pinned to {}; pin both to one node, or change `affinity`",
+                    "pin conflicts with the affinity to module `{other}`, which is pinned to `{}`; pin both modules \
+                     to the same node, or change `affinity`",
                     others.node
                 );
-                self.fault(&path, problem);
+                self.error(&path, problem);
             }
         }
         for other in &rules.apart {
             if pin_of(other).is_some_and(|others| others.node == pin.node) {
                 let problem = format!(
-                    "it must not share its node with {other}, which is pinned to {} as well; pin one of them elsewhere",
+                    "pin conflicts with the anti-affinity to module `{other}`, which is also pinned to `{}`; pin one \
+                     of the modules to a different node",
                     pin.node
                 );
-                self.fault(&path, problem);
+                self.error(&path, problem);
             }
         }
     }
 
-    /// Returns the nodes that may host a module by its rules, however full they are, and the obstacles of the other nodes.
-    fn against(&self, module: &ModuleName, rules: &EffectiveRules) -> (Vec<&NodeId>, Vec<String>) {
-        let mut may = Vec::new();
-        let mut against = Vec::new();
-        for (name, node) in &self.facts.nodes {
-            match obstacle(module, rules, node) {
-                None => may.push(name),
-                // A node that has left needs no reason.
-                Some(Obstacle::Left) => {}
-                Some(obstacle) => against.push(format!("{name}: {obstacle}")),
+    /// Returns the nodes that satisfy a module's rules, along with the reasons why the remaining nodes were excluded.
+    /// Load is not considered.
+    fn rejections(&self, module: &ModuleName, rules: &EffectiveRules) -> (Vec<&NodeId>, Vec<String>) {
+        let mut eligible = Vec::new();
+        let mut rejections = Vec::new();
+        for (name, node) in &self.info.nodes {
+            match filter_reason(module, rules, node) {
+                None => eligible.push(name),
+                // Departed nodes would only clutter the error message.
+                Some(FilterReason::Left) => {}
+                Some(filter_reason) => rejections.push(format!("{name}: {filter_reason}")),
             }
         }
-        if against.len() > NAMED {
-            let more = against.len() - NAMED;
-            against.truncate(NAMED);
-            against.push(format!("and {more} others"));
+        if rejections.len() > MAX_LISTED_NODES {
+            let more = rejections.len() - MAX_LISTED_NODES;
+            rejections.truncate(MAX_LISTED_NODES);
+            rejections.push(format!("and {more} more"));
         }
-        (may, against)
+        (eligible, rejections)
     }
 
-    /// Returns whether there are enough nodes for the module's own rules, and reports a fault if not.
-    fn possible(&mut self, module: &ModuleName, rules: &EffectiveRules) -> bool {
-        let (may, against) = self.against(module, rules);
-        let against = if against.is_empty() { "there are no other nodes".to_owned() } else { against.join(", ") };
+    /// Returns `true` if enough nodes satisfy the module's own rules. If not, an error may be recorded.
+    fn check_capacity(&mut self, module: &ModuleName, rules: &EffectiveRules) -> bool {
+        let (eligible, rejections) = self.rejections(module, rules);
+        let rejections =
+            if rejections.is_empty() { "the cluster has no other nodes".to_owned() } else { rejections.join("; ") };
         let from = &rules.origins;
-        if may.is_empty() {
-            // A label or a node that does not exist was reported already.
-            if from.require != Origin::Registration && !rules.require.is_empty() && self.labels_exist(rules) {
-                let problem = format!("no node can host it: {against}; change `require`, or the labels of a node");
-                self.fault_of(module, "require", from.require, problem);
+        if eligible.is_empty() {
+            // Unknown labels and nodes have already been reported.
+            if from.require != RuleOrigin::Registration && !rules.require.is_empty() && self.labels_exist(rules) {
+                let problem = format!("no eligible nodes ({rejections}); change `require` or update the node labels");
+                self.error_at_origin(module, "require", from.require, problem);
             }
             return false;
         }
-        if let Kind::Replicated(Count::Exactly(count)) = rules.kind
+        if let HostingKind::Replicated(ReplicaCount::Exactly(count)) = rules.kind
             && rules.pin.is_none()
-            && usize::from(count) > may.len()
+            && usize::from(count) > eligible.len()
         {
             let problem = format!(
-                "{count} hosts are asked for, and {} can host it ({against}); ask for {} at the most, or add nodes",
-                nodes(may.len()),
-                may.len()
+                "requested {count} replicas, but only {} can host the module ({rejections}); reduce `replicas` to {} \
+                 or add nodes",
+                nodes(eligible.len()),
+                eligible.len()
             );
-            self.fault_of(module, "replicas", from.replicas, problem);
+            self.error_at_origin(module, "replicas", from.replicas, problem);
             return false;
         }
         true
     }
 
     fn labels_exist(&self, rules: &EffectiveRules) -> bool {
-        let there = |(label, value): (&String, &String)| {
-            self.facts.nodes.values().any(|node| {
-                node.standing != Standing::Left && node.labels.get(label).is_some_and(|has| satisfies(has, value))
+        let exists = |(label, value): (&String, &String)| {
+            self.info.nodes.values().any(|node| {
+                node.condition != NodeCondition::Left && node.labels.get(label).is_some_and(|has| satisfies(has, value))
             })
         };
-        rules.require.iter().all(there)
+        rules.require.iter().all(exists)
     }
 
-    /// Checks that the modules that must be beside this module can be there.
-    fn companions(&mut self, module: &ModuleName, rules: &EffectiveRules, all: &BTreeMap<&ModuleName, EffectiveRules>) {
+    /// Checks that a module can be colocated with every module in its `affinity` list.
+    fn check_affinity(
+        &mut self,
+        module: &ModuleName,
+        rules: &EffectiveRules,
+        all: &BTreeMap<&ModuleName, EffectiveRules>,
+    ) {
         let hosts = |kind| match kind {
-            Kind::Exclusive => Some(1),
-            Kind::Replicated(Count::Exactly(count)) | Kind::Pool { hosts: count, .. } => Some(count),
-            Kind::Replicated(Count::Every) | Kind::External => None,
+            HostingKind::Exclusive => Some(1),
+            HostingKind::Replicated(ReplicaCount::Exactly(count)) | HostingKind::Pool { hosts: count, .. } => {
+                Some(count)
+            }
+            HostingKind::Replicated(ReplicaCount::Every) | HostingKind::External => None,
         };
         for other in &rules.with {
             let Some(others) = all.get(other).filter(|others| others.external.is_none()) else { continue };
@@ -374,32 +405,37 @@ impl Check<'_> {
                 && own > theirs
             {
                 let problem = format!(
-                    "each of its {own} hosts must have {other} as well, which has {theirs}; ask for more of {other}, or \
-                     for fewer hosts"
+                    "affinity requires module `{other}` on all {own} hosts, but `{other}` only runs on {theirs}; \
+                     scale up `{other}` or reduce `replicas`"
                 );
-                self.fault_of(module, "affinity", rules.origins.with, problem);
+                self.error_at_origin(module, "affinity", rules.origins.with, problem);
                 continue;
             }
-            let (mine, _) = self.against(module, rules);
-            let (theirs, _) = self.against(other, others);
+            let (mine, _) = self.rejections(module, rules);
+            let (theirs, _) = self.rejections(other, others);
             let both = mine.iter().filter(|node| theirs.contains(node)).count();
+            // If both modules are pinned, the conflict has already been reported as a pin error.
             if both == 0 && !theirs.is_empty() && (rules.pin.is_none() || others.pin.is_none()) {
                 let problem = format!(
-                    "no node can host both it and {other}: it can be on {}, and {other} on {}; change `require` or `pin` \
-                     of one of them",
+                    "cannot colocate this module (eligible nodes: {}) with `{other}` (eligible nodes: {}); change \
+                     `require` or `pin` for one of them",
                     names(&mine),
                     names(&theirs)
                 );
-                self.fault_of(module, "affinity", rules.origins.with, problem);
+                self.error_at_origin(module, "affinity", rules.origins.with, problem);
             }
         }
     }
 }
 
-/// Returns the obstacle that the rules of a module see in a node. A cordon is none, since it is temporary.
-fn obstacle<'r>(module: &ModuleName, rules: &'r EffectiveRules, node: &'r NodeFacts) -> Option<Obstacle<'r>> {
-    let program = (!node.has_code(module)).then_some(Obstacle::NoSuchModule);
-    node.standing.obstacle().or(program).or_else(|| missing_label(&rules.require, &node.labels))
+/// Returns the reason a node cannot host a module, if any. Cordons are ignored because they are temporary.
+fn filter_reason<'r>(
+    module: &ModuleName,
+    rules: &'r EffectiveRules,
+    node: &'r NodeSchedulingInfo,
+) -> Option<FilterReason<'r>> {
+    let program = (!node.has_code(module)).then_some(FilterReason::NoSuchModule);
+    node.condition.filter_reason().or(program).or_else(|| missing_label(&rules.require, &node.labels))
 }
 
 fn nodes(count: usize) -> String {
@@ -410,9 +446,9 @@ fn nodes(count: usize) -> String {
 }
 
 fn names(nodes: &[&NodeId]) -> String {
-    let named: Vec<&str> = nodes.iter().take(NAMED).map(|node| node.as_str()).collect();
-    match nodes.len().saturating_sub(NAMED) {
+    let named: Vec<&str> = nodes.iter().take(MAX_LISTED_NODES).map(|node| node.as_str()).collect();
+    match nodes.len().saturating_sub(MAX_LISTED_NODES) {
         0 => named.join(", "),
-        more => format!("{} and {more} others", named.join(", ")),
+        more => format!("{} and {more} more", named.join(", ")),
     }
 }

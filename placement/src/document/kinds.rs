@@ -1,18 +1,26 @@
-//! Checks the rules that belong to the kinds `external` and `pool`.
+//! Validates the rules that are specific to external modules and pools.
 
 use outpost_proto::external::Address;
 
-use crate::{Kind, KindName, ModuleDeclaration, spec::Rules};
+use crate::{HostingKind, KindName, ModuleDeclaration, spec::Rules};
 
-/// Returns the key and the problem of each wrong rule. `declared` is `None` for the default.
-pub(super) fn faults(rules: &Rules, declared: Option<&ModuleDeclaration>) -> Vec<(&'static str, String)> {
-    let asks_external = rules.kind == Some(KindName::External);
-    let asks_pool = rules.kind == Some(KindName::Pool);
+/// Returns the key and an error message for every invalid rule.
+///
+/// `declared` is `None` when validating the `[default]` section.
+pub(super) fn errors(rules: &Rules, declared: Option<&ModuleDeclaration>) -> Vec<(&'static str, String)> {
+    let is_external = rules.kind == Some(KindName::External);
+    let is_pool = rules.kind == Some(KindName::Pool);
     let Some(declared) = declared else {
         let is_wrong =
-            asks_external || asks_pool || rules.address.is_some() || rules.lose_state || !rules.pool.is_empty();
+            is_external || is_pool || rules.address.is_some() || rules.discard_state || !rules.pool.is_empty();
         return is_wrong
-            .then(|| ("kind", "external modules and pools have no default; name each module".to_owned()))
+            .then(|| {
+                (
+                    "kind",
+                    "external modules and pools cannot be configured in [default]; use a [module.NAME] section"
+                        .to_owned(),
+                )
+            })
             .into_iter()
             .collect();
     };
@@ -20,46 +28,54 @@ pub(super) fn faults(rules: &Rules, declared: Option<&ModuleDeclaration>) -> Vec
     let is_sharded = declared.sharding.is_some();
     let cases = [
         (
-            asks_external && rules.address.is_none(),
+            is_external && rules.address.is_none(),
             "kind",
-            "an external module needs an `address`, such as \"https://pay.example\"",
+            "an external module requires an `address`, such as \"https://pay.example\"",
         ),
-        ((asks_external || asks_pool) && is_sharded, "kind", "the module is sharded, and its shards stay on nodes"),
+        ((is_external || is_pool) && is_sharded, "kind", "a sharded module cannot be external or run as a pool"),
         (
-            asks_external && has_state && !rules.lose_state,
+            is_external && has_state && !rules.discard_state,
             "kind",
-            "the module's state can't follow it out; add `discard_state = true`",
-        ),
-        (!asks_external && rules.lose_state, "discard_state", "it is only for `kind = \"external\"`; delete it"),
-        (
-            declared.kind == Kind::External && !asks_external && (rules.kind.is_some() || rules.address.is_some()),
-            "kind",
-            "the program has no code for the module; let `kind` be \"external\"",
+            "state cannot be transferred to an external service; set `discard_state = true` to discard it",
         ),
         (
-            asks_pool && has_state,
-            "kind",
-            "a pool's hosts come and go; register the module with `.stateless()` if it has no state",
+            !is_external && rules.discard_state,
+            "discard_state",
+            "this key is only valid with `kind = \"external\"`; remove it",
         ),
-        (asks_pool && rules.replicas.is_some(), "replicas", "a pool has `min` and `max`; delete `replicas`"),
         (
-            (asks_external || declared.kind == Kind::External) && rules.pin.is_some(),
+            declared.kind == HostingKind::External && !is_external && (rules.kind.is_some() || rules.address.is_some()),
+            "kind",
+            "the module is not implemented in this program; set `kind = \"external\"`",
+        ),
+        (
+            is_pool && has_state,
+            "kind",
+            "a stateful module cannot run as a pool; register the module with `.stateless()` if it has no state",
+        ),
+        (
+            is_pool && rules.replicas.is_some(),
+            "replicas",
+            "`replicas` is not valid for a pool; use `min` and `max` instead",
+        ),
+        (
+            (is_external || declared.kind == HostingKind::External) && rules.pin.is_some(),
             "pin",
-            "an external module is on no node; remove the pin",
+            "an external module cannot be pinned to a node; remove `pin`",
         ),
-        (asks_pool && rules.pin.is_some(), "pin", "a pool has several hosts; choose them with `require`"),
+        (is_pool && rules.pin.is_some(), "pin", "a pool cannot be pinned to a node; use `require` to select its hosts"),
         (
-            !asks_pool && !asks_external && !rules.pool.is_empty(),
+            !is_pool && !is_external && !rules.pool.is_empty(),
             "kind",
-            "`min`, `max` and `idle_timeout` are for `kind = \"pool\"`",
+            "`min`, `max` and `idle_timeout` are only valid with `kind = \"pool\"`",
         ),
         (
             rules.pool.max.is_some_and(|max| max < rules.pool.min().max(1)),
             "max",
-            "it must be at least 1, and at least `min`",
+            "`max` must be at least 1 and cannot be less than `min`",
         ),
     ];
     let address = rules.address.as_ref().and_then(|address| address.parse::<Address>().err());
-    let faults = cases.into_iter().filter(|(applies, ..)| *applies).map(|(_, key, problem)| (key, problem.to_owned()));
-    faults.chain(address.map(|error| ("address", error.to_string()))).collect()
+    let errors = cases.into_iter().filter(|(applies, ..)| *applies).map(|(_, key, problem)| (key, problem.to_owned()));
+    errors.chain(address.map(|error| ("address", error.to_string()))).collect()
 }

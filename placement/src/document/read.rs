@@ -1,4 +1,4 @@
-//! Turns keys and values into a spec, and reports every fault of the schema.
+//! Converts a parsed value tree into a [`Spec`], collecting all schema errors along the way.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,12 +9,13 @@ use std::{
 use outpost_proto::id::{ModuleName, NodeId, ParseTimestampError, Timestamp};
 
 use super::{
-    Document, Fault, MAX_MODULES, alike, clip,
-    tree::{Item, Value},
+    Document, DocumentError, MAX_MODULES, closest_match,
+    tree::{LocatedValue, Value},
+    truncate_for_display,
 };
 use crate::{
     RestartLimit,
-    spec::{Count, KindName, Pin, Rules, Spec, least},
+    spec::{KindName, Pin, ReplicaCount, Rules, Spec, parse_minimum},
 };
 
 const RULES: [&str; 19] = [
@@ -38,49 +39,60 @@ const RULES: [&str; 19] = [
     "max",
     "idle_timeout",
 ];
-/// The largest length of a label or a reason, in bytes.
+/// Maximum length of a string value or label name, in bytes.
 const MAX_TEXT: usize = 1024;
 
-pub(crate) fn document(tree: &Item, name: &str) -> Document {
-    let mut reader = Reader { name, faults: Vec::new(), lines: BTreeMap::new() };
+pub(crate) fn document(tree: &LocatedValue, name: &str) -> Document {
+    let mut reader = SpecParser { name, errors: Vec::new(), lines: BTreeMap::new() };
     let spec = reader.spec(tree);
-    Document { name: name.to_owned(), spec, lines: reader.lines, unread: reader.faults }
+    Document { name: name.to_owned(), spec, lines: reader.lines, parse_failures: reader.errors }
 }
 
-struct Reader<'a> {
+struct SpecParser<'a> {
     name: &'a str,
-    faults: Vec<Fault>,
+    errors: Vec<DocumentError>,
     lines: BTreeMap<String, usize>,
 }
 
-impl Reader<'_> {
-    fn fault(&mut self, line: usize, rule: &str, problem: impl Into<String>) {
-        self.faults.push(Fault { name: self.name.to_owned(), line, rule: rule.to_owned(), problem: problem.into() });
+impl SpecParser<'_> {
+    fn error(&mut self, line: usize, rule: &str, problem: impl Into<String>) {
+        self.errors.push(DocumentError {
+            name: self.name.to_owned(),
+            line,
+            rule: rule.to_owned(),
+            problem: problem.into(),
+        });
     }
 
-    /// Adds a fault of a value, which then counts as missing.
-    fn refuse<T>(&mut self, item: &Item, rule: &str, problem: impl Into<String>) -> Option<T> {
-        self.fault(item.line, rule, problem);
+    /// Records an error for an invalid value and returns `None`, so that the value is treated as unset.
+    fn reject<T>(&mut self, item: &LocatedValue, rule: &str, problem: impl Into<String>) -> Option<T> {
+        self.error(item.line, rule, problem);
         None
     }
 
-    /// Adds a fault of a rule in a table that has been read.
-    fn fault_in(&mut self, table: &Item, rule: &str, problem: impl Into<String>) {
-        self.fault(self.lines.get(rule).copied().unwrap_or(table.line), rule, problem);
+    /// Records an error for a rule in a table that has already been parsed.
+    fn error_in(&mut self, table: &LocatedValue, rule: &str, problem: impl Into<String>) {
+        self.error(self.lines.get(rule).copied().unwrap_or(table.line), rule, problem);
     }
 
-    /// Returns the entries of an item that must be a table.
-    fn entries<'t>(&mut self, item: &'t Item, rule: &str) -> Vec<(String, &'t str, &'t Item)> {
+    /// Returns the dotted path, key and value of each entry in a table, and records their line numbers.
+    ///
+    /// An error is recorded if `item` is not a table or contains a duplicate key.
+    fn entries<'t>(&mut self, item: &'t LocatedValue, rule: &str) -> Vec<(String, &'t str, &'t LocatedValue)> {
         let Value::Table(table) = &item.value else {
-            self.fault(item.line, rule, format!("{} where a table belongs", item.value.what()));
+            self.error(item.line, rule, format!("expected a table, found {}", item.value.type_name()));
             return Vec::new();
         };
-        let mut entries: Vec<(String, &str, &Item)> = Vec::new();
+        let mut entries: Vec<(String, &str, &LocatedValue)> = Vec::new();
         let mut keys = BTreeSet::new();
         for (key, item) in table {
-            let path = if rule.is_empty() { clip(key) } else { format!("{rule}.{}", clip(key)) };
+            let path = if rule.is_empty() {
+                truncate_for_display(key)
+            } else {
+                format!("{rule}.{}", truncate_for_display(key))
+            };
             if !keys.insert(key) {
-                self.fault(item.line, &path, "it is there twice; delete one of the two");
+                self.error(item.line, &path, "duplicate key; remove one of the definitions");
                 continue;
             }
             self.lines.insert(path.clone(), item.line);
@@ -90,41 +102,41 @@ impl Reader<'_> {
     }
 
     fn unknown(&mut self, line: usize, rule: &str, key: &str, known: &[&str]) {
-        let remedy = match alike(key, known.iter().copied()) {
+        let remedy = match closest_match(key, known.iter().copied()) {
             Some(candidate) => format!("did you mean `{candidate}`?"),
-            None => format!("known are {}", known.join(", ")),
+            None => format!("expected one of: {}", known.join(", ")),
         };
-        self.fault(line, rule, format!("unknown key; {remedy}"));
+        self.error(line, rule, format!("unknown key; {remedy}"));
     }
 
-    fn text<'t>(&mut self, item: &'t Item, rule: &str) -> Option<&'t str> {
+    fn text<'t>(&mut self, item: &'t LocatedValue, rule: &str) -> Option<&'t str> {
         let Value::Text(text) = &item.value else {
-            return self.refuse(item, rule, format!("{} where text belongs; write it in quotes", item.value.what()));
+            return self.reject(item, rule, format!("expected a quoted string, found {}", item.value.type_name()));
         };
         let problem = match text {
-            text if text.trim().is_empty() => "an empty text; write something, or delete it",
-            text if text.len() > MAX_TEXT => "the text is too long; 1024 bytes are the most",
-            text if text.contains(char::is_control) => "the text has line breaks or control characters; delete them",
+            text if text.trim().is_empty() => "string must not be empty; provide a value or remove the key",
+            text if text.len() > MAX_TEXT => "string exceeds the limit of 1024 bytes",
+            text if text.contains(char::is_control) => "string must not contain line breaks or control characters",
             text => return Some(text),
         };
-        self.refuse(item, rule, problem)
+        self.reject(item, rule, problem)
     }
 
-    /// Reads the name of a module or a node.
-    fn name<T, E: Display>(&mut self, item: &Item, path: &str, parse: fn(&str) -> Result<T, E>) -> Option<T> {
+    /// Parses a module or node name.
+    fn name<T, E: Display>(&mut self, item: &LocatedValue, path: &str, parse: fn(&str) -> Result<T, E>) -> Option<T> {
         let name = self.text(item, path)?;
-        parse(&clip(name)).map_err(|error| self.fault(item.line, path, error.to_string())).ok()
+        parse(&truncate_for_display(name)).map_err(|error| self.error(item.line, path, error.to_string())).ok()
     }
 
-    fn spec(&mut self, tree: &Item) -> Spec {
+    fn spec(&mut self, tree: &LocatedValue) -> Spec {
         let mut spec = Spec::default();
         for (path, key, item) in self.entries(tree, "") {
             match key {
                 "default" => {
                     spec.default = self.rules(item, &path);
                     if spec.default.pin.is_some() {
-                        let problem = "a default can't bind modules to a node; pin each by its name";
-                        self.fault_in(item, "default.pin", problem);
+                        let problem = "`pin` is not allowed in [default]; pin each module in its own section";
+                        self.error_in(item, "default.pin", problem);
                     }
                 }
                 "module" => spec.modules = self.modules(item, &path),
@@ -134,26 +146,27 @@ impl Reader<'_> {
         spec
     }
 
-    fn modules(&mut self, item: &Item, path: &str) -> BTreeMap<ModuleName, Rules> {
+    fn modules(&mut self, item: &LocatedValue, path: &str) -> BTreeMap<ModuleName, Rules> {
         let entries = self.entries(item, path);
         if entries.len() > MAX_MODULES {
-            let problem = format!("{} modules are too many; {MAX_MODULES} are the most", entries.len());
-            self.fault(item.line, path, problem);
+            let problem = format!("document lists {} modules, which exceeds the limit of {MAX_MODULES}", entries.len());
+            self.error(item.line, path, problem);
             return BTreeMap::new();
         }
         let mut modules = BTreeMap::new();
         for (path, name, item) in entries {
             let rules = self.rules(item, &path);
-            // Valid names are shorter than a clipped one.
-            match ModuleName::parse(&clip(name)) {
+            // Truncating keeps the error message short. It cannot make an invalid name valid, because a truncated name
+            // is still longer than any valid one.
+            match ModuleName::parse(&truncate_for_display(name)) {
                 Ok(name) => _ = modules.insert(name, rules),
-                Err(error) => self.fault(item.line, &path, error.to_string()),
+                Err(error) => self.error(item.line, &path, error.to_string()),
             }
         }
         modules
     }
 
-    fn rules(&mut self, item: &Item, path: &str) -> Rules {
+    fn rules(&mut self, item: &LocatedValue, path: &str) -> Rules {
         let mut rules = Rules::default();
         for (path, key, item) in self.entries(item, path) {
             match key {
@@ -173,8 +186,8 @@ impl Reader<'_> {
                 "stopped_tasks" => rules.budget.stopped_tasks = self.tasks(item, &path),
                 "address" => rules.address = self.text(item, &path).map(str::to_owned),
                 "discard_state" => match item.value {
-                    Value::Truth(truth) => rules.lose_state = truth,
-                    _ => self.fault(item.line, &path, format!("{} where true or false belongs", item.value.what())),
+                    Value::Bool(flag) => rules.discard_state = flag,
+                    _ => self.error(item.line, &path, format!("expected a boolean, found {}", item.value.type_name())),
                 },
                 "min" => rules.pool.min = self.hosts(item, &path),
                 "max" => rules.pool.max = self.hosts(item, &path),
@@ -182,17 +195,17 @@ impl Reader<'_> {
                 _ => self.unknown(item.line, &path, key, &RULES),
             }
         }
-        for (key, problem) in rules.budget.faults() {
-            self.fault_in(item, &format!("{path}.{key}"), problem);
+        for (key, problem) in rules.budget.errors() {
+            self.error_in(item, &format!("{path}.{key}"), problem);
         }
         if rules.kind == Some(KindName::Exclusive) && rules.replicas.is_some() {
-            let problem = "an exclusive module has one host; delete `replicas`, or let `kind` be \"replicated\"";
-            self.fault_in(item, &format!("{path}.replicas"), problem);
+            let problem = "an exclusive module cannot have replicas; remove `replicas` or set `kind = \"replicated\"`";
+            self.error_in(item, &format!("{path}.replicas"), problem);
         }
         rules
     }
 
-    fn kind(&mut self, item: &Item, path: &str) -> Option<KindName> {
+    fn kind(&mut self, item: &LocatedValue, path: &str) -> Option<KindName> {
         let kind = match self.text(item, path)? {
             "exclusive" => return Some(KindName::Exclusive),
             "replicated" => return Some(KindName::Replicated),
@@ -200,51 +213,59 @@ impl Reader<'_> {
             "pool" => return Some(KindName::Pool),
             kind => kind,
         };
-        let problem = match (kind, alike(kind, ["exclusive", "replicated", "external", "pool"])) {
+        let problem = match (kind, closest_match(kind, ["exclusive", "replicated", "external", "pool"])) {
             ("sharded", _) => {
-                "a placement can be rolled back, and a split can't; use `outpost module split`".to_owned()
+                "sharding cannot be set in a placement document because it cannot be rolled back; use `outpost module \
+                 split`"
+                    .to_owned()
             }
-            (_, Some(meant)) => format!("unknown kind `{}`; did you mean \"{meant}\"?", clip(kind)),
-            _ => format!("unknown kind `{}`; use \"exclusive\", \"replicated\", \"external\" or \"pool\"", clip(kind)),
+            (_, Some(suggestion)) => {
+                format!("unknown kind `{}`; did you mean \"{suggestion}\"?", truncate_for_display(kind))
+            }
+            _ => format!(
+                "unknown kind `{}`; expected \"exclusive\", \"replicated\", \"external\" or \"pool\"",
+                truncate_for_display(kind)
+            ),
         };
-        self.refuse(item, path, problem)
+        self.reject(item, path, problem)
     }
 
-    fn replicas(&mut self, item: &Item, path: &str) -> Option<Count> {
+    fn replicas(&mut self, item: &LocatedValue, path: &str) -> Option<ReplicaCount> {
         let found = match &item.value {
-            Value::Text(text) if text == "every" => return Some(Count::Every),
-            Value::Text(text) => format!("\"{}\"", clip(text).escape_debug()),
+            Value::Text(text) if text == "every" => return Some(ReplicaCount::Every),
+            Value::Text(text) => format!("\"{}\"", truncate_for_display(text).escape_debug()),
             Value::Number(number) => match u16::try_from(*number) {
-                Ok(count @ 1..=Count::MAX) => return Some(Count::Exactly(count)),
+                Ok(count @ 1..=ReplicaCount::MAX) => return Some(ReplicaCount::Exactly(count)),
                 _ => number.to_string(),
             },
-            other => other.what().to_owned(),
+            other => other.type_name().to_owned(),
         };
-        let problem =
-            format!("{found} is not a count; use a number from 1 to {}, or \"every\" for each node", Count::MAX);
-        self.refuse(item, path, problem)
+        let problem = format!("expected an integer between 1 and {} or \"every\", found {found}", ReplicaCount::MAX);
+        self.reject(item, path, problem)
     }
 
-    fn hosts(&mut self, item: &Item, path: &str) -> Option<u16> {
+    fn hosts(&mut self, item: &LocatedValue, path: &str) -> Option<u16> {
         let number = self.number(item, path)?;
         match u16::try_from(number) {
-            Ok(hosts @ 0..=Count::MAX) => Some(hosts),
-            _ => self.refuse(item, path, format!("{number} hosts are too many; {} are the most", Count::MAX)),
+            Ok(hosts @ 0..=ReplicaCount::MAX) => Some(hosts),
+            _ => {
+                self.reject(item, path, format!("pool size {number} exceeds the limit of {} hosts", ReplicaCount::MAX))
+            }
         }
     }
 
-    fn require(&mut self, item: &Item, path: &str) -> Option<BTreeMap<String, String>> {
+    fn require(&mut self, item: &LocatedValue, path: &str) -> Option<BTreeMap<String, String>> {
         let mut labels = BTreeMap::new();
         for (path, label, item) in self.entries(item, path) {
             let value = self.text(item, &path);
             if label.is_empty() || label.len() > MAX_TEXT || label.contains(char::is_control) {
-                self.fault(
+                self.error(
                     item.line,
                     &path,
-                    "that can't be a label's name; use a short one without control characters",
+                    "invalid label name: must be 1 to 1024 bytes long and contain no control characters",
                 );
-            } else if value.is_some_and(|value| value.starts_with(['<', '>', '=']) && least(value).is_none()) {
-                self.fault(item.line, &path, "the only comparison is `>=NUMBER`, such as \">=16\"");
+            } else if value.is_some_and(|value| value.starts_with(['<', '>', '=']) && parse_minimum(value).is_none()) {
+                self.error(item.line, &path, "unsupported comparison; expected `>=NUMBER`, such as \">=16\"");
             } else if let Some(value) = value {
                 labels.insert(label.to_owned(), value.to_owned());
             }
@@ -252,18 +273,19 @@ impl Reader<'_> {
         Some(labels)
     }
 
-    fn names(&mut self, item: &Item, path: &str) -> Option<BTreeSet<ModuleName>> {
+    fn names(&mut self, item: &LocatedValue, path: &str) -> Option<BTreeSet<ModuleName>> {
         let Value::List(items) = &item.value else {
-            let problem = format!("{} where a list of modules belongs; write [\"cart\"]", item.value.what());
-            return self.refuse(item, path, problem);
+            let problem =
+                format!("expected an array of module names such as [\"cart\"], found {}", item.value.type_name());
+            return self.reject(item, path, problem);
         };
         Some(items.iter().filter_map(|item| self.name(item, path, ModuleName::parse)).collect())
     }
 
-    fn pin(&mut self, item: &Item, path: &str) -> Option<Pin> {
+    fn pin(&mut self, item: &LocatedValue, path: &str) -> Option<Pin> {
         if !matches!(item.value, Value::Table(_)) {
-            let problem = "a pin is a table; write { node = \"node-2\", reason = \"local GPU\" }";
-            return self.refuse(item, path, problem);
+            let problem = "expected a table such as { node = \"node-2\", reason = \"local GPU\" }";
+            return self.reject(item, path, problem);
         }
         let mut node = None;
         let mut reason = None;
@@ -286,42 +308,52 @@ impl Reader<'_> {
         if let (Some(node), Some(reason)) = (&node, reason) {
             return Some(Pin { node: node.clone(), reason: reason.to_owned(), expires });
         }
+        // If a value was present but invalid, it has already been reported and should not be reported as missing.
         if !wrong && node.is_none() {
-            self.fault(item.line, path, "`node` is missing; name the node that the module is bound to");
+            self.error(item.line, path, "missing key `node`; specify the node to pin the module to");
         }
         if !wrong && reason.is_none() {
-            self.fault(item.line, path, "`reason` is missing; tell those who come later why it is bound");
+            self.error(item.line, path, "missing key `reason`; describe why the module is pinned");
         }
         None
     }
 
-    fn number(&mut self, item: &Item, path: &str) -> Option<u64> {
+    fn number(&mut self, item: &LocatedValue, path: &str) -> Option<u64> {
         let found = match &item.value {
             Value::Number(number @ 0..) => return Some(number.unsigned_abs()),
             Value::Number(number) => number.to_string(),
-            other => other.what().to_owned(),
+            other => other.type_name().to_owned(),
         };
-        self.refuse(item, path, format!("{found} where a count belongs; write a whole number, such as 4"))
+        self.reject(item, path, format!("expected a non-negative integer, found {found}"))
     }
 
-    fn duration(&mut self, item: &Item, path: &str) -> Option<Duration> {
+    fn duration(&mut self, item: &LocatedValue, path: &str) -> Option<Duration> {
         let text = self.text(item, path)?;
-        let problem = || format!("`{}` is not a time; write \"500ms\" or \"5s\"", clip(text));
-        humantime::parse_duration(text).map_err(|_| self.fault(item.line, path, problem())).ok()
+        let problem = || {
+            format!("invalid duration `{}`; expected a value such as \"500ms\" or \"5s\"", truncate_for_display(text))
+        };
+        humantime::parse_duration(text).map_err(|_| self.error(item.line, path, problem())).ok()
     }
 
-    fn size(&mut self, item: &Item, path: &str) -> Option<u64> {
+    fn size(&mut self, item: &LocatedValue, path: &str) -> Option<u64> {
         let Value::Text(text) = &item.value else { return self.number(item, path) };
-        // TOML's numbers have 63 bits.
+        // TOML integers are signed 64-bit values, so a larger size could not be rendered and parsed again.
         match text.parse::<bytesize::ByteSize>() {
             Ok(size) if i64::try_from(size.0).is_ok() => Some(size.0),
-            _ => self.refuse(item, path, format!("`{}` is not a size; write \"16 MiB\"", clip(text).escape_debug())),
+            _ => self.reject(
+                item,
+                path,
+                format!(
+                    "invalid size `{}`; expected a value such as \"16 MiB\"",
+                    truncate_for_display(text).escape_debug()
+                ),
+            ),
         }
     }
 
-    fn restart(&mut self, item: &Item, path: &str) -> Option<RestartLimit> {
+    fn restart(&mut self, item: &LocatedValue, path: &str) -> Option<RestartLimit> {
         if !matches!(item.value, Value::Table(_)) {
-            return self.refuse(item, path, "a restart limit is a table; write { max = 3, within = \"5s\" }");
+            return self.reject(item, path, "expected a table such as { max = 3, within = \"5s\" }");
         }
         let mut limit = RestartLimit::default();
         for (path, key, item) in self.entries(item, path) {
@@ -334,18 +366,21 @@ impl Reader<'_> {
         Some(limit)
     }
 
-    fn tasks(&mut self, item: &Item, path: &str) -> Option<BTreeSet<String>> {
+    fn tasks(&mut self, item: &LocatedValue, path: &str) -> Option<BTreeSet<String>> {
         let Value::List(items) = &item.value else {
-            let problem = format!("{} where a list of tasks belongs; write [\"expire\"]", item.value.what());
-            return self.refuse(item, path, problem);
+            let problem =
+                format!("expected an array of task names such as [\"expire\"], found {}", item.value.type_name());
+            return self.reject(item, path, problem);
         };
         Some(items.iter().filter_map(|item| self.text(item, path).map(str::to_owned)).collect())
     }
 
-    fn time(&mut self, item: &Item, path: &str) -> Option<Timestamp> {
+    fn time(&mut self, item: &LocatedValue, path: &str) -> Option<Timestamp> {
         let text = self.text(item, path)?;
         text.parse()
-            .map_err(|bad: ParseTimestampError| self.fault(item.line, path, format!("`{}` is {bad}", clip(text))))
+            .map_err(|bad: ParseTimestampError| {
+                self.error(item.line, path, format!("failed to parse `{}`: {bad}", truncate_for_display(text)))
+            })
             .ok()
     }
 }

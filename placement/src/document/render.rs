@@ -1,4 +1,4 @@
-//! Writes a spec as text, or the differences between two specs.
+//! Renders specs as TOML and computes diffs between them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,9 +7,11 @@ use std::{
 
 use outpost_proto::id::ModuleName;
 
-use crate::spec::{Count, Pin, Rules, Spec};
+use crate::spec::{Pin, ReplicaCount, Rules, Spec};
 
-/// Returns the TOML that reads back as this spec. Equal specs give equal texts.
+/// Renders a spec as canonical TOML.
+///
+/// The output parses back to the same spec, and equal specs always produce identical output.
 pub fn render(spec: &Spec) -> String {
     let mut text = String::new();
     if spec.default != Rules::default() {
@@ -25,15 +27,17 @@ fn section(text: &mut String, name: &str, rules: &Rules) {
     if !text.is_empty() {
         text.push('\n');
     }
-    // Writing to a string does not fail.
+    // Writing to a `String` cannot fail.
     _ = writeln!(text, "[{name}]");
     for (rule, value) in values(rules) {
         _ = writeln!(text, "{rule} = {value}");
     }
 }
 
-/// Returns the differences between the rules of two specs, a line each: `+ module.cart.replicas = 3`,
-/// `- default.spread = zone`, `~ module.cart.kind: exclusive -> replicated`. Single words have no quotes.
+/// Returns the differences between two specs, with one line per changed rule.
+///
+/// Lines have the form `+ module.cart.replicas = 3`, `- default.spread = zone` or
+/// `~ module.cart.kind: exclusive -> replicated`. Quotes are omitted around single-word strings.
 pub fn diff(old: &Spec, new: &Spec) -> Vec<String> {
     let old = flatten(old);
     let new = flatten(new);
@@ -56,12 +60,12 @@ fn flatten(spec: &Spec) -> BTreeMap<String, String> {
     rules.collect()
 }
 
-/// Returns each rule that is given, as TOML.
+/// Returns the key and TOML-formatted value of every rule that is set.
 fn values(rules: &Rules) -> Vec<(&'static str, String)> {
     let values = [
         ("kind", rules.kind.map(|kind| quoted(&kind.to_string()))),
         ("address", rules.address.as_deref().map(quoted)),
-        ("discard_state", rules.lose_state.then(|| "true".to_owned())),
+        ("discard_state", rules.discard_state.then(|| "true".to_owned())),
         ("min", rules.pool.min.map(|min| min.to_string())),
         ("max", rules.pool.max.map(|max| max.to_string())),
         ("idle_timeout", rules.pool.idle.map(|idle| quoted(&humantime::format_duration(idle).to_string()))),
@@ -75,10 +79,10 @@ fn values(rules: &Rules) -> Vec<(&'static str, String)> {
     values.into_iter().filter_map(|(rule, value)| Some((rule, value?))).chain(rules.budget.values()).collect()
 }
 
-fn count(count: Count) -> String {
+fn count(count: ReplicaCount) -> String {
     match count {
-        Count::Exactly(count) => count.to_string(),
-        Count::Every => quoted("every"),
+        ReplicaCount::Exactly(count) => count.to_string(),
+        ReplicaCount::Every => quoted("every"),
     }
 }
 
@@ -98,7 +102,7 @@ fn list(modules: &BTreeSet<ModuleName>) -> String {
     format!("[{}]", modules.join(", "))
 }
 
-/// Returns a basic string of TOML. It may stand anywhere, even as a key.
+/// Escapes `text` as a TOML basic string, which is valid both as a value and as a key.
 fn quoted(text: &str) -> String {
     let mut quoted = String::from('"');
     for c in text.chars() {

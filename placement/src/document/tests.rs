@@ -3,8 +3,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    scheduler::{Facts, Limits, NodeFacts, Standing},
-    spec::{Count, Kind, KindName, Pin, Rules, StateClass},
+    scheduler::{MoveLimits, NodeCondition, NodeSchedulingInfo, SchedulingInfo},
+    spec::{HostingKind, KindName, Pin, ReplicaCount, Rules, StateClass},
     state::ModuleDeclaration,
 };
 
@@ -13,16 +13,16 @@ fn module(name: &str) -> ModuleName {
 }
 
 fn read(text: &str) -> Document {
-    parse(text, Format::Toml, "placement.toml").unwrap_or_else(|faults| panic!("{faults:?}"))
+    parse(text, Format::Toml, "placement.toml").unwrap_or_else(|errors| panic!("{errors:?}"))
 }
 
-fn told(faults: &[Fault]) -> Vec<String> {
-    faults.iter().map(ToString::to_string).collect()
+fn messages(errors: &[DocumentError]) -> Vec<String> {
+    errors.iter().map(ToString::to_string).collect()
 }
 
-fn faults_of(text: &str, format: Format) -> Vec<String> {
+fn parse_errors(text: &str, format: Format) -> Vec<String> {
     let name = if format == Format::Toml { "placement.toml" } else { "placement.json" };
-    told(&parse(text, format, name).expect_err("it has faults"))
+    messages(&parse(text, format, name).expect_err("document should be invalid"))
 }
 
 const EVERYTHING: &str = r#"
@@ -65,9 +65,13 @@ fn everything() -> Spec {
         pin: Some(pin),
         ..Rules::default()
     };
-    let cart = Rules { replicas: Some(Count::Every), spread: Some("zone".into()), ..Rules::default() };
+    let cart = Rules { replicas: Some(ReplicaCount::Every), spread: Some("zone".into()), ..Rules::default() };
     Spec {
-        default: Rules { kind: Some(KindName::Replicated), replicas: Some(Count::Exactly(2)), ..Rules::default() },
+        default: Rules {
+            kind: Some(KindName::Replicated),
+            replicas: Some(ReplicaCount::Exactly(2)),
+            ..Rules::default()
+        },
         modules: [(module("checkout"), checkout), (module("cart"), cart)].into(),
     }
 }
@@ -90,7 +94,7 @@ fn pin_expiry_needs_no_quotes_in_toml() {
 }
 
 #[test]
-fn all_faults_are_reported_at_once_with_their_lines() {
+fn all_errors_are_reported_with_line_numbers() {
     let text = r#"
 [default]
 kind = "sharded"
@@ -111,69 +115,68 @@ replicas = "2"
 pin = { nod = "a", expires = "tomorrow" }
 "#;
     assert_eq!(
-        faults_of(text, Format::Toml),
+        parse_errors(text, Format::Toml),
         [
-            "placement.toml:3: default.kind: a placement can be rolled back, and a split can't; use `outpost module split`",
-            "placement.toml:4: default.pin: a default can't bind modules to a node; pin each by its name",
+            "placement.toml:3: default.kind: sharding cannot be set in a placement document because it cannot be \
+             rolled back; use `outpost module split`",
+            "placement.toml:4: default.pin: `pin` is not allowed in [default]; pin each module in its own section",
             "placement.toml:5: modul: unknown key; did you mean `module`?",
-            "placement.toml:6: module.Cart: `Cart` can't name a module: use 1 to 63 lower-case letters, digits and \
-             dashes, beginning with a letter and not ending with a dash",
-            "placement.toml:9: module.pricing.replicas: 0 is not a count; use a number from 1 to 1000, or \"every\" for \
-             each node",
+            "placement.toml:6: module.Cart: invalid module name `Cart`: expected 1 to 63 lowercase letters, digits \
+             and hyphens, starting with a letter and not ending with a hyphen",
+            "placement.toml:9: module.pricing.replicas: expected an integer between 1 and 1000 or \"every\", found 0",
             "placement.toml:10: module.pricing.replica: unknown key; did you mean `replicas`?",
-            "placement.toml:11: module.pricing.require.zone: a number where text belongs; write it in quotes",
-            "placement.toml:12: module.pricing.affinity: text where a list of modules belongs; write [\"cart\"]",
-            "placement.toml:13: module.pricing.anti_affinity: `Payment` can't name a module: use 1 to 63 lower-case letters, \
-             digits and dashes, beginning with a letter and not ending with a dash",
-            "placement.toml:14: module.pricing.spread: an empty text; write something, or delete it",
+            "placement.toml:11: module.pricing.require.zone: expected a quoted string, found an integer",
+            "placement.toml:12: module.pricing.affinity: expected an array of module names such as [\"cart\"], found \
+             a string",
+            "placement.toml:13: module.pricing.anti_affinity: invalid module name `Payment`: expected 1 to 63 \
+             lowercase letters, digits and hyphens, starting with a letter and not ending with a hyphen",
+            "placement.toml:14: module.pricing.spread: string must not be empty; provide a value or remove the key",
             "placement.toml:16: module.stock.kind: unknown kind `replcated`; did you mean \"replicated\"?",
-            "placement.toml:17: module.stock.replicas: \"2\" is not a count; use a number from 1 to 1000, or \"every\" \
-             for each node",
-            "placement.toml:18: module.stock.pin.expires: `tomorrow` is not a time in UTC; write it as \
-             2026-12-01T00:00:00Z",
+            "placement.toml:17: module.stock.replicas: expected an integer between 1 and 1000 or \"every\", found \
+             \"2\"",
+            "placement.toml:18: module.stock.pin.expires: failed to parse `tomorrow`: invalid timestamp: expected an \
+             RFC 3339 time in UTC, such as 2026-12-01T00:00:00Z",
             "placement.toml:18: module.stock.pin.nod: unknown key; did you mean `node`?",
-            "placement.toml:18: module.stock.pin: `node` is missing; name the node that the module is bound to",
-            "placement.toml:18: module.stock.pin: `reason` is missing; tell those who come later why it is bound",
+            "placement.toml:18: module.stock.pin: missing key `node`; specify the node to pin the module to",
+            "placement.toml:18: module.stock.pin: missing key `reason`; describe why the module is pinned",
         ]
     );
 }
 
 #[test]
-fn replicas_beside_kind_exclusive_are_refused() {
+fn replicas_with_exclusive_kind_are_rejected() {
     assert_eq!(
-        faults_of("[module.cart]\nreplicas = 2\nkind = \"exclusive\"", Format::Toml),
-        [
-            "placement.toml:2: module.cart.replicas: an exclusive module has one host; delete `replicas`, or let `kind` be \
-          \"replicated\""
-        ]
+        parse_errors("[module.cart]\nreplicas = 2\nkind = \"exclusive\"", Format::Toml),
+        ["placement.toml:2: module.cart.replicas: an exclusive module cannot have replicas; remove `replicas` or \
+             set `kind = \"replicated\"`"]
     );
 }
 
 #[test]
 fn syntax_errors_are_reported_with_their_line() {
-    let faults = faults_of("[default]\nkind = \n[module.cart\n", Format::Toml);
-    assert!(faults[0].starts_with("placement.toml:2: "), "{faults:?}");
-    assert!(faults[1].starts_with("placement.toml:3: "), "{faults:?}");
-    let faults = faults_of("{\n \"default\": {\n  kind: 1 } }", Format::Json);
-    assert!(faults[0].starts_with("placement.json:3: not JSON at column 3: "), "{faults:?}");
-    assert!(faults_of("", Format::Json)[0].starts_with("placement.json:1: "));
-    assert_eq!(faults_of("[]", Format::Json), ["placement.json:1: a list where a table belongs"]);
+    let errors = parse_errors("[default]\nkind = \n[module.cart\n", Format::Toml);
+    assert!(errors[0].starts_with("placement.toml:2: "), "{errors:?}");
+    assert!(errors[1].starts_with("placement.toml:3: "), "{errors:?}");
+    let errors = parse_errors("{\n \"default\": {\n  kind: 1 } }", Format::Json);
+    assert!(errors[0].starts_with("placement.json:3: invalid JSON at column 3: "), "{errors:?}");
+    assert!(parse_errors("", Format::Json)[0].starts_with("placement.json:1: "));
+    assert_eq!(parse_errors("[]", Format::Json), ["placement.json:1: expected a table, found an array"]);
 }
 
 #[test]
-fn duplicate_json_key_is_refused_at_its_second_line() {
+fn duplicate_json_key_is_reported_at_second_occurrence() {
     let text = "{\"module\": {\n\"cart\": {},\n\"cart\": {\"replicas\": 1e3, \"kind\": null}\n}}";
     assert_eq!(
-        faults_of(text, Format::Json),
-        ["placement.json:3: module.cart: it is there twice; delete one of the two"]
+        parse_errors(text, Format::Json),
+        ["placement.json:3: module.cart: duplicate key; remove one of the definitions"]
     );
     let text = "{\"module\": {\n\"cart\": {\"replicas\": 1e3,\n\"kind\": null}\n}}";
     assert_eq!(
-        faults_of(text, Format::Json),
+        parse_errors(text, Format::Json),
         [
-            "placement.json:2: module.cart.replicas: a number with a fraction is not a count; use a number from 1 to \
-             1000, or \"every\" for each node",
-            "placement.json:3: module.cart.kind: null where text belongs; write it in quotes",
+            "placement.json:2: module.cart.replicas: expected an integer between 1 and 1000 or \"every\", found a \
+             floating-point number",
+            "placement.json:3: module.cart.kind: expected a quoted string, found null",
         ]
     );
 }
@@ -182,36 +185,36 @@ fn duplicate_json_key_is_refused_at_its_second_line() {
 fn document_size_and_module_count_are_bounded() {
     let long = format!("# {}", "x".repeat(MAX_SIZE));
     assert_eq!(
-        faults_of(&long, Format::Toml),
-        ["placement.toml: 262146 bytes are too many; a placement has 262144 at the most"]
+        parse_errors(&long, Format::Toml),
+        ["placement.toml: document is 262146 bytes, which exceeds the limit of 262144"]
     );
     let many: String = (0..=MAX_MODULES).map(|n| format!("[module.m{n}]\n")).collect();
     assert_eq!(
-        faults_of(&many, Format::Toml),
-        ["placement.toml:1: module: 10001 modules are too many; 10000 are the most"]
+        parse_errors(&many, Format::Toml),
+        ["placement.toml:1: module: document lists 10001 modules, which exceeds the limit of 10000"]
     );
     let enough: String = (0..MAX_MODULES).map(|n| format!("[module.m{n}]\n")).collect();
     assert_eq!(read(&enough).spec.modules.len(), MAX_MODULES);
 }
 
 #[test]
-fn length_and_number_of_faults_are_bounded() {
+fn error_length_and_count_are_bounded() {
     let long = "x".repeat(10_000);
     let text =
         format!("[module.cart]\nkind = \"{}\"\nreplicas = \"{long}\"\n{long} = 1\n[module.{long}]", &long[..1000]);
-    let faults = faults_of(&text, Format::Toml);
-    assert_eq!(faults.len(), 4);
-    assert!(faults.iter().all(|fault| fault.len() < 400), "{faults:?}");
+    let errors = parse_errors(&text, Format::Toml);
+    assert_eq!(errors.len(), 4);
+    assert!(errors.iter().all(|error| error.len() < 400), "{errors:?}");
     let many: String = (0..1000).map(|n| format!("x{n} = 1\n")).collect();
-    let faults = faults_of(&many, Format::Toml);
-    assert_eq!(faults.len(), 101);
-    assert_eq!(faults[100], "placement.toml: there are more faults; these are the first 100");
+    let errors = parse_errors(&many, Format::Toml);
+    assert_eq!(errors.len(), 101);
+    assert_eq!(errors[100], "placement.toml: too many errors; only the first 100 are shown");
     let many: String = (0..MAX_MODULES).map(|n| format!("[module.m{n}]\n")).collect();
-    assert_eq!(Cluster::new().check(&many).len(), 101);
+    assert_eq!(FakeCluster::new().check(&many).len(), 101);
 }
 
 #[test]
-fn deeply_nested_documents_are_refused() {
+fn deeply_nested_documents_are_rejected() {
     let inline = |key: &str, depth: usize| format!("x = {}1{}", format!("{{{key} = ").repeat(depth), "}".repeat(depth));
     for text in [
         format!("{}a = 1", "a.".repeat(100_000)),
@@ -253,8 +256,9 @@ pin = { node = "node-2", reason = "local GPU", expires = "2026-12-01T00:00:00Z" 
 
 #[test]
 fn spec_diff_lists_changes_rule_by_rule() {
-    let old =
-        read("[default]\nspread = \"zone\"\n[module.cart]\nkind = \"exclusive\"\n[module.stock]\naffinity = [\"cart\"]");
+    let old = read(
+        "[default]\nspread = \"zone\"\n[module.cart]\nkind = \"exclusive\"\n[module.stock]\naffinity = [\"cart\"]",
+    );
     let new = read("[module.cart]\nkind = \"replicated\"\nreplicas = 3\n[module.stock]\naffinity = [\"cart\"]");
     assert_eq!(
         diff(&old.spec, &new.spec),
@@ -263,41 +267,42 @@ fn spec_diff_lists_changes_rule_by_rule() {
     assert!(diff(&new.spec, &new.spec).is_empty());
 }
 
-/// A cluster of three nodes: node-1 and node-2 in zone a, node-3 in zone b and without the module `gpu`.
-struct Cluster {
-    nodes: BTreeMap<NodeId, NodeFacts>,
+/// A three-node test cluster. `node-1` and `node-2` are in zone `a`, while `node-3` is in zone `b` and lacks the `gpu`
+/// module.
+struct FakeCluster {
+    nodes: BTreeMap<NodeId, NodeSchedulingInfo>,
     declared: BTreeMap<ModuleName, ModuleDeclaration>,
 }
 
-impl Cluster {
+impl FakeCluster {
     fn new() -> Self {
         let modules = ["cart", "checkout", "gpu", "ledger", "payment"];
         let node = |name: &str, zone: &str, modules: &[&str]| {
-            let facts = NodeFacts {
+            let info = NodeSchedulingInfo {
                 avoids: BTreeMap::new(),
                 cannot_start: Default::default(),
                 generation: 1,
                 labels: [("zone".to_owned(), zone.to_owned())].into(),
                 cordoned: false,
-                standing: Standing::Ready,
-                lets_go: false,
+                condition: NodeCondition::Ready,
+                may_discard_state: false,
                 checkpoints_since: None,
                 store_problem: None,
                 is_known: true,
                 modules: std::sync::Arc::new(
                     modules
                         .iter()
-                        .map(|name| (module(name), crate::scheduler::world::declared(Kind::Exclusive, false)))
+                        .map(|name| (module(name), crate::scheduler::world::declared(HostingKind::Exclusive, false)))
                         .collect(),
                 ),
                 serves: std::collections::BTreeSet::new(),
                 failed: BTreeMap::new(),
                 unfit: std::collections::BTreeMap::new(),
                 leaving_store: Default::default(),
-                is_on_trial: false,
+                needs_state_check: false,
                 newest: true,
             };
-            (NodeId::parse(name).unwrap(), facts)
+            (NodeId::parse(name).unwrap(), info)
         };
         let nodes = [
             node("node-1", "a", &modules),
@@ -306,17 +311,17 @@ impl Cluster {
         ];
         let declared = modules.iter().map(|name| {
             let state = if *name == "ledger" { StateClass::Fixed } else { StateClass::None };
-            (module(name), ModuleDeclaration::new(Kind::Exclusive, state))
+            (module(name), ModuleDeclaration::new(HostingKind::Exclusive, state))
         });
         Self { nodes: nodes.into(), declared: declared.collect() }
     }
 
     fn check(&self, text: &str) -> Vec<String> {
-        self.faults(&read(text))
+        self.errors(&read(text))
     }
 
-    fn faults(&self, document: &Document) -> Vec<String> {
-        let facts = Facts {
+    fn errors(&self, document: &Document) -> Vec<String> {
+        let info = SchedulingInfo {
             reports: Default::default(),
             spec: &Spec::default(),
             now: Timestamp(1_796_083_200_000),
@@ -327,27 +332,28 @@ impl Cluster {
             applied_by_all: 0,
             shards: &Default::default(),
             loads: BTreeMap::new(),
-            limits: Limits { max_rebalance_moves: 1, max_concurrent_moves: 32 },
+            limits: MoveLimits { max_rebalance_moves: 1, max_concurrent_moves: 32 },
         };
-        told(&check(document, &facts))
+        messages(&check(document, &info))
     }
 
-    fn standing(mut self, node: &str, standing: Standing) -> Self {
-        self.nodes.get_mut(&NodeId::parse(node).unwrap()).unwrap().standing = standing;
+    fn condition(mut self, node: &str, condition: NodeCondition) -> Self {
+        self.nodes.get_mut(&NodeId::parse(node).unwrap()).unwrap().condition = condition;
         self
     }
 }
 
 #[test]
-fn unreadable_rules_do_not_hide_other_faults() {
-    let text = "[module.cart]\nkind = \"exclusiv\"\nreplicas = 2\n[module.stock]\n[module.payment]\naffinity = [\"ledgr\"]";
-    let faults = Cluster::new().faults(&super::read(text, Format::Toml, "placement.toml").unwrap());
-    let rules: Vec<&str> = faults.iter().filter_map(|fault| fault.split(": ").nth(1)).collect();
-    assert_eq!(rules, ["module.cart.kind", "module.stock", "module.payment.affinity"], "{faults:?}");
+fn parse_errors_do_not_hide_validation_errors() {
+    let text =
+        "[module.cart]\nkind = \"exclusiv\"\nreplicas = 2\n[module.stock]\n[module.payment]\naffinity = [\"ledgr\"]";
+    let errors = FakeCluster::new().errors(&super::read(text, Format::Toml, "placement.toml").unwrap());
+    let rules: Vec<&str> = errors.iter().filter_map(|error| error.split(": ").nth(1)).collect();
+    assert_eq!(rules, ["module.cart.kind", "module.stock", "module.payment.affinity"], "{errors:?}");
 }
 
 #[test]
-fn valid_document_has_no_faults() {
+fn valid_document_has_no_errors() {
     let text = r#"
 [default]
 require = { zone = "a" }
@@ -361,15 +367,15 @@ pin = { node = "node-2", reason = "near its disk", expires = "2026-12-02T00:00:0
 [module.payment]
 require = {}
 "#;
-    assert_eq!(Cluster::new().check(text), [""; 0]);
+    assert_eq!(FakeCluster::new().check(text), [""; 0]);
     assert_eq!(
-        Cluster::new().check("[module.cart]\naffinity = [\"checkout\"]\n[module.checkout]\naffinity = [\"cart\"]"),
+        FakeCluster::new().check("[module.cart]\naffinity = [\"checkout\"]\n[module.checkout]\naffinity = [\"cart\"]"),
         [""; 0]
     );
 }
 
 #[test]
-fn unknown_names_are_refused_with_suggestions() {
+fn unknown_names_are_rejected_with_suggestions() {
     let text = r#"
 [module.carts]
 [module.cart]
@@ -382,50 +388,51 @@ kind = "replicated"
 spread = "zoen"
 "#;
     assert_eq!(
-        Cluster::new().check(text),
+        FakeCluster::new().check(text),
         [
-            "placement.toml:2: module.carts: no program in the cluster has a module `carts`; did you mean `cart`?",
-            "placement.toml:4: module.cart.affinity: no program in the cluster has a module `chekout`; did you mean `checkout`?",
-            "placement.toml:5: module.cart.anti_affinity: no program in the cluster has a module `x`; there are cart, checkout, \
-             gpu, ledger, payment",
-            "placement.toml:6: module.cart.require: no node has a label `rack`; there are zone",
-            "placement.toml:6: module.cart.require: no node has zone = \"c\"; the nodes have a, b",
-            "placement.toml:7: module.cart.pin: there is no node `nod-2`; did you mean `node-2`?",
-            "placement.toml:10: module.payment.spread: no node has a label `zoen`; did you mean `zone`?",
+            "placement.toml:2: module.carts: module `carts` not found in the cluster; did you mean `cart`?",
+            "placement.toml:4: module.cart.affinity: module `chekout` not found in the cluster; did you mean \
+             `checkout`?",
+            "placement.toml:5: module.cart.anti_affinity: module `x` not found in the cluster; expected one of: cart, \
+             checkout, gpu, ledger, payment",
+            "placement.toml:6: module.cart.require: label `rack` not found on any node; expected one of: zone",
+            "placement.toml:6: module.cart.require: no node matches zone = \"c\" (available values: a, b)",
+            "placement.toml:7: module.cart.pin: node `nod-2` not found; did you mean `node-2`?",
+            "placement.toml:10: module.payment.spread: label `zoen` not found on any node; did you mean `zone`?",
         ]
     );
 }
 
 #[test]
-fn replicating_a_stateful_module_is_refused() {
+fn replicating_a_stateful_module_is_rejected() {
     let text = "[module.ledger]\nkind = \"replicated\"";
-    let fault = "placement.toml:2: module.ledger.kind: a second host would not see the module's state; let `kind` be \
-                 \"exclusive\", or register the module with `.stateless()` if it has none";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:2: module.ledger.kind: a stateful module cannot be replicated; set `kind = \"exclusive\"`, or \
+         register the module with `.stateless()` if it has no state";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     let text = "[default]\nkind = \"replicated\"";
-    let fault = "placement.toml:2: default.kind: module ledger: a second host would not see its state; write `kind = \
-                 \"exclusive\"` in [module.ledger], or register it with `.stateless()` if it has none";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:2: default.kind: module `ledger`: a stateful module cannot be replicated; set `kind = \
+         \"exclusive\"` in [module.ledger], or register the module with `.stateless()` if it has no state";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     assert_eq!(
-        Cluster::new().check("[default]\nkind = \"replicated\"\n[module.ledger]\nkind = \"exclusive\""),
+        FakeCluster::new().check("[default]\nkind = \"replicated\"\n[module.ledger]\nkind = \"exclusive\""),
         [""; 0]
     );
 }
 
 #[test]
-fn replicas_or_spread_of_exclusive_module_are_refused() {
+fn exclusive_module_rejects_replicas_and_spread() {
     let text = "[module.cart]\nreplicas = 2";
-    let fault = "placement.toml:2: module.cart.replicas: the module is exclusive (its registration says so), with one \
-                 host; add `kind = \"replicated\"`, or delete `replicas`";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:2: module.cart.replicas: an exclusive module cannot have replicas (`kind` is inherited from \
+         the module's registration); set `kind = \"replicated\"` or remove `replicas`";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     let text = "[module.cart]\nspread = \"zone\"";
-    let fault = "placement.toml:2: module.cart.spread: the module is exclusive: there is one host, and nothing to spread; \
-                 delete `spread`";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:2: module.cart.spread: an exclusive module has a single host and cannot be spread; remove \
+         `spread`";
+    assert_eq!(FakeCluster::new().check(text), [error]);
 }
 
 #[test]
-fn contradictory_rules_are_refused() {
+fn contradictory_rules_are_rejected() {
     let text = r#"
 [module.cart]
 affinity = ["payment", "cart"]
@@ -438,21 +445,24 @@ require = { zone = "a" }
 pin = { node = "node-3", reason = "r", expires = "2026-12-01T00:00:00Z" }
 "#;
     assert_eq!(
-        Cluster::new().check(text),
+        FakeCluster::new().check(text),
         [
-            "placement.toml:3: module.cart.affinity: it names the module itself; delete it there",
-            "placement.toml:4: module.cart.anti_affinity: it names the module itself; delete it there",
-            "placement.toml:4: module.cart.anti_affinity: `affinity` and `anti_affinity` both name `payment`; delete it in one of the two",
-            "placement.toml:7: module.checkout.pin: it binds the module to the one node node-1, and the module is \
-             replicated on every node; let `kind` be \"exclusive\", or choose its hosts with `require`",
-            "placement.toml:10: module.gpu.pin: it expired at 2026-12-01T00:00:00Z; delete it, or let it expire later",
-            "placement.toml:10: module.gpu.pin: the program of node `node-3` has no module `gpu`; pin it to another",
+            "placement.toml:3: module.cart.affinity: a module cannot refer to itself; remove it from the list",
+            "placement.toml:4: module.cart.anti_affinity: a module cannot refer to itself; remove it from the list",
+            "placement.toml:4: module.cart.anti_affinity: module `payment` is listed in both `affinity` and \
+             `anti_affinity`; remove it from one of them",
+            "placement.toml:7: module.checkout.pin: cannot pin the module to `node-1` because it is replicated on \
+             every node; set `kind = \"exclusive\"`, or use `require` to select its hosts",
+            "placement.toml:10: module.gpu.pin: pin expired at 2026-12-01T00:00:00Z; remove the pin or set `expires` \
+             to a later time",
+            "placement.toml:10: module.gpu.pin: the program on node `node-3` does not include module `gpu`; pin the \
+             module to a different node",
         ]
     );
 }
 
 #[test]
-fn pins_that_break_rules_are_refused() {
+fn conflicting_pins_are_rejected() {
     let text = r#"
 [module.cart]
 require = { zone = "a" }
@@ -467,57 +477,57 @@ pin = { node = "node-2", reason = "r" }
 pin = { node = "node-2", reason = "r" }
 "#;
     assert_eq!(
-        Cluster::new().check(text),
+        FakeCluster::new().check(text),
         [
-            "placement.toml:4: module.cart.pin: node `node-3` is not what `require` asks for: its label zone is b, not a; \
-             change one of the two",
-            "placement.toml:7: module.checkout.pin: it must share its node with payment, which is pinned to node-2; pin \
-             both to one node, or change `affinity`",
-            "placement.toml:10: module.payment.pin: it must not share its node with ledger, which is pinned to node-2 as \
-             well; pin one of them elsewhere",
+            "placement.toml:4: module.cart.pin: node `node-3` does not satisfy `require`: node label `zone` is `b`, \
+             but `a` is required; change either `pin` or `require`",
+            "placement.toml:7: module.checkout.pin: pin conflicts with the affinity to module `payment`, which is \
+             pinned to `node-2`; pin both modules to the same node, or change `affinity`",
+            "placement.toml:10: module.payment.pin: pin conflicts with the anti-affinity to module `ledger`, which is \
+             also pinned to `node-2`; pin one of the modules to a different node",
         ]
     );
 }
 
 #[test]
-fn more_replicas_than_eligible_nodes_are_refused() {
+fn more_replicas_than_eligible_nodes_are_rejected() {
     let text = "[module.cart]\nkind = \"replicated\"\nreplicas = 3\nrequire = { zone = \"a\" }";
-    let fault = "placement.toml:3: module.cart.replicas: 3 hosts are asked for, and 2 nodes can host it (node-3: its label \
-                 zone is b, not a); ask for 2 at the most, or add nodes";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:3: module.cart.replicas: requested 3 replicas, but only 2 nodes can host the module (node-3: \
+         node label `zone` is `b`, but `a` is required); reduce `replicas` to 2 or add nodes";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     let text = "[default]\nkind = \"replicated\"\nreplicas = 4\n[module.ledger]\nkind = \"exclusive\"";
-    let fault = "placement.toml:3: default.replicas: module cart: 4 hosts are asked for, and 3 nodes can host it (there are \
-                 no other nodes); ask for 3 at the most, or add nodes (and 3 other modules)";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:3: default.replicas: module `cart`: requested 4 replicas, but only 3 nodes can host the \
+         module (the cluster has no other nodes); reduce `replicas` to 3 or add nodes (and 3 other modules)";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     let text = "[module.cart]\nkind = \"replicated\"\nreplicas = 3";
-    let fault = "placement.toml:3: module.cart.replicas: 3 hosts are asked for, and 2 nodes can host it (node-2: it does \
-                 not answer); ask for 2 at the most, or add nodes";
-    assert_eq!(Cluster::new().standing("node-2", Standing::Silent).check(text), [fault]);
-    assert_eq!(Cluster::new().check("[module.cart]\nkind = \"replicated\"\nreplicas = \"every\""), [""; 0]);
+    let error = "placement.toml:3: module.cart.replicas: requested 3 replicas, but only 2 nodes can host the module (node-2: \
+         node is not responding); reduce `replicas` to 2 or add nodes";
+    assert_eq!(FakeCluster::new().condition("node-2", NodeCondition::Unresponsive).check(text), [error]);
+    assert_eq!(FakeCluster::new().check("[module.cart]\nkind = \"replicated\"\nreplicas = \"every\""), [""; 0]);
 }
 
 #[test]
-fn module_that_no_node_can_host_is_refused() {
+fn module_without_eligible_nodes_is_rejected() {
     let text = "[module.gpu]\nrequire = { zone = \"b\" }";
-    let fault = "placement.toml:2: module.gpu.require: no node can host it: node-1: its label zone is a, not b, node-2: \
-                 its label zone is a, not b, node-3: its program has no such module; change `require`, or the labels of \
-                 a node";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:2: module.gpu.require: no eligible nodes (node-1: node label `zone` is `a`, but `b` is \
+         required; node-2: node label `zone` is `a`, but `b` is required; node-3: module is not included in the node's \
+         program); change `require` or update the node labels";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     let text = "[module.cart]\nrequire = { zone = \"b\" }\naffinity = [\"gpu\"]";
-    let fault = "placement.toml:3: module.cart.affinity: no node can host both it and gpu: it can be on node-3, and gpu on \
-                 node-1, node-2; change `require` or `pin` of one of them";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:3: module.cart.affinity: cannot colocate this module (eligible nodes: node-3) with `gpu` \
+         (eligible nodes: node-1, node-2); change `require` or `pin` for one of them";
+    assert_eq!(FakeCluster::new().check(text), [error]);
     let text = "[module.cart]\nkind = \"replicated\"\nreplicas = 2\naffinity = [\"payment\"]";
-    let fault = "placement.toml:4: module.cart.affinity: each of its 2 hosts must have payment as well, which has 1; ask for \
-                 more of payment, or for fewer hosts";
-    assert_eq!(Cluster::new().check(text), [fault]);
+    let error = "placement.toml:4: module.cart.affinity: affinity requires module `payment` on all 2 hosts, but `payment` \
+         only runs on 1; scale up `payment` or reduce `replicas`";
+    assert_eq!(FakeCluster::new().check(text), [error]);
 }
 
 #[test]
-fn faults_of_a_spec_without_a_text_have_no_line() {
+fn errors_without_source_text_have_no_line_number() {
     let document = Document::of("the placement", read("[module.carts]").spec);
-    let fault = "the placement: module.carts: no program in the cluster has a module `carts`; did you mean `cart`?";
-    assert_eq!(Cluster::new().faults(&document), [fault]);
+    let error = "the placement: module.carts: module `carts` not found in the cluster; did you mean `cart`?";
+    assert_eq!(FakeCluster::new().errors(&document), [error]);
 }
 
 prop_compose! {
@@ -532,7 +542,7 @@ fn text() -> impl Strategy<Value = String> {
 
 fn label_value() -> impl Strategy<Value = String> {
     prop_oneof![
-        text().prop_filter("only `>=NUMBER` compares", |text| !text.starts_with(['<', '>', '='])),
+        text().prop_filter("plain values must not look like comparisons", |text| !text.starts_with(['<', '>', '='])),
         ">=[0-9]{1,3}"
     ]
 }
@@ -546,18 +556,18 @@ prop_compose! {
 prop_compose! {
     fn rules()(
         kind in proptest::option::of(prop_oneof![Just(KindName::Exclusive), Just(KindName::Replicated), Just(KindName::External), Just(KindName::Pool)]),
-        replicas in proptest::option::of(prop_oneof![Just(Count::Every), (1_u16..=1000).prop_map(Count::Exactly)]),
+        replicas in proptest::option::of(prop_oneof![Just(ReplicaCount::Every), (1_u16..=1000).prop_map(ReplicaCount::Exactly)]),
         require in proptest::option::of(proptest::collection::btree_map(text(), label_value(), 0..3)),
         spread in proptest::option::of(text()),
         with in proptest::option::of(proptest::collection::btree_set(any_module(), 0..3)),
         apart in proptest::option::of(proptest::collection::btree_set(any_module(), 0..3)),
         pin in proptest::option::of(pin()),
-        (address, lose_state) in (proptest::option::of(text()), any::<bool>()),
+        (address, discard_state) in (proptest::option::of(text()), any::<bool>()),
         [min, max, idle] in proptest::array::uniform3(proptest::option::of(1_u16..=1000)),
     ) -> Rules {
         let replicas = replicas.filter(|_| kind != Some(KindName::Exclusive));
         let pool = crate::PoolSize { min, max, idle: idle.map(|seconds| std::time::Duration::from_secs(seconds.into())) };
-        Rules { kind, replicas, require, spread, with, apart, pin, address, lose_state, pool, ..Rules::default() }
+        Rules { kind, replicas, require, spread, with, apart, pin, address, discard_state, pool, ..Rules::default() }
     }
 }
 
@@ -569,14 +579,14 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_rendered_spec_reads_back_as_the_same(spec in spec()) {
+    fn rendered_spec_round_trips(spec in spec()) {
         let text = render(&spec);
         let again = parse(&text, Format::Toml, "placement.toml");
         prop_assert_eq!(again.map(|document| document.spec), Ok(spec), "{}", text);
     }
 
     #[test]
-    fn specs_differ_exactly_if_their_rendered_texts_do(old in spec(), new in spec()) {
+    fn diff_is_empty_iff_rendered_specs_are_equal(old in spec(), new in spec()) {
         prop_assert!(diff(&old, &old).is_empty());
         let sections = |spec: &Spec| spec.modules.keys().cloned().collect::<Vec<_>>();
         if sections(&old) == sections(&new) {
@@ -591,40 +601,40 @@ proptest! {
     }
 
     #[test]
-    fn faults_of_corrupted_documents_have_valid_lines(at in 0_usize..1000, byte in "[\\[\\]{}\"'=.,:\\\\\n0a]", delete in 0_usize..5) {
+    fn errors_in_corrupted_documents_have_valid_lines(at in 0_usize..1000, byte in "[\\[\\]{}\"'=.,:\\\\\n0a]", delete in 0_usize..5) {
         for (text, format) in [(EVERYTHING, Format::Toml), (EVERYTHING_AS_JSON, Format::Json)] {
             let at = at % text.len();
             let end = (at + delete).min(text.len());
             let broken = format!("{}{byte}{}", &text[..at], &text[end..]);
-            if let Err(faults) = parse(&broken, format, "placement") {
-                prop_assert!(faults.iter().all(|fault| fault.line > 0 && fault.line <= broken.lines().count() + 1));
+            if let Err(errors) = parse(&broken, format, "placement") {
+                prop_assert!(errors.iter().all(|error| error.line > 0 && error.line <= broken.lines().count() + 1));
             }
         }
     }
 }
 
 #[test]
-fn budget_reads_back_as_it_is_written() {
-    let text = "[module.cart]\nconcurrency = 4\nqueue = 0\nqueue_timeout = \"1s 500ms\"\nqueue_bytes = 1024\nthreads = 2\n\
-                restart = { max = 9, within = \"1m\" }\nstopped_tasks = [\"expire\"]\n";
+fn budget_round_trips() {
+    let text = "[module.cart]\nconcurrency = 4\nqueue = 0\nqueue_timeout = \"1s 500ms\"\nqueue_bytes = 1024\nthreads = \
+         2\nrestart = { max = 9, within = \"1m\" }\nstopped_tasks = [\"expire\"]\n";
     let spec = parse(&text.replace("1024", "\"1 KiB\""), Format::Toml, "p.toml").unwrap().spec;
     assert_eq!(render(&spec), text);
 }
 
 #[test]
-fn invalid_budget_names_the_line_the_value_and_the_remedy() {
-    for (rule, fault) in [
-        ("concurrency = 0", "concurrency: 0 is out of range; use a number from 1 to 1000000"),
-        ("threads = -1", "threads: -1 where a count belongs"),
+fn invalid_budget_error_includes_line_and_value() {
+    for (rule, error) in [
+        ("concurrency = 0", "concurrency: 0 is out of range; expected an integer between 1 and 1000000"),
+        ("threads = -1", "threads: expected a non-negative integer, found -1"),
         ("threads = 9999", "threads: 9999 is out of range"),
-        ("queue_timeout = \"soon\"", "queue_timeout: `soon` is not a time"),
-        ("queue_bytes = \"much\"", "queue_bytes: `much` is not a size"),
-        ("restart = 3", "restart: a restart limit is a table"),
+        ("queue_timeout = \"soon\"", "queue_timeout: invalid duration `soon`"),
+        ("queue_bytes = \"much\"", "queue_bytes: invalid size `much`"),
+        ("restart = 3", "restart: expected a table"),
         ("restart = { within = \"0s\" }", "restart.within: 0s is out of range"),
-        ("stopped_tasks = 1", "stopped_tasks: a number where a list of tasks belongs"),
+        ("stopped_tasks = 1", "stopped_tasks: expected an array of task names"),
     ] {
-        let faults = parse(&format!("[module.cart]\n{rule}"), Format::Toml, "p.toml").unwrap_err();
-        assert!(faults[0].to_string().starts_with(&format!("p.toml:2: module.cart.{fault}")), "{}", faults[0]);
+        let errors = parse(&format!("[module.cart]\n{rule}"), Format::Toml, "p.toml").unwrap_err();
+        assert!(errors[0].to_string().starts_with(&format!("p.toml:2: module.cart.{error}")), "{}", errors[0]);
     }
 }
 

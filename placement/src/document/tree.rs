@@ -1,11 +1,11 @@
-//! Reads TOML and JSON into a common tree: keys and values, with their lines.
+//! Parses TOML and JSON into a common value tree that preserves line numbers.
 
 use toml::de::{DeTable, DeValue};
 
-/// A value, with the line of its key, or else the line that the value begins on.
+/// A value together with its location in the source text.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Item {
-    /// The line, from 1.
+pub(crate) struct LocatedValue {
+    /// One-based line number of the value's key, or of the start of the value if it has no key.
     pub(crate) line: usize,
     pub(crate) value: Value,
 }
@@ -14,35 +14,35 @@ pub(crate) struct Item {
 pub(crate) enum Value {
     Text(String),
     Number(i64),
-    Truth(bool),
-    List(Vec<Item>),
-    /// A table. From JSON, it has the order of the text, and a key may be there twice.
-    Table(Vec<(String, Item)>),
-    /// A value that no placement uses, with a description of it.
+    Bool(bool),
+    List(Vec<LocatedValue>),
+    /// A TOML table or JSON object. JSON entries are in source order and may contain duplicate keys.
+    Table(Vec<(String, LocatedValue)>),
+    /// A value whose type is not valid in a placement document. Contains a description for use in error messages.
     Other(&'static str),
 }
 
 impl Value {
-    /// Returns a description of the value, for people.
-    pub(crate) fn what(&self) -> &'static str {
+    /// Returns a description of the value's type for use in error messages.
+    pub(crate) fn type_name(&self) -> &'static str {
         match self {
-            Self::Text(_) => "text",
-            Self::Number(_) => "a number",
-            Self::Truth(_) => "true or false",
-            Self::List(_) => "a list",
+            Self::Text(_) => "a string",
+            Self::Number(_) => "an integer",
+            Self::Bool(_) => "a boolean",
+            Self::List(_) => "an array",
             Self::Table(_) => "a table",
-            Self::Other(what) => what,
+            Self::Other(type_name) => type_name,
         }
     }
 }
 
-/// Lines that could not be understood, with the reason.
+/// A list of syntax errors, each with its line number.
 pub(crate) type SyntaxErrors = Vec<(usize, String)>;
 
-/// The offsets of the line ends, so that nobody has to count lines again for each byte.
-struct Lines(Vec<usize>);
+/// An index of newline offsets, used to map byte offsets to line numbers without rescanning the text.
+struct LineIndex(Vec<usize>);
 
-impl Lines {
+impl LineIndex {
     fn of(text: &str) -> Self {
         Self(text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at).collect())
     }
@@ -52,13 +52,15 @@ impl Lines {
     }
 }
 
-/// The deepest nesting of tables. A placement has four levels. The limit is there because recursion takes the tables apart.
-/// The parser has a limit for brackets and another one for dotted names, but each bracket may hold such a name.
-const DEEPEST: usize = 64;
+/// Maximum nesting depth of tables. A valid document only needs four levels.
+///
+/// Tables are processed recursively, so unbounded nesting could overflow the stack. The TOML parser limits brackets and
+/// dotted keys separately, which is not enough because every bracket can contain a dotted key.
+const MAX_DEPTH: usize = 64;
 
-/// Returns the line on which tables are nested too deeply, if there is one.
+/// Returns the first line on which the nesting depth exceeds the limit, if any.
 fn too_deep(text: &str) -> Option<usize> {
-    // For each open bracket, the number of dots before it in its name.
+    // For each open bracket, the number of dots in the key that precedes it.
     let mut open: Vec<usize> = Vec::new();
     let mut depth = 0_usize;
     let mut dots = 0;
@@ -85,11 +87,12 @@ fn too_deep(text: &str) -> Option<usize> {
                 depth = depth.saturating_sub(dots);
                 dots = 0;
             }
+            // Skip strings and comments, since dots and brackets inside them do not add nesting.
             '"' | '\'' => taken = string(rest, c),
             '#' => taken = rest.find('\n').unwrap_or(rest.len()),
             _ => {}
         }
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return Some(line);
         }
         line += rest[..taken].matches('\n').count();
@@ -98,7 +101,7 @@ fn too_deep(text: &str) -> Option<usize> {
     None
 }
 
-/// Returns the length of the string literal that a text begins with.
+/// Returns the length in bytes of the string literal at the start of `text`.
 fn string(text: &str, quote: char) -> usize {
     let long = [quote; 3].iter().collect::<String>();
     let (end, start) = if text.starts_with(&long) { (long.as_str(), 3) } else { (&long[..1], 1) };
@@ -114,43 +117,46 @@ fn string(text: &str, quote: char) -> usize {
     text.len()
 }
 
-pub(crate) fn from_toml(text: &str) -> Result<Item, SyntaxErrors> {
+pub(crate) fn from_toml(text: &str) -> Result<LocatedValue, SyntaxErrors> {
     if let Some(line) = too_deep(text) {
-        return Err(vec![(line, "tables too deep in one another; a placement has four levels".to_owned())]);
+        return Err(vec![(
+            line,
+            "tables are nested too deeply; a placement document has at most four levels".to_owned(),
+        )]);
     }
-    let lines = Lines::of(text);
+    let lines = LineIndex::of(text);
     let (table, errors) = DeTable::parse_recoverable(text);
     let mut broken: SyntaxErrors = Vec::new();
     for error in errors {
         let line = lines.at(error.span().map_or(0, |span| span.start));
-        // One mistake can confuse the rest of its line.
+        // A single mistake can cause follow-up errors on the same line, so report only the first.
         if broken.iter().all(|(known, _)| *known != line) {
             broken.push((line, error.message().replace('\n', ", ")));
         }
     }
     broken.sort_unstable();
-    if broken.is_empty() { Ok(Item { line: 1, value: table_of(table.get_ref(), &lines) }) } else { Err(broken) }
+    if broken.is_empty() { Ok(LocatedValue { line: 1, value: table_of(table.get_ref(), &lines) }) } else { Err(broken) }
 }
 
-fn table_of(table: &DeTable<'_>, lines: &Lines) -> Value {
+fn table_of(table: &DeTable<'_>, lines: &LineIndex) -> Value {
     let entry = |(key, value): (&toml::Spanned<toml::de::DeString<'_>>, &toml::Spanned<DeValue<'_>>)| {
-        let item = Item { line: lines.at(key.span().start), value: value_of(value.get_ref(), lines) };
+        let item = LocatedValue { line: lines.at(key.span().start), value: value_of(value.get_ref(), lines) };
         (key.get_ref().to_string(), item)
     };
     Value::Table(table.iter().map(entry).collect())
 }
 
-fn value_of(value: &DeValue<'_>, lines: &Lines) -> Value {
+fn value_of(value: &DeValue<'_>, lines: &LineIndex) -> Value {
     match value {
         DeValue::String(text) => Value::Text(text.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
-            .map_or(Value::Other("a number out of range"), Value::Number),
-        DeValue::Float(_) => Value::Other("a number with a fraction"),
-        DeValue::Boolean(truth) => Value::Truth(*truth),
-        // A time may be written without quotes.
+            .map_or(Value::Other("an out-of-range integer"), Value::Number),
+        DeValue::Float(_) => Value::Other("a floating-point number"),
+        DeValue::Boolean(flag) => Value::Bool(*flag),
+        // Treat TOML datetimes as strings, so that timestamps can be written with or without quotes.
         DeValue::Datetime(time) => Value::Text(time.to_string()),
         DeValue::Array(items) => {
-            let item = |item: &toml::Spanned<DeValue<'_>>| Item {
+            let item = |item: &toml::Spanned<DeValue<'_>>| LocatedValue {
                 line: lines.at(item.span().start),
                 value: value_of(item.get_ref(), lines),
             };
@@ -160,24 +166,27 @@ fn value_of(value: &DeValue<'_>, lines: &Lines) -> Value {
     }
 }
 
-pub(crate) fn from_json(text: &str) -> Result<Item, SyntaxErrors> {
-    // This parser checks that the text is JSON, and not too deep. The scan after it only has to find the lines.
+pub(crate) fn from_json(text: &str) -> Result<LocatedValue, SyntaxErrors> {
+    // `serde_json` does not expose the position of values, so we only use it to validate the syntax and nesting depth.
+    // The scanner below can then assume valid input.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
-        return Err(vec![(error.line().max(1), format!("not JSON at column {}: {error}", error.column()))]);
+        return Err(vec![(error.line().max(1), format!("invalid JSON at column {}: {error}", error.column()))]);
     }
-    let mut scan = Scan { text, at: 0, line: 1 };
-    scan.item().ok_or_else(|| vec![(scan.line, "not JSON".to_owned())])
+    let mut scanner = JsonScanner { text, at: 0, line: 1 };
+    scanner.item().ok_or_else(|| vec![(scanner.line, "invalid JSON".to_owned())])
 }
 
-/// A reader of text that is known to be JSON. Its methods return `None` if the text is not.
-struct Scan<'a> {
+/// A minimal JSON parser that tracks line numbers.
+///
+/// The input is expected to have been validated already. Methods return `None` if it turns out to be malformed.
+struct JsonScanner<'a> {
     text: &'a str,
     at: usize,
     line: usize,
 }
 
-impl Scan<'_> {
-    /// Returns the next byte that is not white space.
+impl JsonScanner<'_> {
+    /// Skips whitespace and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         loop {
             let byte = *self.text.as_bytes().get(self.at)?;
@@ -194,26 +203,26 @@ impl Scan<'_> {
         (self.peek()? == wanted).then(|| self.at += 1)
     }
 
-    fn item(&mut self) -> Option<Item> {
+    fn item(&mut self) -> Option<LocatedValue> {
         let first = self.peek()?;
         let line = self.line;
         let value = match first {
-            b'{' => Value::Table(self.entries(b'}', |scan| {
-                scan.peek()?;
-                let line = scan.line;
-                let key = scan.string()?;
-                scan.take(b':')?;
-                let value = scan.item()?.value;
-                Some((key, Item { line, value }))
+            b'{' => Value::Table(self.entries(b'}', |scanner| {
+                scanner.peek()?;
+                let line = scanner.line;
+                let key = scanner.string()?;
+                scanner.take(b':')?;
+                let value = scanner.item()?.value;
+                Some((key, LocatedValue { line, value }))
             })?),
             b'[' => Value::List(self.entries(b']', Self::item)?),
             b'"' => Value::Text(self.string()?),
             _ => self.literal(),
         };
-        Some(Item { line, value })
+        Some(LocatedValue { line, value })
     }
 
-    /// Reads the entries between two brackets, with commas in between.
+    /// Parses a comma-separated sequence of entries, from the opening bracket through the closing bracket `end`.
     fn entries<T>(&mut self, end: u8, entry: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         self.at += 1;
         let mut entries = Vec::new();
@@ -240,17 +249,17 @@ impl Scan<'_> {
         serde_json::from_str(quoted).ok()
     }
 
-    /// Reads a value that has neither quotes nor brackets.
+    /// Parses a number, a boolean or `null`.
     fn literal(&mut self) -> Value {
         let rest = &self.text[self.at..];
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && !"+-.".contains(c)).unwrap_or(rest.len());
         self.at += end;
         match &rest[..end] {
-            "true" => Value::Truth(true),
-            "false" => Value::Truth(false),
+            "true" => Value::Bool(true),
+            "false" => Value::Bool(false),
             "null" => Value::Other("null"),
-            number if number.contains(['.', 'e', 'E']) => Value::Other("a number with a fraction"),
-            number => number.parse().map_or(Value::Other("a number out of range"), Value::Number),
+            number if number.contains(['.', 'e', 'E']) => Value::Other("a floating-point number"),
+            number => number.parse().map_or(Value::Other("an out-of-range integer"), Value::Number),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Defines the events that the core takes, and the commands that it gives.
+//! Input events and output commands of the migration state machine.
 
 use outpost_proto::id::{Epoch, Incarnation, ModuleName};
 
-use super::{Children, InstanceId, Release};
-use crate::{AssignmentChange, Version};
+use super::{ChildShards, InstanceId, Release};
+use crate::{AssignmentChange, AssignmentVersion};
 
-/// An action of the node.
+/// An action that the state machine asks the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MoveCommand {
     /// Run the module's factory.
@@ -13,23 +13,23 @@ pub enum MoveCommand {
         module: ModuleName,
         id: InstanceId,
     },
-    /// Fill an instance with the state of the module's owner, and wait until that owner releases the module.
+    /// Copy the owner's state into an instance, then wait for the owner to release the module.
     Fill {
         module: ModuleName,
         id: InstanceId,
         move_id: u64,
         from: Incarnation,
     },
-    /// Prepare the first call at this epoch: run the module's hooks. `restore` loads the last checkpoint first, if no node
-    /// has handed over the state.
+    /// Run the module's activation hooks for this epoch. If `restore` is set, no state was handed over and the latest
+    /// checkpoint is loaded first.
     Activate {
         module: ModuleName,
         id: InstanceId,
         epoch: Epoch,
         restore: bool,
     },
-    /// Admit calls; those of an exclusive module only while the lease of this term holds. `own` is the epoch that the
-    /// module knows.
+    /// Start admitting calls. An exclusive module admits calls only while the lease for `term` is valid. `own` is the
+    /// epoch exposed to the module.
     Open {
         module: ModuleName,
         id: InstanceId,
@@ -37,20 +37,23 @@ pub enum MoveCommand {
         own: Epoch,
         term: Option<u64>,
     },
-    /// Close the gate. New calls wait, and calls inside go on.
+    /// Close the gate. New calls are queued, while in-flight calls continue.
     Close {
         module: ModuleName,
         id: InstanceId,
     },
-    /// End long streams, close the gate to all calls but those that calls inside wait for, let the calls inside finish, and
-    /// offer the state to the target of the move. If no state travels, only close the gate; calls inside go on.
+    /// Drain the instance and offer its state to the target of the move.
+    ///
+    /// This ends long-lived streams, closes the gate, and waits for in-flight calls to finish. New calls are still
+    /// admitted if an in-flight call depends on them. If the module has no state to transfer, this only closes the
+    /// gate.
     Seal {
         module: ModuleName,
         id: InstanceId,
         move_id: u64,
         term: Option<u64>,
     },
-    /// Start `count` children, seal the instance, and divide its state among them.
+    /// Start `count` child instances, seal the parent, and partition its state among the children.
     Split {
         module: ModuleName,
         id: InstanceId,
@@ -58,7 +61,7 @@ pub enum MoveCommand {
         count: u16,
         term: Option<u64>,
     },
-    /// Make the children of an instance the instances of their shards, with the ids from `first` on.
+    /// Promote the children of a split to shard instances, assigning consecutive IDs starting at `first`.
     Adopt {
         parent: InstanceId,
         first: InstanceId,
@@ -69,71 +72,71 @@ pub enum MoveCommand {
         id: InstanceId,
         move_id: u64,
     },
-    /// Close the gate, let calls inside finish, and end the instance.
+    /// Close the gate, wait for in-flight calls to finish, and stop the instance.
     Retire {
         module: ModuleName,
         id: InstanceId,
     },
     Propose {
         module: ModuleName,
-        expect: Version,
+        expect: AssignmentVersion,
         change: AssignmentChange,
-        why: String,
+        reason: String,
     },
 }
 
-/// An event that the core decides upon.
+/// An input to the migration state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MoveEvent {
-    /// The factory succeeded. `hooks` says that the module has something to do before it serves.
+    /// The factory succeeded. `hooks` is set if the module has activation hooks to run before it serves.
     Started { module: ModuleName, id: InstanceId, hooks: bool },
-    /// The factory failed, or a step after it.
+    /// The factory or a later startup step failed.
     Failed { module: ModuleName, id: InstanceId, error: String },
-    /// The state did not come from its source, or not whole. The module is not to blame.
+    /// The state transfer from the source was interrupted. This does not count as a module failure.
     Lost { module: ModuleName, id: InstanceId, error: String },
-    /// The instance has as much of the state as it can get while the source serves.
+    /// The instance has copied as much state as it can while the source is still serving.
     Copied { module: ModuleName, id: InstanceId },
-    /// The instance has all of the state, `bytes` in size, and the source of the move has released the module.
-    Given { module: ModuleName, id: InstanceId, move_id: u64, bytes: u64, release: Release },
+    /// The instance has received the complete state (`bytes` in total), and the source has released the module.
+    Released { module: ModuleName, id: InstanceId, move_id: u64, bytes: u64, release: Release },
     Activated {
         module: ModuleName,
         id: InstanceId,
-        /// The changes that the instance's checkpoint lacks, as a text for people.
+        /// Human-readable description of the changes missing from the restored checkpoint.
         loss: Option<String>,
     },
-    /// The gate of an instance that is being sealed has closed. From now on, calls wait.
+    /// The instance is being sealed and has closed its gate, so new calls are now queued.
     Closed { module: ModuleName, id: InstanceId },
-    /// The target of the move does not get all of the state: it has gone, it could not take the state, or the source waits
-    /// for calls that it may not cut off.
+    /// The target will not receive the complete state. Either the target disconnected or failed to load the state, or
+    /// the source is blocked on calls that it is not allowed to cancel.
     NotReceived { module: ModuleName, id: InstanceId, move_id: u64, error: String },
-    /// The target of the move has the state that the instance was sealed with, and asks for the release.
+    /// The target has installed the sealed instance's state and is requesting the release.
     Installed { module: ModuleName, id: InstanceId, move_id: u64 },
-    /// The instance is empty, and each child has its part of the state.
-    Divided { module: ModuleName, id: InstanceId, move_id: u64, shards: Children },
-    /// The proposal for this module was answered, or given up.
-    Asked { module: ModuleName },
-    /// The term of the lease under which this node may serve exclusive modules, if it may.
+    /// The instance has been drained, and each child has received its partition of the state.
+    Divided { module: ModuleName, id: InstanceId, move_id: u64, shards: ChildShards },
+    /// The pending proposal for this module completed or was abandoned.
+    ProposalDone { module: ModuleName },
+    /// The node's lease changed. `term` is `None` if the node has no valid lease and cannot serve exclusive modules.
     Lease { term: Option<u64> },
-    /// Time has passed, or the placement has changed.
-    Look,
+    /// A timer fired or the placement changed, so modules should be reconciled.
+    Reconcile,
 }
 
 impl MoveEvent {
-    /// Returns the module or shard that the event is about, if it is about one.
+    /// Returns the module or shard that this event applies to, if any.
     pub(super) fn module(&self) -> Option<&ModuleName> {
         match self {
             Self::Started { module, .. }
             | Self::Failed { module, .. }
             | Self::Lost { module, .. }
             | Self::Copied { module, .. }
-            | Self::Given { module, .. }
+            | Self::Released { module, .. }
             | Self::Activated { module, .. }
             | Self::Closed { module, .. }
             | Self::NotReceived { module, .. }
             | Self::Installed { module, .. }
             | Self::Divided { module, .. }
-            | Self::Asked { module } => Some(module),
-            Self::Lease { .. } | Self::Look => None,
+            | Self::ProposalDone { module } => Some(module),
+            Self::Lease { .. } | Self::Reconcile => None,
         }
     }
 }

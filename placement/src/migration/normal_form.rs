@@ -1,114 +1,122 @@
-//! Lets a model checker see that two cores have the same future, although their texts, times and counters differ.
+//! State normalization for the model checker. Two state machines compare as equal after normalization if they differ
+//! only in messages, timestamps and counters.
 
 use std::time::Duration;
 
 use outpost_proto::id::Epoch;
 
-use super::{Content, Core, Instance, Phase, Release, Tick};
+use super::{Instance, InstanceContent, InstancePhase, MigrationCore, Release, Uptime};
 
-/// The numbers in a core that grow for ever. The core only compares them, so a checker may replace them by their ranks.
+/// Mutable references to the unbounded counters in a [`MigrationCore`].
+///
+/// Only the relative order of these values matters, so a model checker can renumber them.
 #[derive(Debug, Default)]
-pub struct Numbers<'a> {
-    /// The first is the epoch that the module knows. The core only passes it on.
+pub struct CounterRefs<'a> {
+    /// All stored epochs. The first is the epoch exposed to the module, which the state machine only passes through.
     pub epochs: Vec<&'a mut Epoch>,
-    /// The ids of moves.
+    /// All stored move IDs.
     pub moves: Vec<&'a mut u64>,
 }
 
-impl Core {
-    /// Brings a core with one module into its normal form, and returns its numbers.
+impl MigrationCore {
+    /// Normalizes a state machine that has a single module, and returns references to its counters.
     ///
-    /// In the normal form, the instance has the id 0, the lease has the term 1, and the time is zero. Each proposal has been
-    /// answered, each pause has a second to go, and each text is empty.
-    pub fn normalize(&mut self) -> Numbers<'_> {
-        // No `..`, so a new field must choose here.
+    /// In normal form, the instance ID is 0, the lease term is 1 and the current time is zero. No proposals are
+    /// pending, every backoff has one second remaining, and all messages are empty.
+    pub fn normalize(&mut self) -> CounterRefs<'_> {
+        // Destructure exhaustively, so that adding a field forces a decision on how to normalize it.
         let Self {
             me: _,
             classes: _,
-            sealed_for: _,
+            handover_timeout: _,
             serves_copies: _,
             lease,
             instances,
-            asked,
+            pending_proposals,
             failures,
             next,
-            looked,
-            wanted,
+            reconciled_index,
+            assigned,
         } = self;
         *lease = lease.map(|_| 1);
-        asked.clear();
+        pending_proposals.clear();
         failures.clear();
         *next = 1;
-        *looked = 0;
-        wanted.clear();
-        let mut numbers = Numbers::default();
-        for Instance { id, phase, content, hooks: _, again: _, keeps, loss: _, own, children } in instances.values_mut()
+        *reconciled_index = 0;
+        assigned.clear();
+        let mut counters = CounterRefs::default();
+        for Instance { id, phase, content, hooks: _, needs_confirmation: _, release_denied, loss: _, own, children } in
+            instances.values_mut()
         {
             *id = 0;
-            numbers.epochs.push(own);
-            phase.normalize(&mut numbers);
-            content.normalize(&mut numbers);
-            // No move has the id 0, so this is the same as `None`.
-            let (move_id, why) = keeps.get_or_insert_default();
-            numbers.moves.push(move_id);
-            why.clear();
-            numbers.moves.extend(children.as_mut().map(|(move_id, _)| move_id));
+            counters.epochs.push(own);
+            phase.normalize(&mut counters);
+            content.normalize(&mut counters);
+            // Move IDs are never 0, so the default value is equivalent to `None`.
+            let (move_id, reason) = release_denied.get_or_insert_default();
+            counters.moves.push(move_id);
+            reason.clear();
+            counters.moves.extend(children.as_mut().map(|(move_id, _)| move_id));
         }
-        numbers
+        counters
     }
 
-    /// Forgets by which move an instance got its state, once the instance has served. No decision reads that afterwards.
+    /// Forgets which move supplied an instance's state. This information is irrelevant once the instance has started
+    /// serving.
     pub fn forget_origins(&mut self) {
         for Instance { phase, content, .. } in self.instances.values_mut() {
-            let has_served = matches!(phase, Phase::Serving { .. } | Phase::Sealed { .. } | Phase::Given { .. });
-            if has_served && matches!(content, Content::Whole { .. }) {
-                *content = Content::Own;
+            let has_served = matches!(
+                phase,
+                InstancePhase::Serving { .. } | InstancePhase::Sealed { .. } | InstancePhase::Released { .. }
+            );
+            if has_served && matches!(content, InstanceContent::Complete { .. }) {
+                *content = InstanceContent::Own;
             }
         }
     }
 }
 
-impl Phase {
-    fn normalize<'a>(&'a mut self, numbers: &mut Numbers<'a>) {
-        const PAUSE: Tick = Duration::from_secs(1);
+impl InstancePhase {
+    fn normalize<'a>(&'a mut self, counters: &mut CounterRefs<'a>) {
+        const BACKOFF: Uptime = Duration::from_secs(1);
         match self {
             Self::Starting | Self::Ready => {}
             Self::Activating { epoch } | Self::Serving { epoch, exclusive: _ } | Self::Held { epoch } => {
-                numbers.epochs.push(epoch)
+                counters.epochs.push(epoch)
             }
             Self::Sealed { epoch, move_id, closed } => {
-                numbers.epochs.push(epoch);
-                numbers.moves.push(move_id);
-                *closed = closed.map(|_| Tick::ZERO);
+                counters.epochs.push(epoch);
+                counters.moves.push(move_id);
+                *closed = closed.map(|_| Uptime::ZERO);
             }
-            Self::Given { epoch, move_id } => {
-                numbers.epochs.push(epoch);
-                numbers.moves.push(move_id);
+            Self::Released { epoch, move_id } => {
+                counters.epochs.push(epoch);
+                counters.moves.push(move_id);
             }
-            Self::Failed { error, again, epoch, move_id } => {
-                numbers.epochs.push(epoch);
-                numbers.moves.extend(move_id);
+            Self::Failed { error, retry_at, epoch, move_id } => {
+                counters.epochs.push(epoch);
+                counters.moves.extend(move_id);
                 error.clear();
-                *again = PAUSE;
+                *retry_at = BACKOFF;
             }
             Self::Lost { error } => error.clear(),
-            Self::Resting { epoch, error, again } => {
-                numbers.epochs.push(epoch);
+            Self::AwaitingRetry { epoch, error, retry_at } => {
+                counters.epochs.push(epoch);
                 error.clear();
-                *again = PAUSE;
+                *retry_at = BACKOFF;
             }
         }
     }
 }
 
-impl Content {
-    fn normalize<'a>(&'a mut self, numbers: &mut Numbers<'a>) {
+impl InstanceContent {
+    fn normalize<'a>(&'a mut self, counters: &mut CounterRefs<'a>) {
         match self {
             Self::Own => {}
-            Self::Copy { move_id, copied: _ } => numbers.moves.push(move_id),
-            Self::Whole { move_id, epoch, bytes, release, at } => {
-                numbers.epochs.push(epoch);
-                numbers.moves.push(move_id);
+            Self::Copy { move_id, copied: _ } => counters.moves.push(move_id),
+            Self::Complete { move_id, epoch, bytes, release, at } => {
+                counters.epochs.push(epoch);
+                counters.moves.push(move_id);
                 *bytes = 0;
                 *release = Release::default();
                 *at = None;

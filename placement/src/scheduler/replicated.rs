@@ -1,50 +1,53 @@
-//! Finds the nodes where the copies of replicated modules belong.
+//! Selects target nodes for replicated modules and pools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::id::{ModuleName, NodeId};
 
 use super::{
-    survey::{Obstacle, Survey},
-    targets::{Targets, tie},
+    context::{FilterReason, SchedulingContext},
+    targets::{Targets, tie_breaker},
 };
-use crate::spec::Count;
+use crate::spec::ReplicaCount;
 
-pub(crate) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
-    let heights = heights(survey);
-    let mut order: Vec<_> = survey
+pub(crate) fn decide<'a>(context: &SchedulingContext<'a>, targets: &mut Targets<'a>) {
+    let heights = heights(context);
+    let mut order: Vec<_> = context
         .rules
         .iter()
         .filter_map(|(module, rules)| Some((*module, rules.kind.replicas()?)))
         .map(|(module, count)| {
-            let may = survey.candidates(module).len();
-            // The module with the least choice comes first. A module that can be everywhere takes what is left.
+            let eligible = context.candidates(module).len();
+            // Place the most constrained modules first. Modules that run on every node go last and use whichever nodes
+            // remain.
             let slack = match count {
-                Count::Every => usize::MAX,
-                Count::Exactly(count) => may.saturating_sub(usize::from(count)),
+                ReplicaCount::Every => usize::MAX,
+                ReplicaCount::Exactly(count) => eligible.saturating_sub(usize::from(count)),
             };
             (heights.get(module).copied().unwrap_or_default(), slack, module, count)
         })
         .collect();
     order.sort_unstable_by_key(|(height, slack, module, _)| (*height, *slack, *module));
     for (_, _, module, count) in order {
-        let hosts = hosts(survey, targets, module, count);
+        let hosts = hosts(context, targets, module, count);
         targets.decide(module, hosts);
     }
 }
 
-/// Returns the height of each replicated module. A module stands above the replicated modules that must be on its hosts.
-/// Its height is the length of the longest such chain below it. `CUT` bounds long chains and cycles.
-fn heights<'a>(survey: &Survey<'a>) -> BTreeMap<&'a ModuleName, usize> {
-    const CUT: usize = 16;
+/// Returns the length of the longest affinity chain that starts at each replicated module.
+///
+/// Placing modules in order of increasing height ensures that a module is placed after the modules that it must be
+/// colocated with. Heights are capped at `MAX_HEIGHT` so that cycles terminate.
+fn heights<'a>(context: &SchedulingContext<'a>) -> BTreeMap<&'a ModuleName, usize> {
+    const MAX_HEIGHT: usize = 16;
     let mut heights: BTreeMap<&ModuleName, usize> = BTreeMap::new();
-    for _ in 0..CUT {
+    for _ in 0..MAX_HEIGHT {
         let mut changed = false;
-        for module in survey.rules.keys().filter(|module| !survey.exclusive(module)) {
-            let below = survey.companions(module).filter(|other| !survey.exclusive(other));
+        for module in context.rules.keys().filter(|module| !context.exclusive(module)) {
+            let below = context.colocated(module).filter(|other| !context.exclusive(other));
             let height = below.map(|other| 1 + heights.get(other).copied().unwrap_or_default()).max();
             if let Some(height) = height {
-                changed |= heights.insert(module, height.min(CUT)) != Some(height.min(CUT));
+                changed |= heights.insert(module, height.min(MAX_HEIGHT)) != Some(height.min(MAX_HEIGHT));
             }
         }
         if !changed {
@@ -54,45 +57,51 @@ fn heights<'a>(survey: &Survey<'a>) -> BTreeMap<&'a ModuleName, usize> {
     heights
 }
 
-fn hosts<'a>(survey: &Survey<'a>, targets: &Targets<'a>, module: &'a ModuleName, count: Count) -> BTreeSet<&'a NodeId> {
-    let hosts = survey.present(module);
+fn hosts<'a>(
+    context: &SchedulingContext<'a>,
+    targets: &Targets<'a>,
+    module: &'a ModuleName,
+    count: ReplicaCount,
+) -> BTreeSet<&'a NodeId> {
+    let hosts = context.present(module);
     let present = |node: &NodeId| hosts.contains(node);
-    // A host is kept if it does not answer for a while, and if the module failed there but no other node does better.
-    let may = |node: &NodeId| match survey.obstacle(module, node, present(node)) {
+    // Keep an existing host that is temporarily unresponsive. A host on which the module failed also remains a
+    // candidate, but is ranked below healthy nodes.
+    let is_eligible = |node: &NodeId| match context.filter_reason(module, node, present(node)) {
         None => true,
-        Some(Obstacle::Silent) => present(node) && survey.may_come_back(module, node),
-        Some(Obstacle::Failed(_)) => present(node),
+        Some(FilterReason::Unresponsive) => present(node) && context.may_recover(module, node),
+        Some(FilterReason::Failed(_)) => present(node),
         Some(_) => false,
     };
-    let candidates: Vec<&NodeId> = survey
-        .facts
+    let candidates: Vec<&NodeId> = context
+        .info
         .nodes
         .keys()
-        .filter(|node| may(node))
-        .filter(|node| survey.companions(module).all(|other| targets.has(other, node)))
-        .filter(|node| targets.in_the_way(survey, module, node).next().is_none())
+        .filter(|node| is_eligible(node))
+        .filter(|node| context.colocated(module).all(|other| targets.has(other, node)))
+        .filter(|node| targets.conflicts(context, module, node).next().is_none())
         .collect();
-    let Count::Exactly(count) = count else { return candidates.into_iter().collect() };
+    let ReplicaCount::Exactly(count) = count else { return candidates.into_iter().collect() };
 
-    // Exclusive modules that must have this module beside them were placed before.
-    let wanting = survey.wanted_by(module).filter(|other| survey.exclusive(other));
+    // Exclusive modules have already been placed, so prefer the nodes of those that have an affinity to this module.
+    let wanting = context.affinity_dependents(module).filter(|other| context.exclusive(other));
     let wanted: BTreeSet<&NodeId> = wanting.flat_map(|other| targets.of(other)).collect();
-    let spread = survey.rules.get(module).and_then(|rules| rules.spread.as_deref());
-    let value = |node: &NodeId| survey.facts.nodes.get(node)?.labels.get(spread?).map(String::as_str);
+    let spread = context.rules.get(module).and_then(|rules| rules.spread.as_deref());
+    let value = |node: &NodeId| context.info.nodes.get(node)?.labels.get(spread?).map(String::as_str);
     let mut left: Vec<(_, &NodeId)> = candidates
         .into_iter()
         .map(|node| {
-            let disturbs = targets.disturbs(survey, module, node);
-            let silent = survey.obstacle(module, node, true) == Some(Obstacle::Silent);
-            let first = (!wanted.contains(node), survey.failed(module, node), disturbs.strands);
+            let disruption = targets.disruption(context, module, node);
+            let is_unresponsive = context.filter_reason(module, node, true) == Some(FilterReason::Unresponsive);
+            let first = (!wanted.contains(node), context.failed(module, node), disruption.strands);
             let then = (
                 !present(node),
-                silent,
-                !survey.facts.reports.is_busy(module, node),
-                survey.is_outdated(node),
-                disturbs.moves,
+                is_unresponsive,
+                !context.info.reports.is_busy(module, node),
+                context.is_outdated(node),
+                disruption.moves,
                 targets.load(node),
-                tie(module, node),
+                tie_breaker(module, node),
             );
             ((first, then), node)
         })
@@ -101,12 +110,14 @@ fn hosts<'a>(survey: &Survey<'a>, targets: &Targets<'a>, module: &'a ModuleName,
     if spread.is_none() {
         return left.into_iter().map(|(_, node)| node).take(usize::from(count)).collect();
     }
+    // Pick hosts one at a time, preferring the label value with the fewest replicas so far. Spreading outranks the
+    // criteria in `then`, so it can cause an existing replica to move.
     let mut chosen = BTreeSet::new();
     let mut so_far: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     while chosen.len() < usize::from(count) {
         let best = left.iter().enumerate().min_by_key(|(_, ((first, then), node))| {
-            let there = so_far.get(&value(node)).copied().unwrap_or_default();
-            (*first, there, *then)
+            let replicas = so_far.get(&value(node)).copied().unwrap_or_default();
+            (*first, replicas, *then)
         });
         let Some((index, _)) = best else { break };
         let (_, node) = left.remove(index);

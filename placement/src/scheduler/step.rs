@@ -1,445 +1,491 @@
-//! Finds the next change that brings each assignment closer to its target, and reports what stands against it.
+//! Computes the next change that moves each assignment toward its target, and reports anything that blocks progress.
 
 use std::collections::BTreeSet;
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
-use super::{NodeFacts, Obstacle, Plan, Shortfall, Standing, survey::Survey, targets::Targets};
+use super::{
+    FilterReason, NodeCondition, NodeSchedulingInfo, PlacementProblem, Plan, context::SchedulingContext,
+    targets::Targets,
+};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause},
-    spec::{Count, Kind, StateClass},
+    spec::{HostingKind, ReplicaCount, StateClass},
 };
 
-/// The number of nodes that are named if no node can host a module.
-const NAMED: usize = 20;
+/// Maximum number of nodes to list when explaining why a module cannot be placed.
+const MAX_LISTED_NODES: usize = 20;
 
-pub(crate) fn steps(survey: &Survey<'_>, targets: &Targets<'_>) -> Plan {
+pub(crate) fn steps(context: &SchedulingContext<'_>, targets: &Targets<'_>) -> Plan {
     let mut plan = Plan::default();
-    for (module, rules) in &survey.rules {
-        let mut step = Step { survey, targets, module, plan: &mut plan };
+    for (module, rules) in &context.rules {
+        let mut step = StepPlanner { context, targets, module, plan: &mut plan };
         match rules.kind.replicas() {
             _ if step.has_returned() => step.change(AssignmentChange::MovedIn, ""),
             None => step.exclusive(),
             Some(count) => step.replicated(rules.kind, count),
         }
     }
-    for (module, rules) in &survey.external {
-        Step { survey, targets, module, plan: &mut plan }.external(rules.external.as_ref());
+    for (module, rules) in &context.external {
+        StepPlanner { context, targets, module, plan: &mut plan }.external(rules.external.as_ref());
     }
     plan.misplaced.extend(
-        survey
-            .facts
+        context
+            .info
             .reports
             .unreached
             .iter()
-            .map(|(module, reasons)| Shortfall { module: module.clone(), reasons: reasons.clone() }),
+            .map(|(module, reasons)| PlacementProblem { module: module.clone(), reasons: reasons.clone() }),
     );
-    for (module, _) in survey.sharded.keys().flat_map(|module| survey.facts.shards.of(module.as_str())) {
-        Step { survey, targets, module, plan: &mut plan }.exclusive();
+    for (module, _) in context.sharded.keys().flat_map(|module| context.info.shards.of(module.as_str())) {
+        StepPlanner { context, targets, module, plan: &mut plan }.exclusive();
     }
     plan
 }
 
-/// The search for the next change of a module's assignment.
-struct Step<'a, 's> {
-    survey: &'s Survey<'a>,
+/// Plans the next change to a single module's assignment.
+struct StepPlanner<'a, 's> {
+    context: &'s SchedulingContext<'a>,
     targets: &'s Targets<'a>,
     module: &'s ModuleName,
     plan: &'s mut Plan,
 }
 
-impl Step<'_, '_> {
+impl StepPlanner<'_, '_> {
     fn change(&mut self, change: AssignmentChange, reason: impl Into<String>) {
-        self.plan.changes.push(self.survey.facts.step(self.module, change, reason.into()));
+        self.plan.changes.push(self.context.info.step(self.module, change, reason.into()));
     }
 
     fn unplaced(&mut self, reasons: Vec<String>) {
-        self.plan.unplaced.push(Shortfall { module: self.module.clone(), reasons });
+        self.plan.unplaced.push(PlacementProblem { module: self.module.clone(), reasons });
     }
 
     fn misplaced(&mut self, reasons: Vec<String>) {
-        self.plan.misplaced.push(Shortfall { module: self.module.clone(), reasons });
+        self.plan.misplaced.push(PlacementProblem { module: self.module.clone(), reasons });
     }
 
-    fn objection(&self, node: &NodeId) -> Option<String> {
-        self.targets.objection(self.survey, self.module, node)
+    fn rejection(&self, node: &NodeId) -> Option<String> {
+        self.targets.rejection(self.context, self.module, node)
     }
 
-    /// Returns, for each node where the module does not belong, the reason why.
-    fn objections(&self) -> Vec<String> {
-        let pin = self.survey.rules_of(self.module).and_then(|rules| rules.pin.as_ref());
-        let counts = |(node, facts): &(&NodeId, &NodeFacts)| {
-            let left = facts.standing == Standing::Left && pin.is_none_or(|pin| pin.node != **node);
+    /// Returns messages explaining why nodes were not chosen to host the module.
+    fn rejections(&self) -> Vec<String> {
+        let pin = self.context.rules_of(self.module).and_then(|rules| rules.pin.as_ref());
+        // Omit departed nodes, unless the module is pinned to one.
+        let is_listed = |(node, info): &(&NodeId, &NodeSchedulingInfo)| {
+            let left = info.condition == NodeCondition::Left && pin.is_none_or(|pin| pin.node != **node);
             !left && !self.targets.has(self.module, node)
         };
-        let others: Vec<&NodeId> = self.survey.facts.nodes.iter().filter(counts).map(|(node, _)| node).collect();
+        let others: Vec<&NodeId> = self.context.info.nodes.iter().filter(is_listed).map(|(node, _)| node).collect();
         if others.is_empty() {
-            return vec!["there is no other node".to_owned()];
+            return vec!["no other nodes are available".to_owned()];
         }
-        let because = |node: &&NodeId| {
-            let because = self.objection(node);
-            let because = because.as_deref().unwrap_or("the modules that must be there as well can't all be");
-            format!("{node}: {because}")
+        let describe = |node: &&NodeId| {
+            let rejection = self.rejection(node);
+            let rejection =
+                rejection.as_deref().unwrap_or("node cannot host all of the modules required by `affinity`");
+            format!("{node}: {rejection}")
         };
-        let mut reasons: Vec<String> = others.iter().take(NAMED).map(because).collect();
-        if others.len() > NAMED {
-            reasons.push(format!("and {} other nodes", others.len() - NAMED));
+        let mut reasons: Vec<String> = others.iter().take(MAX_LISTED_NODES).map(describe).collect();
+        if others.len() > MAX_LISTED_NODES {
+            reasons.push(format!("and {} other nodes", others.len() - MAX_LISTED_NODES));
         }
         reasons
     }
 
-    /// Returns a problem, followed by the reasons why no other node helps.
-    fn with_objections(&self, problem: String) -> Vec<String> {
-        std::iter::once(problem).chain(self.objections()).collect()
+    /// Returns a list of messages that starts with `problem` and then explains why the other nodes were not chosen.
+    fn with_rejections(&self, problem: String) -> Vec<String> {
+        std::iter::once(problem).chain(self.rejections()).collect()
     }
 
-    /// Returns the node where an exclusive module belongs, if a node is right for it.
+    /// Returns the target of an exclusive module, or `None` if no node is eligible.
     fn target(&self) -> Option<Incarnation> {
-        let node = self.targets.of(self.module).next().filter(|_| !self.targets.is_homeless(self.module))?;
-        self.survey.facts.incarnation(node)
+        let node = self.targets.of(self.module).next().filter(|_| !self.targets.is_unplaceable(self.module))?;
+        self.context.info.incarnation(node)
     }
 
-    /// Sends a module's calls to its address. An earlier address keeps them until each node reaches the new one.
+    /// Routes a module's calls to its external address.
+    ///
+    /// If the address has changed, the previous one stays in use until every node can reach the new one.
     fn external(&mut self, wanted: Option<&String>) {
-        let assignment = self.survey.assignment(self.module);
-        let is_there = assignment
+        let assignment = self.context.assignment(self.module);
+        let is_current = assignment
             .is_some_and(|it| matches!(&it.hosting, Hosting::External { address, .. } if address.as_ref() == wanted));
-        if !is_there && (assignment.is_none() || !self.survey.facts.reports.unreached.contains_key(self.module)) {
-            let loses = self.survey.state(self.module).is_some() && assignment.is_some_and(|it| it.served().is_some());
-            let reason = if loses { "it is external now, and its state is lost" } else { "it is external now" };
+        if !is_current && (assignment.is_none() || !self.context.info.reports.unreached.contains_key(self.module)) {
+            let discards_state =
+                self.context.state(self.module).is_some() && assignment.is_some_and(|it| it.served().is_some());
+            let reason = if discards_state {
+                "kind changed to external; state is discarded"
+            } else {
+                "kind changed to external"
+            };
             self.change(AssignmentChange::MoveOut(wanted.cloned()), reason);
         }
     }
 
-    /// Returns whether nodes are ready for the calls of a module that was external.
+    /// Returns `true` if a previously external module is ready to handle calls in the cluster again.
     fn has_returned(&self) -> bool {
-        let returning = self.survey.assignment(self.module).filter(|assignment| assignment.returning_from.is_some());
+        let returning = self.context.assignment(self.module).filter(|assignment| assignment.returning_from.is_some());
         returning.is_some_and(|assignment| match &assignment.hosting {
             Hosting::Exclusive { .. } => assignment.is_settled(),
-            Hosting::Pool { .. } if matches!(self.survey.rules[self.module].kind, Kind::Pool { hosts: 0, .. }) => true,
+            // A pool that is scaled to zero has no hosts to wait for.
+            Hosting::Pool { .. }
+                if matches!(self.context.rules[self.module].kind, HostingKind::Pool { hosts: 0, .. }) =>
+            {
+                true
+            }
             Hosting::Replicated { hosts } | Hosting::Pool { hosts } => self.all_serve(hosts),
             Hosting::External { .. } => false,
         })
     }
 
     fn exclusive(&mut self) {
-        let Some(assignment) = self.survey.assignment(self.module) else {
+        let Some(assignment) = self.context.assignment(self.module) else {
             match self.target() {
-                Some(to) => self.change(AssignmentChange::Assign(to), "nobody hosts it yet"),
-                None => self.unplaced(self.objections()),
+                Some(to) => self.change(AssignmentChange::Assign(to), "initial placement"),
+                None => self.unplaced(self.rejections()),
             }
             return;
         };
-        if self.is_passed_on(assignment) {
+        if self.plan_handover(assignment) {
             return;
         }
         match &assignment.hosting {
-            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => self.narrow(assignment, hosts),
-            Hosting::External { .. } => self.narrow(assignment, &BTreeSet::new()),
-            Hosting::Exclusive { owner, .. } if self.survey.facts.is_gone(owner) => self.take_over(owner),
-            Hosting::Exclusive { owner, moving, .. } if !self.survey.facts.runs(owner) => {
+            Hosting::Replicated { hosts } | Hosting::Pool { hosts } => self.make_exclusive(assignment, hosts),
+            Hosting::External { .. } => self.make_exclusive(assignment, &BTreeSet::new()),
+            Hosting::Exclusive { owner, .. } if self.context.info.is_gone(owner) => self.fail_over(owner),
+            Hosting::Exclusive { owner, moving, .. } if !self.context.info.runs(owner) => {
                 self.wait_for(owner, moving.as_ref());
             }
             Hosting::Exclusive { moving: Some(moving), .. } => self.moving(moving),
-            Hosting::Exclusive { owner, moving: None, .. } => self.at_rest(owner, assignment.is_settled()),
+            Hosting::Exclusive { owner, moving: None, .. } => self.plan_stable(owner, assignment.is_settled()),
         }
     }
 
-    /// Handles a module that is being handed over. Returns `false` if there is no handover, or if both of its nodes are
-    /// gone.
-    fn is_passed_on(&mut self, assignment: &Assignment) -> bool {
-        let facts = self.survey.facts;
+    /// Handles a module that is in the middle of a handover.
+    ///
+    /// Returns `false` if normal scheduling should proceed, which is the case if there is no handover or both of its
+    /// nodes are gone.
+    fn plan_handover(&mut self, assignment: &Assignment) -> bool {
+        let info = self.context.info;
         let Hosting::Exclusive { owner, from: Some(from), .. } = &assignment.hosting else { return false };
-        if let Some(heir) = self.survey.heir(assignment) {
-            let lost = if heir == owner { &from.who } else { owner };
-            let reason = format!("{} serves no more, and {} has what there is of it", lost.node, heir.node);
-            self.change(AssignmentChange::Assign(heir.clone()), reason);
+        if let Some(handover_survivor) = self.context.handover_survivor(assignment) {
+            let lost = if handover_survivor == owner { &from.process } else { owner };
+            let reason = format!(
+                "{} was lost during the handover; continuing with the state on {}",
+                lost.node, handover_survivor.node
+            );
+            self.change(AssignmentChange::Assign(handover_survivor.clone()), reason);
             return true;
         }
-        let silent: Vec<&Incarnation> = [owner, &from.who].into_iter().filter(|who| !facts.runs(who)).collect();
-        if let Some(awaited) = silent.iter().find(|who| !facts.has_ended(who)) {
-            self.unplaced(vec![self.awaited_lease(awaited)]);
+        let unresponsive: Vec<&Incarnation> =
+            [owner, &from.process].into_iter().filter(|process| !info.runs(process)).collect();
+        if let Some(awaited) = unresponsive.iter().find(|process| !info.has_ended(process)) {
+            self.unplaced(vec![self.lease_wait_reason(awaited)]);
             return true;
         }
-        // If both nodes are gone, the module is taken over, as from any owner.
-        silent.len() < 2
+        // If both nodes are gone, fall through to a regular failover.
+        unresponsive.len() < 2
     }
 
-    /// Assigns a new owner, since the old one no longer serves.
-    fn take_over(&mut self, owner: &Incarnation) {
-        if let Some(reason) = self.awaited_keeper() {
+    /// Fails the module over to a new owner after the previous owner has stopped serving.
+    fn fail_over(&mut self, owner: &Incarnation) {
+        if let Some(reason) = self.checkpoint_wait_reason() {
             return self.unplaced(vec![reason]);
         }
-        // If the module belongs on another node, it moves there afterwards, with its state.
-        let may_host = |keeper: &Incarnation| {
-            let obstacle = self.survey.obstacle(self.module, &keeper.node, true);
-            self.survey.facts.runs(keeper) && matches!(obstacle, None | Some(Obstacle::Draining | Obstacle::Avoided(_)))
+        // Prefer the node that has the latest checkpoint. If it is not the target, a later plan moves the module along
+        // with its state.
+        let may_host = |checkpoint_holder: &Incarnation| {
+            let filter_reason = self.context.filter_reason(self.module, &checkpoint_holder.node, true);
+            self.context.info.runs(checkpoint_holder)
+                && matches!(filter_reason, None | Some(FilterReason::Draining | FilterReason::Avoided(_)))
         };
-        let Some(to) = self.keeper().filter(may_host).or_else(|| self.target()) else {
+        let Some(to) = self.checkpoint_holder().filter(may_host).or_else(|| self.target()) else {
             let node = &owner.node;
-            let mut reasons = self.with_objections(format!("{node} had it, and serves no more"));
-            // A module without a home keeps its node as its target, so the list leaves that node out.
-            let is_back = self.survey.facts.incarnation(node).is_some_and(|now| now != *owner);
+            let mut reasons = self.with_rejections(format!("previous host {node} is no longer serving"));
+            // An unplaceable module keeps its previous node as its target, so that node is missing from the list above.
+            // Add it if it has restarted.
+            let is_back = self.context.info.incarnation(node).is_some_and(|now| now != *owner);
             if is_back && self.targets.has(self.module, node) {
-                reasons.extend(self.objection(node).map(|because| format!("{node}: {because}")));
+                reasons.extend(self.rejection(node).map(|rejection| format!("{node}: {rejection}")));
             }
             return self.unplaced(reasons);
         };
-        let why = if to.node == owner.node { "has started again" } else { "serves no more" };
-        self.change(AssignmentChange::Assign(to), format!("{} {why}", owner.node));
+        let status = if to.node == owner.node { "restarted" } else { "is no longer serving" };
+        self.change(AssignmentChange::Assign(to), format!("{} {status}", owner.node));
     }
 
-    /// Returns the node whose disk alone has the module's newest checkpoint, as its process in force.
-    fn keeper(&self) -> Option<Incarnation> {
-        let assignment = self.survey.assignment(self.module)?;
-        let last = assignment.last_owner().filter(|_| self.survey.state(self.module) == StateClass::Checkpointed)?.who;
-        let since = self.survey.facts.nodes.get(&last.node)?.checkpoints_since?;
-        self.survey.facts.incarnation(&last.node).filter(|_| last.generation >= since)
+    /// If the module's latest checkpoint exists on only one node, returns that node's current incarnation.
+    fn checkpoint_holder(&self) -> Option<Incarnation> {
+        let assignment = self.context.assignment(self.module)?;
+        let last =
+            assignment.last_owner().filter(|_| self.context.state(self.module) == StateClass::Checkpointed)?.process;
+        let since = self.context.info.nodes.get(&last.node)?.checkpoints_since?;
+        self.context.info.incarnation(&last.node).filter(|_| last.generation >= since)
     }
 
-    /// Returns why the module waits, if the node with its newest checkpoint is away, and was not seen to crash.
-    fn awaited_keeper(&self) -> Option<String> {
-        let node = self.keeper()?.node;
-        let facts = self.survey.facts.nodes.get(&node)?;
-        let is_expected = match facts.standing {
-            Standing::Left => true,
-            Standing::Silent => !facts.is_known,
-            Standing::Ready | Standing::Draining => false,
+    /// Returns a message if failover must wait for the node that holds the module's latest checkpoint.
+    ///
+    /// This applies if the node is down but is not known to have crashed, in which case it is expected to come back.
+    fn checkpoint_wait_reason(&self) -> Option<String> {
+        let node = self.checkpoint_holder()?.node;
+        let info = self.context.info.nodes.get(&node)?;
+        let is_expected = match info.condition {
+            NodeCondition::Left => true,
+            NodeCondition::Unresponsive => !info.is_known,
+            NodeCondition::Ready | NodeCondition::Draining => false,
         };
         is_expected.then(|| {
             format!(
-                "it waits for {node}, whose disk alone has its newest checkpoint; start that node, or give the state up with \
-                 `outpost node drain {node} --discard-state`"
+                "waiting for {node}, which has the only copy of the latest checkpoint; start the node, or discard the \
+                 state with `outpost node drain {node} --discard-state`"
             )
         })
     }
 
-    /// Waits for the lease of an owner that may still serve, and can't be asked.
+    /// Waits for the lease of an unreachable owner to expire, since the owner might still be serving.
     fn wait_for(&mut self, owner: &Incarnation, moving: Option<&Move>) {
         if let Some(moving) = moving
-            && !self.survey.target_is_good(self.module, &moving.to)
+            && !self.context.is_valid_target(self.module, &moving.to)
         {
             self.abort(moving);
         }
-        let mut reasons = vec![self.awaited_lease(owner)];
-        // Only the leader sees a lease end, and an operator may ask any node.
-        reasons.extend(self.awaited_keeper());
+        let mut reasons = vec![self.lease_wait_reason(owner)];
+        // Only the leader observes lease expiry, but any node can serve a status request, so report this here as well.
+        reasons.extend(self.checkpoint_wait_reason());
         self.unplaced(reasons);
     }
 
-    /// Describes a host that may still serve. The text is the same for all of its modules, so `status` shows it once.
-    fn awaited_lease(&self, host: &Incarnation) -> String {
-        if self.survey.facts.incarnation(&host.node).as_ref() == Some(host) {
-            format!("{} does not respond, and failover waits until its lease expires; check that node", host.node)
+    /// Returns a message explaining that failover is waiting for the lease of `host` to expire.
+    ///
+    /// The message omits the module name, so that `outpost status` can show it once for all of the host's modules.
+    fn lease_wait_reason(&self, host: &Incarnation) -> String {
+        if self.context.info.incarnation(&host.node).as_ref() == Some(host) {
+            format!("{} is not responding and failover is waiting for its lease to expire; check the node", host.node)
         } else {
-            format!("{} has started again; nobody else gets it before the lease of {host} has ended", host.node)
+            format!("{} restarted; waiting for the lease of its previous incarnation ({host}) to expire", host.node)
         }
     }
 
-    /// Gives a move up, and says why.
+    /// Aborts a move and records the reason.
     fn abort(&mut self, moving: &Move) {
         let to = &moving.to;
-        let has_restarted = self.survey.facts.incarnation(&to.node).as_ref() != Some(to);
-        let reason = match (self.objection(&to.node), self.targets.of(self.module).next()) {
-            _ if has_restarted => format!("{} has started again", to.node),
-            (Some(objection), _) => format!("not to {}: {objection}", to.node),
-            (None, Some(node)) => format!("it belongs on {node} now"),
-            (None, None) => format!("not to {}", to.node),
+        let has_restarted = self.context.info.incarnation(&to.node).as_ref() != Some(to);
+        let reason = match (self.rejection(&to.node), self.targets.of(self.module).next()) {
+            _ if has_restarted => format!("target {} restarted", to.node),
+            (Some(rejection), _) => format!("target {} is not eligible: {rejection}", to.node),
+            (None, Some(node)) => format!("preferred node changed to {node}"),
+            (None, None) => format!("target {} is no longer selected", to.node),
         };
         self.change(AssignmentChange::AbortMove, reason);
     }
 
-    /// Checks a move that is under way, while the owner serves.
+    /// Revalidates a move that is in progress while the owner is still running.
     fn moving(&mut self, moving: &Move) {
-        let good = self.survey.target_is_good(self.module, &moving.to);
-        if !good || !self.targets.has(self.module, &moving.to.node) {
+        let is_valid = self.context.is_valid_target(self.module, &moving.to);
+        if !is_valid || !self.targets.has(self.module, &moving.to.node) {
             return self.abort(moving);
         }
-        if let Some(objection) = self.objection(&moving.to.node) {
-            self.misplaced(vec![format!("it is on its way to {}, but {objection}", moving.to.node)]);
+        if let Some(rejection) = self.rejection(&moving.to.node) {
+            self.misplaced(vec![format!("moving to {} despite a constraint violation: {rejection}", moving.to.node)]);
         }
     }
 
-    /// Checks the place of a module whose owner serves, or is about to.
-    fn at_rest(&mut self, owner: &Incarnation, settled: bool) {
-        let objection = self.objection(&owner.node);
+    /// Checks whether a module that is serving or starting needs to move to a different node.
+    fn plan_stable(&mut self, owner: &Incarnation, settled: bool) {
+        let rejection = self.rejection(&owner.node);
         let Some(to) = self.target() else {
-            let objection = objection.unwrap_or_else(|| "its rules are not met".to_owned());
-            return self.misplaced(self.with_objections(format!("it is on {}, but {objection}", owner.node)));
+            let rejection = rejection.unwrap_or_else(|| "placement rules are not satisfied".to_owned());
+            return self.misplaced(self.with_rejections(format!("misplaced on {}: {rejection}", owner.node)));
         };
-        let failed = self.survey.failed(self.module, &owner.node);
-        let objection = match objection {
-            Some(objection) => objection,
+        let failed = self.context.failed(self.module, &owner.node);
+        let rejection = match rejection {
+            Some(rejection) => rejection,
             None if to.node == owner.node => return,
-            None => format!("it belongs on {}", to.node),
+            None => format!("scheduler prefers {}", to.node),
         };
         if to.node != owner.node {
             match (settled, failed) {
                 (true, _) => self.change(
-                    AssignmentChange::BeginMove { to, cause: MoveCause::Rules },
-                    format!("{}: {objection}", owner.node),
+                    AssignmentChange::StartMove { to, cause: MoveCause::Rules },
+                    format!("{}: {rejection}", owner.node),
                 ),
-                // The owner serves nothing, so there is nothing to hand over.
-                (false, true) => self.change(AssignmentChange::Assign(to), format!("{}: {objection}", owner.node)),
+                // The module never started on its owner, so it can be reassigned without a handover.
+                (false, true) => self.change(AssignmentChange::Assign(to), format!("{}: {rejection}", owner.node)),
                 (false, false) => self.misplaced(vec![format!(
-                    "it goes to {} as soon as {} has begun to serve it: {objection}",
+                    "will move to {} once it has started on {}: {rejection}",
                     to.node, owner.node
                 )]),
             }
             return;
         }
-        self.misplaced(if self.survey.state(self.module) == StateClass::Fixed {
+        self.misplaced(if self.context.state(self.module) == StateClass::Fixed {
             vec![format!(
-                "it would have to leave {} ({objection}), but its state can't travel; move it by hand with `outpost move \
-                 --discard-state`, or register it with `.stateless()` if it has none",
+                "cannot move the module off {} ({rejection}) because its state is not transferable; run `outpost move \
+                 --discard-state`, or register the module with `.stateless()` if it has no state",
                 owner.node
             )]
         } else {
-            vec![format!("it is on {}, but {objection}", owner.node)]
+            vec![format!("misplaced on {}: {rejection}", owner.node)]
         });
     }
 
-    /// Makes a module of another kind exclusive. It first gets a single host, and an owner once every node knows that host.
-    fn narrow(&mut self, assignment: &Assignment, hosts: &BTreeSet<NodeId>) {
+    /// Converts a module of another kind to an exclusive module.
+    ///
+    /// The module is first reduced to a single host. That host becomes the owner once every node has applied the
+    /// change.
+    fn make_exclusive(&mut self, assignment: &Assignment, hosts: &BTreeSet<NodeId>) {
         let Some(to) = self.target() else {
-            let problem = "it should be exclusive, and no node is right for it".to_owned();
-            return self.misplaced(self.with_objections(problem));
+            let problem = "cannot make the module exclusive because no node is eligible".to_owned();
+            return self.misplaced(self.with_rejections(problem));
         };
-        let facts = self.survey.facts;
+        let info = self.context.info;
         if hosts.is_empty() {
-            // The last owner must know that the module has left, or have no lease (INV-1).
-            if facts.applied_by_all.max(facts.reports.applied_by_leased) >= assignment.version {
-                self.change(AssignmentChange::Assign(to), "it returns to a node");
+            // The previous owner must have either applied the move or lost its lease before we assign a new one
+            // (INV-1).
+            if info.applied_by_all.max(info.reports.applied_by_leased) >= assignment.version {
+                self.change(AssignmentChange::Assign(to), "moving back into the cluster");
             }
         } else if hosts.len() != 1 || !hosts.contains(&to.node) {
-            let reason = "it is exclusive now; the other hosts end first";
+            let reason = "kind changed to exclusive; stopping the other replicas first";
             self.change(AssignmentChange::Replicate([to.node].into()), reason);
-        } else if facts.applied_by_all >= assignment.version {
-            self.change(AssignmentChange::Assign(to), "it is exclusive now");
+        } else if info.applied_by_all >= assignment.version {
+            // Every node has applied the scale-down, so the other replicas no longer receive calls.
+            self.change(AssignmentChange::Assign(to), "kind changed to exclusive");
         } else {
-            self.misplaced(vec!["it becomes exclusive as soon as every node knows its only host".to_owned()]);
+            self.misplaced(vec![
+                "waiting for all nodes to apply the scale-down before making the module exclusive".to_owned(),
+            ]);
         }
     }
 
-    /// Takes the next step of a replicated module, or of a pool.
-    fn replicated(&mut self, kind: Kind, count: Count) {
+    /// Plans the next change for a replicated module or a pool.
+    fn replicated(&mut self, kind: HostingKind, count: ReplicaCount) {
         let wanted: BTreeSet<NodeId> = self.targets.of(self.module).cloned().collect();
-        let facts = self.survey.facts;
-        let assignment = self.survey.assignment(self.module);
-        if assignment.is_some_and(|assignment| self.is_passed_on(assignment)) {
+        let info = self.context.info;
+        let assignment = self.context.assignment(self.module);
+        if assignment.is_some_and(|assignment| self.plan_handover(assignment)) {
             return;
         }
         match assignment.map(|assignment| &assignment.hosting) {
-            None => self.set_hosts(kind, wanted.clone(), "nobody hosts it yet"),
-            Some(Hosting::Exclusive { owner, moving: Some(moving), .. }) if facts.runs(owner) => {
-                // A move that may continue ends first.
-                if !self.survey.target_is_good(self.module, &moving.to) {
+            None => self.set_hosts(kind, wanted.clone(), "initial placement"),
+            Some(Hosting::Exclusive { owner, moving: Some(moving), .. }) if info.runs(owner) => {
+                // Let a valid move complete before changing the kind.
+                if !self.context.is_valid_target(self.module, &moving.to) {
                     self.abort(moving);
                 }
             }
             Some(Hosting::Exclusive { owner, .. }) => {
                 let mut hosts = wanted.clone();
-                if !facts.is_gone(owner) {
+                // Keep the current owner as a replica, so that it can serve while the new hosts start.
+                if !info.is_gone(owner) {
                     hosts.insert(owner.node.clone());
                 }
                 self.set_hosts(kind, hosts, new_kind(kind));
             }
-            Some(Hosting::Replicated { hosts }) if matches!(kind, Kind::Replicated(_)) => {
-                // Hosts that are not right for the module are better than none.
+            Some(Hosting::Replicated { hosts }) if matches!(kind, HostingKind::Replicated(_)) => {
+                // If no node is eligible, keep the current hosts rather than making the module unavailable.
                 if !wanted.is_empty() {
                     self.rehost(kind, hosts, &wanted);
                 }
             }
-            Some(Hosting::Pool { hosts }) if matches!(kind, Kind::Pool { .. }) => self.rehost(kind, hosts, &wanted),
-            Some(Hosting::Replicated { hosts } | Hosting::Pool { hosts }) => {
-                let there = hosts.iter().filter(|host| !self.is_gone(host));
-                self.set_hosts(kind, there.chain(&wanted).cloned().collect(), new_kind(kind));
+            Some(Hosting::Pool { hosts }) if matches!(kind, HostingKind::Pool { .. }) => {
+                self.rehost(kind, hosts, &wanted)
             }
-            Some(Hosting::External { .. }) => self.set_hosts(kind, wanted.clone(), "it returns to nodes"),
+            Some(Hosting::Replicated { hosts } | Hosting::Pool { hosts }) => {
+                let remaining = hosts.iter().filter(|host| !self.is_gone(host));
+                self.set_hosts(kind, remaining.chain(&wanted).cloned().collect(), new_kind(kind));
+            }
+            Some(Hosting::External { .. }) => self.set_hosts(kind, wanted.clone(), "moving back into the cluster"),
         }
-        self.tell_shortage(count, &wanted);
+        self.report_shortage(count, &wanted);
     }
 
-    fn set_hosts(&mut self, kind: Kind, hosts: BTreeSet<NodeId>, reason: impl Into<String>) {
+    fn set_hosts(&mut self, kind: HostingKind, hosts: BTreeSet<NodeId>, reason: impl Into<String>) {
         match kind {
-            Kind::Pool { .. } => self.change(AssignmentChange::Pool(hosts), reason),
-            // Only a pool may have no host.
+            HostingKind::Pool { .. } => self.change(AssignmentChange::Pool(hosts), reason),
+            // Only pools can scale to zero.
             _ if hosts.is_empty() => {}
             _ => self.change(AssignmentChange::Replicate(hosts), reason),
         }
     }
 
     fn is_gone(&self, node: &NodeId) -> bool {
-        self.survey.facts.incarnation(node).is_none_or(|host| self.survey.facts.is_gone(&host))
+        self.context.info.incarnation(node).is_none_or(|host| self.context.info.is_gone(&host))
     }
 
-    /// Changes the hosts of a module that keeps its kind. New hosts are added first. Others are removed once the new ones
-    /// serve.
-    fn rehost(&mut self, kind: Kind, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
-        let facts = self.survey.facts;
-        let there: BTreeSet<NodeId> = hosts.iter().filter(|node| !self.is_gone(node)).cloned().collect();
+    /// Updates the hosts of a module whose kind is unchanged.
+    ///
+    /// New hosts are added first, and surplus hosts are only removed once the new ones are serving.
+    fn rehost(&mut self, kind: HostingKind, hosts: &BTreeSet<NodeId>, wanted: &BTreeSet<NodeId>) {
+        let info = self.context.info;
+        let remaining: BTreeSet<NodeId> = hosts.iter().filter(|node| !self.is_gone(node)).cloned().collect();
         let names = |nodes: Vec<&NodeId>| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
-        let lost: Vec<&NodeId> = hosts.difference(&there).collect();
-        let more: Vec<&NodeId> = wanted.difference(hosts).collect();
-        // A pool that shrinks waits for the calls of a host, however long they take.
-        let works = |node: &NodeId| facts.reports.is_busy(self.module, node) && self.objection(node).is_none();
-        let (stay, fewer): (Vec<&NodeId>, Vec<&NodeId>) =
-            there.iter().partition(|node| wanted.contains(*node) || works(node));
-        if !lost.is_empty() || !more.is_empty() {
-            let reason = match (lost.is_empty(), more.is_empty()) {
-                (true, _) => format!("it gets {}", names(more)),
-                (false, true) => format!("it has lost {}", names(lost)),
-                (false, false) => format!("{} in place of {}", names(more), names(lost)),
+        let lost: Vec<&NodeId> = hosts.difference(&remaining).collect();
+        let added: Vec<&NodeId> = wanted.difference(hosts).collect();
+        // When a pool scales down, a busy host is retained until its calls complete, no matter how long that takes.
+        let is_busy = |node: &NodeId| info.reports.is_busy(self.module, node) && self.rejection(node).is_none();
+        let (retained, surplus): (Vec<&NodeId>, Vec<&NodeId>) =
+            remaining.iter().partition(|node| wanted.contains(*node) || is_busy(node));
+        if !lost.is_empty() || !added.is_empty() {
+            let reason = match (lost.is_empty(), added.is_empty()) {
+                (true, _) => format!("adding {}", names(added)),
+                (false, true) => format!("removing lost hosts: {}", names(lost)),
+                (false, false) => format!("replacing {} with {}", names(lost), names(added)),
             };
-            self.set_hosts(kind, there.union(wanted).cloned().collect(), reason);
-        } else if !fewer.is_empty() && (wanted.is_empty() || self.all_serve(wanted)) {
-            let objection = fewer.first().and_then(|node| self.objection(node));
-            let reason = match objection {
-                Some(objection) => format!("without {}: {objection}", names(fewer)),
-                None => format!("without {}", names(fewer)),
+            self.set_hosts(kind, remaining.union(wanted).cloned().collect(), reason);
+        } else if !surplus.is_empty() && (wanted.is_empty() || self.all_serve(wanted)) {
+            let rejection = surplus.first().and_then(|node| self.rejection(node));
+            let reason = match rejection {
+                Some(rejection) => format!("removing {}: {rejection}", names(surplus)),
+                None => format!("removing {}", names(surplus)),
             };
-            self.set_hosts(kind, stay.into_iter().cloned().collect(), reason);
+            self.set_hosts(kind, retained.into_iter().cloned().collect(), reason);
         }
     }
 
-    /// Returns whether all hosts that can serve the module do so.
+    /// Returns `true` if at least one host is serving the module and no healthy host is still starting it.
     fn all_serve(&self, hosts: &BTreeSet<NodeId>) -> bool {
-        let mut nodes = hosts.iter().filter_map(|node| self.survey.facts.nodes.get(node));
-        let serves = |node: &NodeFacts| node.serves.contains(self.module);
-        let can_serve = |node: &NodeFacts| node.standing == Standing::Ready && !node.failed.contains_key(self.module);
+        let mut nodes = hosts.iter().filter_map(|node| self.context.info.nodes.get(node));
+        let serves = |node: &NodeSchedulingInfo| node.serves.contains(self.module);
+        let can_serve = |node: &NodeSchedulingInfo| {
+            node.condition == NodeCondition::Ready && !node.failed.contains_key(self.module)
+        };
         nodes.clone().any(serves) && nodes.all(|node| serves(node) || !can_serve(node))
     }
 
-    fn tell_shortage(&mut self, count: Count, wanted: &BTreeSet<NodeId>) {
-        let mut silent = wanted.iter().filter(|node| self.survey.may_come_back(self.module, node));
-        // Whatever else is missing shows once this host has returned, or has been replaced.
-        if let Some(host) = silent.next().and_then(|node| self.survey.facts.incarnation(node)) {
-            let reasons = vec![self.awaited_lease(&host)];
-            let has_other_host = wanted.iter().any(|node| self.objection(node).is_none());
-            return if count == Count::Every && has_other_host {
+    fn report_shortage(&mut self, count: ReplicaCount, wanted: &BTreeSet<NodeId>) {
+        let mut unresponsive = wanted.iter().filter(|node| self.context.may_recover(self.module, node));
+        // Report only the unresponsive host for now. Any other shortage is reported once it recovers or is replaced.
+        if let Some(host) = unresponsive.next().and_then(|node| self.context.info.incarnation(node)) {
+            let reasons = vec![self.lease_wait_reason(&host)];
+            let has_other_host = wanted.iter().any(|node| self.rejection(node).is_none());
+            return if count == ReplicaCount::Every && has_other_host {
                 self.misplaced(reasons)
             } else {
                 self.unplaced(reasons)
             };
         }
-        let unwell: Vec<String> = wanted
+        let unhealthy: Vec<String> = wanted
             .iter()
-            .filter_map(|node| self.objection(node).map(|objection| format!("{node}: {objection}")))
+            .filter_map(|node| self.rejection(node).map(|rejection| format!("{node}: {rejection}")))
             .collect();
-        let well = wanted.len() - unwell.len();
+        let healthy = wanted.len() - unhealthy.len();
         let shortage = match count {
-            Count::Every => (well == 0).then(|| "no node can host it".to_owned()),
-            Count::Exactly(count) => (well < usize::from(count)).then(|| format!("{well} of {count} hosts")),
+            ReplicaCount::Every => (healthy == 0).then(|| "no eligible nodes".to_owned()),
+            ReplicaCount::Exactly(count) => {
+                (healthy < usize::from(count)).then(|| format!("{healthy} of {count} hosts available"))
+            }
         };
         if let Some(shortage) = shortage {
-            self.unplaced([vec![shortage], unwell, self.objections()].concat());
-        } else if !unwell.is_empty() {
-            self.misplaced(unwell);
+            self.unplaced([vec![shortage], unhealthy, self.rejections()].concat());
+        } else if !unhealthy.is_empty() {
+            self.misplaced(unhealthy);
         }
     }
 }
 
-/// Returns the reason for a change to a kind with several hosts.
-fn new_kind(kind: Kind) -> &'static str {
-    if matches!(kind, Kind::Pool { .. }) { "it is a pool now" } else { "it is replicated now" }
+/// Returns the reason to log when a module is converted to a replicated module or a pool.
+fn new_kind(kind: HostingKind) -> &'static str {
+    if matches!(kind, HostingKind::Pool { .. }) { "kind changed to pool" } else { "kind changed to replicated" }
 }

@@ -1,56 +1,59 @@
-//! Collects the nodes where each module belongs.
+//! Tracks the desired hosts of each module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::id::{ModuleName, NodeId};
 
-use super::{exclusive, replicated, sharded, survey::Survey};
-use crate::spec::{Count, Kind};
+use super::{context::SchedulingContext, exclusive, replicated, sharded};
+use crate::spec::{HostingKind, ReplicaCount};
 
-/// The nodes where each module belongs. During the search, a module without a decision counts where it is.
+/// The desired hosts of each module.
+///
+/// While the search is in progress, modules that have not been decided yet are counted at their current location.
 #[derive(Debug)]
 pub(crate) struct Targets<'a> {
     at: BTreeMap<&'a ModuleName, BTreeSet<&'a NodeId>>,
     decided: BTreeSet<&'a ModuleName>,
-    /// Exclusive modules for which no node is right. They belong where they are, if anywhere.
-    homeless: BTreeSet<&'a ModuleName>,
-    /// The number of modules on each node.
+    /// Exclusive modules that have no eligible node. Their target remains their current host, if any.
+    unplaceable: BTreeSet<&'a ModuleName>,
+    /// Number of modules planned for each node.
     load: BTreeMap<&'a NodeId, usize>,
-    /// The only node that can host a module, for modules that must be kept apart from others.
+    /// The only eligible node for each module that has anti-affinity rules and cannot run anywhere else.
     only: BTreeMap<&'a ModuleName, &'a NodeId>,
 }
 
 impl<'a> Targets<'a> {
-    pub(crate) fn find(survey: &Survey<'a>) -> Self {
+    pub(crate) fn find(context: &SchedulingContext<'a>) -> Self {
         let mut targets = Self {
             at: BTreeMap::new(),
             decided: BTreeSet::new(),
-            homeless: BTreeSet::new(),
-            load: survey.facts.nodes.keys().map(|node| (node, 0)).collect(),
+            unplaceable: BTreeSet::new(),
+            load: context.info.nodes.keys().map(|node| (node, 0)).collect(),
             only: BTreeMap::new(),
         };
-        for (module, rules) in &survey.rules {
+        for (module, rules) in &context.rules {
             let nodes = match rules.kind {
-                // The module will be on each of these nodes, so decisions about other modules should know.
-                Kind::Replicated(Count::Every) => survey.candidates(module),
-                _ => survey.present(module),
+                // The module will end up on all of these nodes, so account for that when placing other modules.
+                HostingKind::Replicated(ReplicaCount::Every) => context.candidates(module),
+                _ => context.present(module),
             };
             targets.count(module, nodes);
-            if survey.keeps_apart(module) {
-                let mut candidates = survey.candidates(module).into_iter();
+            if context.has_anti_affinity(module) {
+                let mut candidates = context.candidates(module).into_iter();
                 if let (Some(only), None) = (candidates.next(), candidates.next()) {
                     targets.only.insert(module, only);
                 }
             }
         }
-        exclusive::decide(survey, &mut targets);
-        replicated::decide(survey, &mut targets);
-        sharded::decide(survey, &mut targets);
+        // The order matters, because each pass has to work around the decisions of the previous ones.
+        exclusive::decide(context, &mut targets);
+        replicated::decide(context, &mut targets);
+        sharded::decide(context, &mut targets);
         targets
     }
 
     fn count(&mut self, module: &'a ModuleName, nodes: BTreeSet<&'a NodeId>) {
-        // Shards have a balance of their own.
+        // Shards are balanced separately and do not count toward a node's load.
         if module.is_shard() {
             self.at.insert(module, nodes);
             return;
@@ -70,20 +73,20 @@ impl<'a> Targets<'a> {
         self.decided.insert(module);
     }
 
-    /// Takes a decision back. The module then counts where it is.
-    pub(crate) fn reconsider(&mut self, survey: &Survey<'a>, module: &'a ModuleName) {
-        self.count(module, survey.present(module));
+    /// Reverts the decision for a module, so that it is counted at its current location again.
+    pub(crate) fn reconsider(&mut self, context: &SchedulingContext<'a>, module: &'a ModuleName) {
+        self.count(module, context.present(module));
         self.decided.remove(module);
     }
 
-    /// Leaves a module where it is, since no node is right for it.
-    pub(crate) fn strand(&mut self, survey: &Survey<'a>, module: &'a ModuleName) {
-        self.decide(module, survey.present(module));
-        self.homeless.insert(module);
+    /// Marks a module as unplaceable and leaves it at its current location.
+    pub(crate) fn mark_unplaceable(&mut self, context: &SchedulingContext<'a>, module: &'a ModuleName) {
+        self.decide(module, context.present(module));
+        self.unplaceable.insert(module);
     }
 
-    pub(crate) fn is_homeless(&self, module: &ModuleName) -> bool {
-        self.homeless.contains(module)
+    pub(crate) fn is_unplaceable(&self, module: &ModuleName) -> bool {
+        self.unplaceable.contains(module)
     }
 
     pub(crate) fn of(&self, module: &ModuleName) -> impl Iterator<Item = &'a NodeId> + '_ {
@@ -98,65 +101,75 @@ impl<'a> Targets<'a> {
         self.load.get(node).copied().unwrap_or_default()
     }
 
-    /// Returns the modules that belong on a node, and must be kept apart from this module.
-    pub(crate) fn in_the_way<'s>(
+    /// Returns the modules already placed on `node` that have an anti-affinity conflict with `module`.
+    pub(crate) fn conflicts<'s>(
         &'s self,
-        survey: &'s Survey<'a>,
+        context: &'s SchedulingContext<'a>,
         module: &ModuleName,
         node: &'s NodeId,
     ) -> impl Iterator<Item = &'a ModuleName> + 's {
-        survey.apart(module).filter(move |other| self.decided.contains(other) && self.has(other, node))
+        context.apart(module).filter(move |other| self.decided.contains(other) && self.has(other, node))
     }
 
     fn can_only_be_on(&self, module: &ModuleName, node: &NodeId) -> bool {
         self.only.get(module).is_some_and(|only| *only == node)
     }
 
-    /// Returns whether a node is the only one for a module that must be kept apart from this module.
-    pub(crate) fn would_strand(&self, survey: &Survey<'a>, module: &ModuleName, node: &NodeId) -> bool {
-        survey.apart(module).any(|other| self.can_only_be_on(other, node))
+    /// Returns `true` if placing `module` on `node` would leave a conflicting module with no eligible node.
+    pub(crate) fn would_strand(&self, context: &SchedulingContext<'a>, module: &ModuleName, node: &NodeId) -> bool {
+        context.apart(module).any(|other| self.can_only_be_on(other, node))
     }
 
-    /// Counts the modules without a decision that would have to give way to this module, or could not.
-    pub(crate) fn disturbs(&self, survey: &Survey<'a>, module: &ModuleName, node: &NodeId) -> Disturbance {
-        let undecided = survey.apart(module).filter(|other| !self.decided.contains(other));
-        undecided.fold(Disturbance::default(), |disturbs, other| Disturbance {
-            strands: disturbs.strands + usize::from(self.can_only_be_on(other, node)),
-            moves: disturbs.moves + usize::from(self.has(other, node)),
+    /// Counts the undecided modules that would be displaced or become unplaceable if `module` were placed on `node`.
+    pub(crate) fn disruption(&self, context: &SchedulingContext<'a>, module: &ModuleName, node: &NodeId) -> Disruption {
+        let undecided = context.apart(module).filter(|other| !self.decided.contains(other));
+        undecided.fold(Disruption::default(), |disruption, other| Disruption {
+            strands: disruption.strands + usize::from(self.can_only_be_on(other, node)),
+            moves: disruption.moves + usize::from(self.has(other, node)),
         })
     }
 
-    /// Returns the reason why a module does not belong on a node. The load is no such reason.
-    pub(crate) fn objection(&self, survey: &Survey<'a>, module: &ModuleName, node: &NodeId) -> Option<String> {
-        if let Some(obstacle) = survey.obstacle_now(module, node) {
-            return Some(obstacle.to_string());
+    /// Returns a human-readable reason why `module` cannot be placed on `node`, if any. Load is not considered.
+    pub(crate) fn rejection(
+        &self,
+        context: &SchedulingContext<'a>,
+        module: &ModuleName,
+        node: &NodeId,
+    ) -> Option<String> {
+        if let Some(filter_reason) = context.current_filter_reason(module, node) {
+            return Some(filter_reason.to_string());
         }
-        if let Some(other) = self.in_the_way(survey, module, node).next() {
-            return Some(format!("{other} is on it, and the two are kept apart"));
+        if let Some(other) = self.conflicts(context, module, node).next() {
+            return Some(format!("anti-affinity conflict with module `{other}`"));
         }
-        let missing = survey.companions(module).find(|other| !self.has(other, node))?;
+        let missing = context.colocated(module).find(|other| !self.has(other, node))?;
         let others: Vec<&str> = self.of(missing).map(NodeId::as_str).collect();
-        let obstacle = survey.obstacle_now(missing, node);
-        Some(match (obstacle, others.as_slice()) {
-            (Some(obstacle), []) => format!("it must have {missing} as well, for which {obstacle}"),
-            (None, []) => format!("it must have {missing} as well, which is nowhere"),
-            (_, others) => format!("it must have {missing} as well, which is on {}", others.join(", ")),
+        let filter_reason = context.current_filter_reason(missing, node);
+        Some(match (filter_reason, others.as_slice()) {
+            (Some(filter_reason), []) => {
+                format!("affinity requires module `{missing}`, which cannot run on the node: {filter_reason}")
+            }
+            (None, []) => format!("affinity requires module `{missing}`, which has no host"),
+            (_, others) => format!("affinity requires module `{missing}`, which is placed on {}", others.join(", ")),
         })
     }
 }
 
-/// The effect of a choice on modules that are decided later.
+/// The impact of a placement decision on modules that have not been placed yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Disturbance {
-    /// The number of modules that could be on no other node.
+pub(crate) struct Disruption {
+    /// Number of modules that would be left without an eligible node.
     pub(crate) strands: usize,
-    /// The number of modules that would have to move.
+    /// Number of modules that would have to move.
     pub(crate) moves: usize,
 }
 
-/// Returns a number that breaks ties: different for each module, and always the same. The hash is FNV-1a, with its bits
-/// mixed.
-pub(crate) fn tie(module: &ModuleName, node: &NodeId) -> u64 {
+/// Returns a deterministic tie-breaker for a module and node.
+///
+/// Including the module in the hash spreads modules across otherwise equivalent nodes. The hash is FNV-1a, followed by
+/// a final mixing step.
+pub(crate) fn tie_breaker(module: &ModuleName, node: &NodeId) -> u64 {
+    // The zero byte separates the names, so that different pairs cannot produce the same input.
     let bytes = module.as_str().bytes().chain([0]).chain(node.as_str().bytes());
     let hash = bytes
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));

@@ -1,34 +1,34 @@
 use super::{
-    explain::Verdict,
-    world::{World, declared, module, node},
+    explain::NodeExplanation,
+    world::{SchedulerWorld, declared, module, node},
     *,
 };
 use crate::{
     assignment::{Hosting, MoveCause},
-    spec::{Count, Kind},
+    spec::{HostingKind, ReplicaCount},
     state::Command,
 };
 
-/// Returns a world with a settled module on node-1, to which this placement was then applied.
-fn on_node_1(nodes: &[&str], rules: &str) -> World {
-    let mut world = World::new(&["node-1"], &["cart"]);
+/// Creates a cluster in which `cart` is serving on `node-1`, and then applies the given placement document.
+fn on_node_1(nodes: &[&str], rules: &str) -> SchedulerWorld {
+    let mut world = SchedulerWorld::new(&["node-1"], &["cart"]);
     world.settle();
     for name in &nodes[1..] {
         world.join(name, &[]);
     }
     assert_eq!(world.hosts("cart"), "node-1");
-    world.ask(rules);
+    world.apply_document(rules);
     world
 }
 
-fn replicated(world: &mut World, name: &str, count: Count) {
-    world.program.insert(module(name), declared(Kind::Replicated(count), false));
+fn replicated(world: &mut SchedulerWorld, name: &str, count: ReplicaCount) {
+    world.program.insert(module(name), declared(HostingKind::Replicated(count), false));
 }
 
 #[test]
 fn each_module_gets_a_host() {
-    let mut world = World::new(&["node-1"], &["cart", "stock"]);
-    replicated(&mut world, "pricing", Count::Every);
+    let mut world = SchedulerWorld::new(&["node-1"], &["cart", "stock"]);
+    replicated(&mut world, "pricing", ReplicaCount::Every);
     world.join("node-1", &[]);
     assert_eq!(
         world.changes(),
@@ -41,12 +41,12 @@ fn each_module_gets_a_host() {
 
 #[test]
 fn a_cluster_without_nodes_plans_nothing() {
-    assert_eq!(World::new(&[], &[]).plan(), Plan::default());
+    assert_eq!(SchedulerWorld::new(&[], &[]).plan(), Plan::default());
 }
 
 #[test]
 fn modules_are_spread_over_the_nodes() {
-    let mut world = World::new(&["node-1", "node-2", "node-3"], &["a", "b", "c", "d", "e", "f"]);
+    let mut world = SchedulerWorld::new(&["node-1", "node-2", "node-3"], &["a", "b", "c", "d", "e", "f"]);
     world.settle();
     let mut hosts: Vec<String> = ["a", "b", "c", "d", "e", "f"].iter().map(|name| world.hosts(name)).collect();
     hosts.sort();
@@ -60,45 +60,45 @@ fn settled_module_stays_on_its_node() {
 }
 
 #[test]
-fn silent_node_keeps_its_module_until_its_lease_ends() {
+fn unresponsive_node_keeps_module_until_lease_expires() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
-    world.stand("node-1", Standing::Silent);
+    world.set_condition("node-1", NodeCondition::Unresponsive);
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
-        ["node-1 does not respond, and failover waits until its lease expires; check that node"]
+        ["node-1 is not responding and failover is waiting for its lease to expire; check the node"]
     );
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
     world.settle();
-    world.stand("node-1", Standing::Ready);
+    world.set_condition("node-1", NodeCondition::Ready);
     assert_eq!(world.changes(), [""; 0]);
 }
 
 #[test]
-fn restarted_node_regains_module_after_old_lease_ends() {
+fn restarted_node_regains_module_after_old_lease_expires() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
     world.join("node-1", &[]);
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
-        ["node-1 has started again; nobody else gets it before the lease of node-1#1 has ended"]
+        ["node-1 restarted; waiting for the lease of its previous incarnation (node-1#1) to expire"]
     );
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
     assert_eq!(world.changes(), ["cart: assign to node-1#2"]);
-    // A cordon does not take away what a node had.
+    // A cordoned node can still get back a module that it previously hosted.
     world.cordon("node-1", true);
     assert_eq!(world.changes(), ["cart: assign to node-1#2"]);
-    world.stand("node-1", Standing::Silent);
+    world.set_condition("node-1", NodeCondition::Unresponsive);
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
 }
 
 #[test]
-fn departed_or_forgotten_node_loses_its_module() {
+fn departed_or_removed_node_loses_its_module() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
     world.leave("node-1");
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
-    world.command(crate::state::Command::Forget(node("node-1")));
+    world.command(crate::state::Command::RemoveNode(node("node-1")));
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
 }
 
@@ -107,24 +107,24 @@ fn cordoned_node_keeps_its_modules_and_gets_no_new_ones() {
     let mut world = on_node_1(&["node-1"], "");
     world.cordon("node-1", true);
     assert_eq!(world.changes(), [""; 0]);
-    world.program.insert(module("stock"), declared(Kind::Exclusive, false));
+    world.program.insert(module("stock"), declared(HostingKind::Exclusive, false));
     world.join("node-1", &[]);
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
     world.settle();
     assert_eq!(world.hosts("cart"), "node-1");
-    assert_eq!(world.unplaced("stock"), ["node-1: it is cordoned"]);
+    assert_eq!(world.unplaced("stock"), ["node-1: node is cordoned"]);
 }
 
 #[test]
 fn draining_node_hands_over_its_module() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     let plan = world.plan();
-    assert_eq!(world.changes(), ["cart: begin a move to node-2#1"]);
-    assert_eq!(plan.changes[0].reason, "node-1: it is draining");
+    assert_eq!(world.changes(), ["cart: start a move to node-2#1"]);
+    assert_eq!(plan.changes[0].reason, "node-1: node is draining");
     assert_eq!(
         plan.changes[0].change,
-        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Rules }
+        AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Rules }
     );
     world.settle();
     assert_eq!(world.hosts("cart"), "node-2");
@@ -133,28 +133,28 @@ fn draining_node_hands_over_its_module() {
 #[test]
 fn draining_node_keeps_module_that_fits_nowhere_else() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     world.cordon("node-2", true);
     assert_eq!(world.changes(), [""; 0]);
-    assert_eq!(world.misplaced("cart"), ["it is on node-1, but it is draining", "node-2: it is cordoned"]);
+    assert_eq!(world.misplaced("cart"), ["misplaced on node-1: node is draining", "node-2: node is cordoned"]);
 }
 
 #[test]
-fn a_pin_binds_until_it_expires() {
+fn pin_is_enforced_until_it_expires() {
     let pin = "[module.cart]\npin = { node = \"node-2\", reason = \"gpu\", expires = \"1970-01-01T00:00:10Z\" }";
     let mut world = on_node_1(&["node-1", "node-2"], pin);
     let plan = world.plan();
-    assert_eq!(world.changes(), ["cart: begin a move to node-2#1"]);
-    assert_eq!(plan.changes[0].reason, "node-1: the module is pinned to node-2 (gpu)");
+    assert_eq!(world.changes(), ["cart: start a move to node-2#1"]);
+    assert_eq!(plan.changes[0].reason, "node-1: module is pinned to node-2 (gpu)");
     world.settle();
-    world.lose("node-2");
+    world.crash("node-2");
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
         [
-            "node-2 had it, and serves no more",
-            "node-1: the module is pinned to node-2 (gpu)",
-            "node-2: it does not answer"
+            "previous host node-2 is no longer serving",
+            "node-1: module is pinned to node-2 (gpu)",
+            "node-2: node is not responding"
         ]
     );
     world.now = Timestamp(10_000);
@@ -167,40 +167,46 @@ fn module_is_placed_by_required_labels() {
     world.join("node-2", &[("zone", "a")]);
     assert_eq!(
         world.misplaced("cart"),
-        ["it is on node-1, but it has no label zone, and zone = b is required", "node-2: its label zone is a, not b"]
+        [
+            "misplaced on node-1: node is missing label `zone` (required value: `b`)",
+            "node-2: node label `zone` is `a`, but `b` is required"
+        ]
     );
     world.join("node-3", &[("zone", "b")]);
-    assert_eq!(world.changes(), ["cart: begin a move to node-3#1"]);
+    assert_eq!(world.changes(), ["cart: start a move to node-3#1"]);
 }
 
 #[test]
 fn module_is_not_moved_before_it_is_served() {
-    let mut world = World::new(&["node-1"], &["cart"]);
-    world.carry_out(&world.plan());
+    let mut world = SchedulerWorld::new(&["node-1"], &["cart"]);
+    world.apply_plan(&world.plan());
     world.join("node-2", &[]);
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     assert_eq!(world.changes(), [""; 0]);
-    assert_eq!(world.misplaced("cart"), ["it goes to node-2 as soon as node-1 has begun to serve it: it is draining"]);
+    assert_eq!(world.misplaced("cart"), ["will move to node-2 once it has started on node-1: node is draining"]);
 }
 
 #[test]
 fn module_with_failed_factory_goes_to_another_node() {
-    let mut world = World::new(&["node-1"], &["cart"]);
-    world.carry_out(&world.plan());
+    let mut world = SchedulerWorld::new(&["node-1"], &["cart"]);
+    world.apply_plan(&world.plan());
     world.fail("node-1", "cart");
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.misplaced("cart"),
-        ["it is on node-1, but the module failed to start there lately (no database)", "there is no other node"]
-            .iter()
-            .map(|reason| (*reason).to_owned())
-            .collect::<Vec<_>>()
+        [
+            "misplaced on node-1: module recently failed to start on the node (no database)",
+            "no other nodes are available"
+        ]
+        .iter()
+        .map(|reason| (*reason).to_owned())
+        .collect::<Vec<_>>()
     );
     world.join("node-2", &[]);
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
-    world.carry_out(&world.plan());
+    world.apply_plan(&world.plan());
     world.fail("node-2", "cart");
-    assert_eq!(world.changes(), [""; 0], "no node is better");
+    assert_eq!(world.changes(), [""; 0], "should not reassign when the module has failed on every node");
 }
 
 #[test]
@@ -208,47 +214,51 @@ fn move_to_unsuitable_target_is_aborted() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
     world.assignment(
         "cart",
-        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+        AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
     );
     assert_eq!(world.changes(), [""; 0]);
-    let reason = |world: &World| world.plan().changes[0].reason.clone();
+    let reason = |world: &SchedulerWorld| world.plan().changes[0].reason.clone();
 
     let mut silent = world.clone();
-    silent.stand("node-2", Standing::Silent);
+    silent.set_condition("node-2", NodeCondition::Unresponsive);
     assert_eq!(silent.changes(), ["cart: abort the move"]);
-    assert_eq!(reason(&silent), "not to node-2: it does not answer");
+    assert_eq!(reason(&silent), "target node-2 is not eligible: node is not responding");
 
     let mut again = world.clone();
     again.join("node-2", &[]);
     assert_eq!(again.changes(), ["cart: abort the move"]);
-    assert_eq!(reason(&again), "node-2 has started again");
+    assert_eq!(reason(&again), "target node-2 restarted");
 
     let mut failed = world.clone();
     failed.fail("node-2", "cart");
     assert_eq!(failed.changes(), ["cart: abort the move"]);
 
     let mut ruled_out = world.clone();
-    ruled_out.ask("[module.cart]\npin = { node = \"node-1\", reason = \"disk\" }");
+    ruled_out.apply_document("[module.cart]\npin = { node = \"node-1\", reason = \"disk\" }");
     assert_eq!(ruled_out.changes(), ["cart: abort the move"]);
 
     let mut both = world;
-    both.stand("node-1", Standing::Silent);
-    both.stand("node-2", Standing::Silent);
+    both.set_condition("node-1", NodeCondition::Unresponsive);
+    both.set_condition("node-2", NodeCondition::Unresponsive);
     assert_eq!(both.changes(), ["cart: abort the move"]);
 }
 
-/// Returns a world in which a module is being handed over from node-1 to node-2.
-fn handed_over() -> World {
-    let mut world = World::new(&["node-1", "node-2", "node-3"], &["cart"]);
+/// Creates a cluster in which `cart` is being handed over from `node-1` to `node-2`.
+fn handed_over() -> SchedulerWorld {
+    let mut world = SchedulerWorld::new(&["node-1", "node-2", "node-3"], &["cart"]);
     world.assignment("cart", AssignmentChange::Assign(world.incarnation("node-1")));
     world.assignment("cart", AssignmentChange::Activated);
     world.assignment(
         "cart",
-        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+        AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
     );
     world.assignment("cart", AssignmentChange::Handover);
     assert_eq!(world.changes(), Vec::<String>::new());
-    assert_eq!(world.hosts("cart"), "node-1", "until the other one says that it serves");
+    assert_eq!(
+        world.hosts("cart"),
+        "node-1",
+        "the source should remain the host until the target reports that it is serving"
+    );
     world
 }
 
@@ -256,8 +266,8 @@ fn handed_over() -> World {
 fn survivor_of_interrupted_handover_gets_the_module() {
     for (lost, left) in [("node-2", "node-1"), ("node-1", "node-2")] {
         let mut world = handed_over();
-        world.stand(lost, Standing::Silent);
-        assert_eq!(world.changes(), [""; 0], "it may serve");
+        world.set_condition(lost, NodeCondition::Unresponsive);
+        assert_eq!(world.changes(), [""; 0], "should wait while the unresponsive node might still be serving");
         assert!(world.unplaced("cart")[0].contains(lost), "{:?}", world.unplaced("cart"));
         world.end(lost);
         assert_eq!(world.changes(), [format!("cart: assign to {left}#1")]);
@@ -265,8 +275,8 @@ fn survivor_of_interrupted_handover_gets_the_module() {
         world.assignment("cart", AssignmentChange::Assign(world.incarnation(left)));
         let assignment = &world.state.assignments[&module("cart")];
         let Hosting::Exclusive { since, .. } = assignment.hosting else { panic!("{assignment:?}") };
-        assert!(since <= before, "it goes on with what it has");
-        assert_eq!(assignment.fence, assignment.epoch, "what {lost} may answer yet does not count");
+        assert!(since <= before, "the survivor should keep its existing state");
+        assert_eq!(assignment.fence, assignment.epoch, "late responses from {lost} should be fenced off");
     }
 }
 
@@ -280,7 +290,7 @@ fn returned_module_keeps_its_original_ownership_epoch() {
         world.assignment("cart", AssignmentChange::Activated);
         world.assignment(
             "cart",
-            AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+            AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
         );
         world.assignment("cart", AssignmentChange::Handover);
     }
@@ -289,21 +299,21 @@ fn returned_module_keeps_its_original_ownership_epoch() {
 #[test]
 fn surviving_source_gets_module_even_while_draining() {
     let mut world = handed_over();
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     world.cordon("node-1", true);
-    world.lose("node-2");
+    world.crash("node-2");
     assert_eq!(world.changes(), ["cart: assign to node-1#1"]);
     world.assignment("cart", AssignmentChange::Assign(world.incarnation("node-1")));
     world.assignment("cart", AssignmentChange::Activated);
-    assert_eq!(world.changes(), ["cart: begin a move to node-3#1"]);
+    assert_eq!(world.changes(), ["cart: start a move to node-3#1"]);
 }
 
 #[test]
 fn module_restarts_empty_if_source_and_target_died() {
     let mut world = handed_over();
-    world.lose("node-2");
-    world.stand("node-1", Standing::Silent);
-    assert_eq!(world.changes(), [""; 0], "node-1 may serve");
+    world.crash("node-2");
+    world.set_condition("node-1", NodeCondition::Unresponsive);
+    assert_eq!(world.changes(), [""; 0], "should wait while node-1 might still be serving");
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: assign to node-3#1"]);
     world.assignment("cart", AssignmentChange::Assign(world.incarnation("node-3")));
@@ -312,7 +322,7 @@ fn module_restarts_empty_if_source_and_target_died() {
 }
 
 #[test]
-fn handover_does_not_fence_last_answers_of_old_owner() {
+fn handover_does_not_fence_final_responses_of_old_owner() {
     let world = handed_over();
     let assignment = &world.state.assignments[&module("cart")];
     assert!(assignment.fence < assignment.epoch);
@@ -322,55 +332,55 @@ fn handover_does_not_fence_last_answers_of_old_owner() {
 fn number_of_concurrent_moves_is_limited() {
     let modules: Vec<String> = (0..10).map(|index| format!("m{index}")).collect();
     let modules: Vec<&str> = modules.iter().map(String::as_str).collect();
-    let mut world = World::new(&["node-1"], &modules);
+    let mut world = SchedulerWorld::new(&["node-1"], &modules);
     for name in &modules {
         world.assignment(name, AssignmentChange::Assign(world.incarnation("node-1")));
         world.assignment(name, AssignmentChange::Activated);
     }
     world.join("node-2", &[]);
     world.limits.max_concurrent_moves = 3;
-    world.command(Command::Drain { node: node("node-1"), why: String::new(), lose_state: false });
+    world.command(Command::Drain { node: node("node-1"), reason: String::new(), discard_state: false });
     let started = world.changes();
     assert_eq!(started.len(), 3, "{started:?}");
-    world.assignment("m0", AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Rules });
+    world.assignment("m0", AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Rules });
     assert_eq!(world.changes().len(), 2);
     world.cordon("node-1", false);
-    let standing = world.facts().nodes[&node("node-1")].standing;
-    assert_eq!(standing, Standing::Ready, "a node that is uncordoned is not drained any more");
+    let condition = world.info().nodes[&node("node-1")].condition;
+    assert_eq!(condition, NodeCondition::Ready, "uncordoning should cancel the drain");
 }
 
 #[test]
-fn module_losing_state_anyway_moves_before_its_node_ends() {
-    let ends = |world: &mut World| world.ends("node-1");
-    // An operator has asked for it.
-    let drain = |world: &mut World| {
-        world.command(Command::Drain { node: node("node-1"), why: String::new(), lose_state: true });
+fn fixed_state_module_moves_if_state_would_be_lost_anyway() {
+    let ends = |world: &mut SchedulerWorld| world.ends("node-1");
+    // An operator can also request this explicitly with `--discard-state`.
+    let drain = |world: &mut SchedulerWorld| {
+        world.command(Command::Drain { node: node("node-1"), reason: String::new(), discard_state: true });
     };
-    for lets_go in [&ends as &dyn Fn(&mut World), &drain] {
-        let mut world = World::new(&[], &[]);
-        world.program.insert(module("ledger"), declared(Kind::Exclusive, true));
+    for may_discard_state in [&ends as &dyn Fn(&mut SchedulerWorld), &drain] {
+        let mut world = SchedulerWorld::new(&[], &[]);
+        world.program.insert(module("ledger"), declared(HostingKind::Exclusive, true));
         world.join("node-1", &[]);
         world.settle();
         world.join("node-2", &[]);
         assert_eq!(world.changes(), [""; 0]);
-        lets_go(&mut world);
-        assert_eq!(world.changes(), ["ledger: begin a move to node-2#1"]);
+        may_discard_state(&mut world);
+        assert_eq!(world.changes(), ["ledger: start a move to node-2#1"]);
     }
 }
 
 #[test]
-fn a_module_with_state_is_taken_over_but_never_moved() {
-    let mut world = World::new(&[], &[]);
-    world.program.insert(module("ledger"), declared(Kind::Exclusive, true));
+fn fixed_state_module_fails_over_but_is_never_moved() {
+    let mut world = SchedulerWorld::new(&[], &[]);
+    world.program.insert(module("ledger"), declared(HostingKind::Exclusive, true));
     world.join("node-1", &[]);
     world.settle();
     world.join("node-2", &[]);
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.misplaced("ledger"),
-        ["it would have to leave node-1 (it is draining), but its state can't travel; move it \
-          by hand with `outpost move --discard-state`, or register it with `.stateless()` if it has none"]
+        ["cannot move the module off node-1 (node is draining) because its state is not transferable; run `outpost \
+             move --discard-state`, or register the module with `.stateless()` if it has no state"]
     );
     world.leave("node-1");
     assert_eq!(world.changes(), ["ledger: assign to node-2#1"]);
@@ -378,30 +388,32 @@ fn a_module_with_state_is_taken_over_but_never_moved() {
 
 #[test]
 fn stateful_module_moves_at_an_operators_request() {
-    let mut world = World::new(&[], &[]);
-    world.program.insert(module("ledger"), declared(Kind::Exclusive, true));
+    let mut world = SchedulerWorld::new(&[], &[]);
+    world.program.insert(module("ledger"), declared(HostingKind::Exclusive, true));
     world.join("node-1", &[]);
     world.settle();
     world.join("node-2", &[]);
     world.assignment(
         "ledger",
-        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+        AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
     );
     world.settle();
     assert_eq!(world.hosts("ledger"), "node-2");
 }
 
 #[test]
-fn modules_that_belong_together_share_a_node() {
-    let mut world = World::new(&["node-1", "node-2", "node-3"], &["a", "b", "c", "d", "e", "f"]);
+fn modules_with_affinity_share_a_node() {
+    let mut world = SchedulerWorld::new(&["node-1", "node-2", "node-3"], &["a", "b", "c", "d", "e", "f"]);
     world.settle();
-    world.ask("[module.a]\naffinity = [\"b\"]\n[module.b]\naffinity = [\"c\"]\n[module.c]\naffinity = [\"a\"]");
+    world.apply_document(
+        "[module.a]\naffinity = [\"b\"]\n[module.b]\naffinity = [\"c\"]\n[module.c]\naffinity = [\"a\"]",
+    );
     world.settle();
     assert_eq!(world.hosts("a"), world.hosts("b"));
     assert_eq!(world.hosts("a"), world.hosts("c"));
-    // If an operator moves a member, the others follow.
+    // When an operator moves one member of the group, the others should follow.
     let other = ["node-1", "node-2", "node-3"].into_iter().find(|name| *name != world.hosts("a")).unwrap();
-    world.assignment("b", AssignmentChange::BeginMove { to: world.incarnation(other), cause: MoveCause::Operator });
+    world.assignment("b", AssignmentChange::StartMove { to: world.incarnation(other), cause: MoveCause::Operator });
     world.settle();
     for name in ["a", "b", "c"] {
         assert_eq!(world.hosts(name), other);
@@ -409,39 +421,39 @@ fn modules_that_belong_together_share_a_node() {
 }
 
 #[test]
-fn module_moves_to_its_stateful_companion() {
-    let mut world = World::new(&["node-1"], &["cart"]);
+fn affinity_moves_module_to_immovable_peer() {
+    let mut world = SchedulerWorld::new(&["node-1"], &["cart"]);
     world.settle();
-    world.program.insert(module("ledger"), declared(Kind::Exclusive, true));
+    world.program.insert(module("ledger"), declared(HostingKind::Exclusive, true));
     world.join("node-2", &[]);
     world.settle();
     assert_eq!(world.hosts("ledger"), "node-2");
-    world.ask("[module.ledger]\naffinity = [\"cart\"]");
-    assert_eq!(world.changes(), ["cart: begin a move to node-2#1"]);
+    world.apply_document("[module.ledger]\naffinity = [\"cart\"]");
+    assert_eq!(world.changes(), ["cart: start a move to node-2#1"]);
 }
 
 #[test]
-fn replicated_module_follows_its_exclusive_companion() {
-    let mut world = World::new(&["node-1", "node-2", "node-3"], &["cart"]);
-    replicated(&mut world, "cache", Count::Exactly(1));
+fn replica_follows_exclusive_module_with_affinity() {
+    let mut world = SchedulerWorld::new(&["node-1", "node-2", "node-3"], &["cart"]);
+    replicated(&mut world, "cache", ReplicaCount::Exactly(1));
     for name in ["node-1", "node-2", "node-3"] {
         world.join(name, &[]);
     }
-    world.ask("[module.cart]\naffinity = [\"cache\"]");
+    world.apply_document("[module.cart]\naffinity = [\"cache\"]");
     world.settle();
     assert_eq!(world.hosts("cart"), world.hosts("cache"));
     assert_eq!(world.plan(), Plan::default());
 }
 
 #[test]
-fn each_replica_shares_its_node_with_its_companion() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "api", Count::Exactly(2));
-    replicated(&mut world, "cache", Count::Exactly(3));
+fn affinity_applies_to_every_replica() {
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "api", ReplicaCount::Exactly(2));
+    replicated(&mut world, "cache", ReplicaCount::Exactly(3));
     for name in ["node-1", "node-2", "node-3", "node-4", "node-5"] {
         world.join(name, &[]);
     }
-    world.ask("[module.api]\naffinity = [\"cache\"]");
+    world.apply_document("[module.api]\naffinity = [\"cache\"]");
     world.settle();
     let cache = world.hosts("cache");
     assert!(world.hosts("api").split(", ").all(|host| cache.contains(host)));
@@ -449,14 +461,14 @@ fn each_replica_shares_its_node_with_its_companion() {
 }
 
 #[test]
-fn modules_kept_apart_never_share_a_node() {
+fn modules_with_anti_affinity_never_share_a_node() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
-    world.program.insert(module("payment"), declared(Kind::Exclusive, false));
-    world.ask("[module.payment]\nanti_affinity = [\"cart\"]\nrequire = { zone = \"a\" }");
+    world.program.insert(module("payment"), declared(HostingKind::Exclusive, false));
+    world.apply_document("[module.payment]\nanti_affinity = [\"cart\"]\nrequire = { zone = \"a\" }");
     world.join("node-3", &[("zone", "a")]);
     world.settle();
     assert_eq!((world.hosts("cart"), world.hosts("payment")), ("node-1".into(), "node-3".into()));
-    // Payment can only be on node-1 now, so cart gives way.
+    // `node-1` becomes the only eligible node for `payment`, so `cart` has to move.
     world.leave("node-3");
     world.join("node-1", &[("zone", "a")]);
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
@@ -465,11 +477,12 @@ fn modules_kept_apart_never_share_a_node() {
 }
 
 #[test]
-fn modules_move_in_a_chain_to_make_room() {
-    // Module a can be on node 1, b on 1 or 2, c on 2 or 3. At first there are only b on 1 and c on 2.
-    let mut world = World::new(&[], &["b", "c"]);
+fn anti_affinity_displaces_modules_in_a_chain() {
+    // Module `a` can only run on node 1, `b` on nodes 1 and 2, and `c` on nodes 2 and 3. Initially, `b` is on node 1,
+    // `c` is on node 2 and `a` does not exist.
+    let mut world = SchedulerWorld::new(&[], &["b", "c"]);
     world.join("node-1", &[("a", "y"), ("b", "y")]);
-    world.ask(
+    world.apply_document(
         "[module.a]\nrequire = { a = \"y\" }\nanti_affinity = [\"b\", \"c\"]\n\
                [module.b]\nrequire = { b = \"y\" }\nanti_affinity = [\"c\"]\n[module.c]\nrequire = { c = \"y\" }",
     );
@@ -477,7 +490,7 @@ fn modules_move_in_a_chain_to_make_room() {
     world.join("node-2", &[("b", "y"), ("c", "y")]);
     world.settle();
     assert_eq!((world.hosts("b"), world.hosts("c")), ("node-1".into(), "node-2".into()));
-    world.program.insert(module("a"), declared(Kind::Exclusive, false));
+    world.program.insert(module("a"), declared(HostingKind::Exclusive, false));
     world.join("node-3", &[("c", "y")]);
     world.join("node-1", &[("a", "y"), ("b", "y")]);
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
@@ -488,24 +501,24 @@ fn modules_move_in_a_chain_to_make_room() {
 }
 
 #[test]
-fn module_stays_unplaced_rather_than_break_apart_rule() {
+fn module_stays_unplaced_rather_than_violate_anti_affinity() {
     let mut world = on_node_1(&["node-1"], "[module.payment]\nanti_affinity = [\"cart\"]");
-    world.program.insert(module("payment"), declared(Kind::Exclusive, false));
+    world.program.insert(module("payment"), declared(HostingKind::Exclusive, false));
     world.join("node-1", &[]);
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
     world.settle();
     let both = (world.unplaced("payment"), world.unplaced("cart"));
-    assert_eq!(both, (vec!["node-1: cart is on it, and the two are kept apart".to_owned()], vec![]));
+    assert_eq!(both, (vec!["node-1: anti-affinity conflict with module `cart`".to_owned()], vec![]));
 }
 
 #[test]
 fn replicas_are_spread_over_the_values_of_a_label() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "cart", Count::Exactly(2));
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Exactly(2));
     for (name, zone) in [("node-1", "a"), ("node-2", "a"), ("node-3", "a")] {
         world.join(name, &[("zone", zone)]);
     }
-    world.ask("[module.cart]\nspread = \"zone\"");
+    world.apply_document("[module.cart]\nspread = \"zone\"");
     world.settle();
     world.join("node-4", &[("zone", "b")]);
     let before = world.hosts("cart");
@@ -518,44 +531,44 @@ fn replicas_are_spread_over_the_values_of_a_label() {
 
 #[test]
 fn a_replicated_module_gets_a_new_host_before_it_loses_one() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "cart", Count::Exactly(1));
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Exactly(1));
     world.join("node-1", &[]);
     world.settle();
     world.join("node-2", &[]);
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     assert_eq!(world.changes(), ["cart: replicate on node-1, node-2"]);
-    world.carry_out(&world.plan());
-    assert_eq!(world.changes(), [""; 0], "node-2 does not serve it yet");
+    world.apply_plan(&world.plan());
+    assert_eq!(world.changes(), [""; 0], "should keep node-1 until node-2 is serving");
     world.act();
     assert_eq!(world.changes(), ["cart: replicate on node-2"]);
-    assert_eq!(world.plan().changes[0].reason, "without node-1: it is draining");
+    assert_eq!(world.plan().changes[0].reason, "removing node-1: node is draining");
 }
 
 #[test]
-fn silent_replica_is_replaced_after_its_lease_ends() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "cart", Count::Exactly(2));
+fn unresponsive_replica_is_replaced_after_lease_expires() {
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Exactly(2));
     for name in ["node-1", "node-2"] {
         world.join(name, &[]);
     }
     world.settle();
     world.join("node-3", &[]);
-    world.stand("node-1", Standing::Silent);
+    world.set_condition("node-1", NodeCondition::Unresponsive);
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
-        ["node-1 does not respond, and failover waits until its lease expires; check that node"]
+        ["node-1 is not responding and failover is waiting for its lease to expire; check the node"]
     );
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: replicate on node-2, node-3"]);
-    assert_eq!(world.plan().changes[0].reason, "node-3 in place of node-1");
+    assert_eq!(world.plan().changes[0].reason, "replacing node-1 with node-3");
 }
 
 #[test]
-fn a_module_for_every_node_follows_the_nodes() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "cart", Count::Every);
+fn replicas_on_every_node_track_membership() {
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Every);
     for name in ["node-1", "node-2", "node-3"] {
         world.join(name, &[]);
     }
@@ -564,43 +577,46 @@ fn a_module_for_every_node_follows_the_nodes() {
     world.leave("node-2");
     world.settle();
     assert_eq!(world.hosts("cart"), "node-1, node-3");
-    world.lose("node-1");
-    world.lose("node-3");
+    world.crash("node-1");
+    world.crash("node-3");
     world.settle();
     assert_eq!(
         world.unplaced("cart"),
-        ["no node can host it", "node-1: it does not answer", "node-3: it does not answer"]
+        ["no eligible nodes", "node-1: node is not responding", "node-3: node is not responding"]
     );
 }
 
 #[test]
 fn missing_replicas_are_reported_with_the_reason() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "cart", Count::Exactly(3));
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Exactly(3));
     for name in ["node-1", "node-2", "node-3"] {
         world.join(name, &[]);
     }
     world.cordon("node-2", true);
     world.settle();
     assert_eq!(world.hosts("cart"), "node-1, node-3");
-    assert_eq!(world.unplaced("cart"), ["2 of 3 hosts", "node-2: it is cordoned"]);
+    assert_eq!(world.unplaced("cart"), ["2 of 3 hosts available", "node-2: node is cordoned"]);
 }
 
 #[test]
 fn a_replicated_module_becomes_exclusive_in_two_steps() {
-    let mut world = World::new(&[], &[]);
-    replicated(&mut world, "cart", Count::Every);
+    let mut world = SchedulerWorld::new(&[], &[]);
+    replicated(&mut world, "cart", ReplicaCount::Every);
     for name in ["node-1", "node-2"] {
         world.join(name, &[]);
     }
     world.settle();
-    world.ask("[module.cart]\nkind = \"exclusive\"");
+    world.apply_document("[module.cart]\nkind = \"exclusive\"");
     let first = world.changes();
     assert!(first == ["cart: replicate on node-1"] || first == ["cart: replicate on node-2"], "{first:?}");
     world.applied = Some(world.state.index);
-    world.carry_out(&world.plan());
+    world.apply_plan(&world.plan());
     assert_eq!(world.changes(), [""; 0]);
-    assert_eq!(world.misplaced("cart"), ["it becomes exclusive as soon as every node knows its only host"]);
+    assert_eq!(
+        world.misplaced("cart"),
+        ["waiting for all nodes to apply the scale-down before making the module exclusive"]
+    );
     world.applied = None;
     assert_eq!(world.changes(), [format!("cart: assign to {}#1", world.hosts("cart"))]);
     world.settle();
@@ -612,9 +628,9 @@ fn exclusive_module_becomes_replicated_only_when_settled() {
     let mut world = on_node_1(&["node-1", "node-2", "node-3"], "");
     world.assignment(
         "cart",
-        AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
+        AssignmentChange::StartMove { to: world.incarnation("node-2"), cause: MoveCause::Operator },
     );
-    world.ask("[module.cart]\nkind = \"replicated\"\nreplicas = 2");
+    world.apply_document("[module.cart]\nkind = \"replicated\"\nreplicas = 2");
     assert_eq!(world.changes(), [""; 0]);
     world.assignment("cart", AssignmentChange::AbortMove);
     let changes = world.changes();
@@ -625,28 +641,28 @@ fn exclusive_module_becomes_replicated_only_when_settled() {
 
 #[test]
 fn new_node_gets_its_share_a_few_modules_at_a_time() {
-    let mut world = World::new(&["node-1"], &["a", "b", "c", "d", "e", "f"]);
+    let mut world = SchedulerWorld::new(&["node-1"], &["a", "b", "c", "d", "e", "f"]);
     world.settle();
     world.join("node-2", &[]);
     assert_eq!(world.changes().len(), 2);
-    assert_eq!(world.plan().changes[0].reason, "balance: node-1 has 6 modules, node-2 has 0");
-    world.carry_out(&world.plan());
+    assert_eq!(world.plan().changes[0].reason, "rebalancing: node-1 has 6 modules, node-2 has 0");
+    world.apply_plan(&world.plan());
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(world.settle().len(), 1);
 }
 
 #[test]
 fn balancing_skips_chosen_pinned_and_stateful_modules() {
-    let mut world = World::new(&[], &["chosen", "pinned"]);
-    world.program.insert(module("ledger"), declared(Kind::Exclusive, true));
+    let mut world = SchedulerWorld::new(&[], &["chosen", "pinned"]);
+    world.program.insert(module("ledger"), declared(HostingKind::Exclusive, true));
     world.join("node-2", &[]);
     world.settle();
     world.join("node-1", &[]);
     world.assignment(
         "chosen",
-        AssignmentChange::BeginMove { to: world.incarnation("node-1"), cause: MoveCause::Operator },
+        AssignmentChange::StartMove { to: world.incarnation("node-1"), cause: MoveCause::Operator },
     );
-    world.ask("[module.pinned]\npin = { node = \"node-1\", reason = \"disk\" }");
+    world.apply_document("[module.pinned]\npin = { node = \"node-1\", reason = \"disk\" }");
     world.settle();
     world.leave("node-2");
     world.settle();
@@ -657,7 +673,7 @@ fn balancing_skips_chosen_pinned_and_stateful_modules() {
 
 #[test]
 fn module_gone_from_all_programs_keeps_its_assignment() {
-    let mut world = World::new(&["node-1"], &["cart", "old"]);
+    let mut world = SchedulerWorld::new(&["node-1"], &["cart", "old"]);
     world.settle();
     world.program.remove(&module("old"));
     world.join("node-1", &[]);
@@ -666,9 +682,9 @@ fn module_gone_from_all_programs_keeps_its_assignment() {
     assert_eq!(world.hosts("old"), "node-1");
 }
 
-fn explained(world: &World, name: &str) -> Vec<String> {
-    let explanation = explain(&world.facts(), &module(name)).unwrap();
-    let line = |verdict: Verdict| {
+fn explained(world: &SchedulerWorld, name: &str) -> Vec<String> {
+    let explanation = explain(&world.info(), &module(name)).unwrap();
+    let line = |verdict: NodeExplanation| {
         let host = if verdict.host { "host" } else { "-" };
         let eligible = if verdict.eligible { "eligible" } else { "-" };
         format!("{} {host} {eligible}: {}", verdict.node, verdict.reason)
@@ -680,53 +696,59 @@ fn explained(world: &World, name: &str) -> Vec<String> {
 fn placement_is_explained_for_each_node() {
     let mut world = on_node_1(&["node-1", "node-2", "node-3", "node-4"], "");
     world.cordon("node-3", true);
-    world.stand("node-4", Standing::Silent);
+    world.set_condition("node-4", NodeCondition::Unresponsive);
     assert_eq!(
         explained(&world, "cart"),
         [
-            "node-1 host eligible: it hosts it",
-            "node-2 - eligible: it could; node-1 has it, and it stays where it is",
-            "node-3 - -: it is cordoned",
-            "node-4 - -: it does not answer",
+            "node-1 host eligible: currently hosting the module",
+            "node-2 - eligible: eligible, but the module is already placed on node-1",
+            "node-3 - -: node is cordoned",
+            "node-4 - -: node is not responding",
         ]
     );
-    world.stand("node-1", Standing::Draining);
-    world.carry_out(&world.plan());
+    world.set_condition("node-1", NodeCondition::Draining);
+    world.apply_plan(&world.plan());
     assert_eq!(
         explained(&world, "cart")[..2],
-        ["node-1 host -: it hosts it for now: it is draining", "node-2 - eligible: it is on its way there"]
+        [
+            "node-1 host -: hosting until the module can be moved: node is draining",
+            "node-2 - eligible: target of a move in progress"
+        ]
     );
     world.leave("node-1");
     assert_eq!(
         explained(&world, "cart")[..2],
-        ["node-1 - -: it had it, and serves no more: it has left", "node-2 - eligible: it is on its way there"]
+        [
+            "node-1 - -: previous host, no longer serving: node has left the cluster",
+            "node-2 - eligible: target of a move in progress"
+        ]
     );
-    let explanation = explain(&world.facts(), &module("cart")).unwrap();
+    let explanation = explain(&world.info(), &module("cart")).unwrap();
     assert_eq!(explanation.rules, ["kind = exclusive (registration)"]);
-    assert_eq!(explain(&world.facts(), &module("nothing")), None);
+    assert_eq!(explain(&world.info(), &module("nothing")), None);
 }
 
 #[test]
 fn incompatible_node_keeps_modules_and_gets_no_new_ones() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
-    let problem = "its version 2 does not fit";
-    let unfit = |world: &mut World, at: &str| {
+    let problem = "version 2 is incompatible";
+    let unfit = |world: &mut SchedulerWorld, at: &str| {
         world.observed.get_mut(&node(at)).unwrap().unfit.insert(module("cart"), problem.to_owned());
     };
     unfit(&mut world, "node-2");
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     assert_eq!(world.plan().changes, []);
-    let facts = world.facts();
-    let explanation = explain(&facts, &module("cart")).unwrap();
+    let info = world.info();
+    let explanation = explain(&info, &module("cart")).unwrap();
     assert_eq!(explanation.nodes[1].reason, problem);
     world.observed.get_mut(&node("node-2")).unwrap().unfit.clear();
     world.settle();
     assert_eq!(world.hosts("cart"), "node-2");
-    // The node with the earlier version is back.
-    world.stand("node-1", Standing::Ready);
+    // The node with the older version comes back, but the module should stay on its current host.
+    world.set_condition("node-1", NodeCondition::Ready);
     unfit(&mut world, "node-2");
     assert_eq!(world.plan().changes, []);
-    // A module that starts there again has nothing to keep.
+    // After a restart, the incompatible node is no longer treated as an existing host.
     world.end("node-2");
     world.join("node-2", &[]);
     unfit(&mut world, "node-2");
@@ -737,39 +759,44 @@ fn incompatible_node_keeps_modules_and_gets_no_new_ones() {
 #[test]
 fn mixed_versions_pause_balancing_and_prefer_the_newest() {
     let all = ["a", "b", "c", "d", "e", "f"];
-    let on = |world: &World, node: &str| all.iter().filter(|module| world.hosts(module) == node).count();
-    let mut world = World::new(&["node-1", "node-3"], &all);
+    let on = |world: &SchedulerWorld, node: &str| all.iter().filter(|module| world.hosts(module) == node).count();
+    let mut world = SchedulerWorld::new(&["node-1", "node-3"], &all);
     world.settle();
-    world.stand("node-3", Standing::Draining);
+    world.set_condition("node-3", NodeCondition::Draining);
     world.settle();
     world.version = "2".to_owned();
     world.join("node-2", &[]);
-    // A node with the earlier version does not become the newest when it starts again.
+    // Restarting a node with the older version must not make that version the newest.
     world.version = "1".to_owned();
     world.join("node-3", &[]);
     assert_eq!(world.plan(), Plan::default());
-    world.stand("node-1", Standing::Draining);
+    world.set_condition("node-1", NodeCondition::Draining);
     world.settle();
     assert_eq!(on(&world, "node-2"), 6);
-    world.stand("node-1", Standing::Silent);
+    world.set_condition("node-1", NodeCondition::Unresponsive);
     assert_eq!(world.plan(), Plan::default());
     world.version = "2".to_owned();
     world.join("node-3", &[]);
     world.settle();
-    assert_eq!((on(&world, "node-2"), on(&world, "node-3")), (3, 3), "balance goes on once all are the same");
+    assert_eq!(
+        (on(&world, "node-2"), on(&world, "node-3")),
+        (3, 3),
+        "rebalancing should resume once all live nodes run the same version"
+    );
 }
 
-/// The module's next place depends on the places of others, so the modules would follow each other to and fro.
+/// A moving module's next location depends on where other modules are placed. If modules with an affinity to it
+/// followed it during the move, the placement would oscillate and never converge.
 #[test]
-fn moving_module_draws_no_companion_along() {
-    let mut world = World::new(&[], &[]);
+fn affinity_to_moving_module_does_not_oscillate() {
+    let mut world = SchedulerWorld::new(&[], &[]);
     for name in ["cart", "checkout", "ledger", "payment", "pricing", "stock", "users"] {
-        world.program.insert(module(name), declared(Kind::Exclusive, false));
+        world.program.insert(module(name), declared(HostingKind::Exclusive, false));
     }
-    world.program.insert(module("mail"), declared(Kind::Replicated(Count::Exactly(1)), false));
-    let plan = |world: &mut World| {
+    world.program.insert(module("mail"), declared(HostingKind::Replicated(ReplicaCount::Exactly(1)), false));
+    let plan = |world: &mut SchedulerWorld| {
         let plan = world.plan();
-        world.carry_out(&plan);
+        world.apply_plan(&plan);
     };
     world.join("node-2", &[]);
     plan(&mut world);
@@ -777,11 +804,11 @@ fn moving_module_draws_no_companion_along() {
     world.act();
     plan(&mut world);
     world.join("shop-0", &[]);
-    // Node-2 has started again. The module that it was handing over waits for the lease of its former process.
+    // Restart `node-2`. The module that it was handing over now has to wait for the old incarnation's lease to expire.
     world.join("node-2", &[]);
     world.join("a", &[]);
     world.act();
     world.ends("node-3");
-    world.ask("[module.mail]\naffinity = [\"payment\"]");
+    world.apply_document("[module.mail]\naffinity = [\"payment\"]");
     world.settle();
 }

@@ -1,5 +1,7 @@
-//! Simulates a cluster without processes, for tests: a state, the observations of its nodes, and what the nodes would do.
-#![expect(clippy::unwrap_used, reason = "only tests use this")]
+//! An in-memory cluster simulation for scheduler tests.
+//!
+//! It holds the replicated state and the observed state of each node, and mimics how nodes react to assignment changes.
+#![expect(clippy::unwrap_used, reason = "this module is only used in tests")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +10,11 @@ use outpost_proto::{
     protocol::ProtocolLevel,
 };
 
-use super::{Facts, Limits, NodeReport, Plan, Reports, Standing, plan};
+use super::{MoveLimits, NodeCondition, NodeReport, Plan, RuntimeReports, SchedulingInfo, plan};
 use crate::{
     assignment::{Assignment, AssignmentChange, Hosting},
     document::{Format, parse},
-    spec::{Kind, Spec, StateClass},
+    spec::{HostingKind, Spec, StateClass},
     state::{Command, ModuleDeclaration, Node, Proposal, Registration, State},
 };
 
@@ -24,12 +26,12 @@ pub fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
 }
 
-pub fn declared(kind: Kind, stateful: bool) -> ModuleDeclaration {
+pub fn declared(kind: HostingKind, stateful: bool) -> ModuleDeclaration {
     let state = if stateful { StateClass::Fixed } else { StateClass::None };
     ModuleDeclaration::new(kind, state)
 }
 
-/// Returns the record of a node that has nothing special.
+/// Creates a node record with default settings.
 pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclaration>) -> Node {
     Node {
         generation,
@@ -47,7 +49,7 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         modules: modules.into(),
         cordoned: false,
         draining: false,
-        lets_go: false,
+        may_discard_state: false,
         left: false,
         left_at: Timestamp(0),
         protocol: ProtocolLevel::CURRENT,
@@ -55,40 +57,40 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         store: None,
         build: String::new(),
         overrides: Vec::new(),
-        is_on_trial: false,
+        needs_state_check: false,
     }
 }
 
 #[derive(Debug, Clone)]
-pub struct World {
+pub struct SchedulerWorld {
     pub state: State,
     pub observed: BTreeMap<NodeId, NodeReport>,
     pub ended: BTreeSet<Incarnation>,
-    pub limits: Limits,
+    pub limits: MoveLimits,
     pub now: Timestamp,
-    /// The modules of the program that nodes run from now on.
+    /// Modules declared by nodes that join from now on.
     pub program: BTreeMap<ModuleName, ModuleDeclaration>,
-    /// The version of the program on nodes that join next.
+    /// Program version reported by nodes that join from now on.
     pub version: String,
-    /// The index up to which every node has applied the log, if that is not all of it.
+    /// Log index that every node has applied, or `None` if all nodes are up to date.
     pub applied: Option<u64>,
-    pub reports: Reports,
+    pub reports: RuntimeReports,
 }
 
-impl World {
-    /// Creates nodes without labels. Each has all of these modules, which are exclusive.
+impl SchedulerWorld {
+    /// Creates a cluster of unlabeled nodes that each declare the given modules as exclusive.
     pub fn new(nodes: &[&str], modules: &[&str]) -> Self {
-        let program = modules.iter().map(|name| (module(name), declared(Kind::Exclusive, false))).collect();
+        let program = modules.iter().map(|name| (module(name), declared(HostingKind::Exclusive, false))).collect();
         let mut world = Self {
             state: State::default(),
             observed: BTreeMap::new(),
             ended: BTreeSet::new(),
-            limits: Limits { max_rebalance_moves: 2, max_concurrent_moves: 32 },
+            limits: MoveLimits { max_rebalance_moves: 2, max_concurrent_moves: 32 },
             now: Timestamp(0),
             program,
             version: "1".to_owned(),
             applied: None,
-            reports: Reports::default(),
+            reports: RuntimeReports::default(),
         };
         for name in nodes {
             world.join(name, &[]);
@@ -102,15 +104,15 @@ impl World {
         self.state.apply(index, &proposal).unwrap_or_else(|refused| panic!("{refused}: {proposal:?}"));
     }
 
-    /// Lets a node join, or start again.
+    /// Adds a node to the cluster, or restarts it if it is already a member.
     pub fn join(&mut self, name: &str, labels: &[(&str, &str)]) {
         self.register(name, labels);
-        if self.state.nodes[&node(name)].is_on_trial {
-            self.command(Command::PassTrial(self.incarnation(name)));
+        if self.state.nodes[&node(name)].needs_state_check {
+            self.command(Command::PassStateCheck(self.incarnation(name)));
         }
     }
 
-    /// Lets a node join, but not pass its trial.
+    /// Registers a node without completing its state compatibility check.
     pub fn register(&mut self, name: &str, labels: &[(&str, &str)]) {
         let name = node(name);
         let generation = self.state.nodes.get(&name).map_or(1, |node| node.generation + 1);
@@ -123,14 +125,14 @@ impl World {
         self.command(Command::Register(Registration {
             node: name.clone(),
             record,
-            brings: BTreeMap::new(),
+            new_interfaces: BTreeMap::new(),
             compared: 0,
             before: Vec::new(),
         }));
         let observed = NodeReport {
             avoids: BTreeMap::new(),
             cannot_start: BTreeSet::new(),
-            standing: Standing::Ready,
+            condition: NodeCondition::Ready,
             ends: false,
             is_known: true,
             serves: BTreeSet::new(),
@@ -140,14 +142,14 @@ impl World {
         self.observed.insert(name, observed);
     }
 
-    pub fn stand(&mut self, name: &str, standing: Standing) {
-        self.observed.get_mut(&node(name)).unwrap().standing = standing;
+    pub fn set_condition(&mut self, name: &str, condition: NodeCondition) {
+        self.observed.get_mut(&node(name)).unwrap().condition = condition;
     }
 
-    /// Asks a node to end, so that it drains.
+    /// Asks a node to shut down, which starts a drain.
     pub fn ends(&mut self, name: &str) {
         let observed = self.observed.get_mut(&node(name)).unwrap();
-        observed.standing = Standing::Draining;
+        observed.condition = NodeCondition::Draining;
         observed.ends = true;
     }
 
@@ -165,15 +167,15 @@ impl World {
         Incarnation { node: node(name), generation: self.state.nodes[&node(name)].generation }
     }
 
-    /// Ends the lease of the node's incarnation in force.
+    /// Expires the lease of the node's current incarnation.
     pub fn end(&mut self, name: &str) {
         let incarnation = self.incarnation(name);
         self.ended.insert(incarnation);
     }
 
-    /// Lets a node crash, and ends its lease.
-    pub fn lose(&mut self, name: &str) {
-        self.stand(name, Standing::Silent);
+    /// Crashes a node and expires its lease.
+    pub fn crash(&mut self, name: &str) {
+        self.set_condition(name, NodeCondition::Unresponsive);
         self.observed.get_mut(&node(name)).unwrap().serves.clear();
         self.end(name);
     }
@@ -184,34 +186,35 @@ impl World {
         self.observed.get_mut(&node(name)).unwrap().serves.clear();
     }
 
-    pub fn ask(&mut self, text: &str) {
-        let document = parse(text, Format::Toml, "placement.toml").unwrap_or_else(|faults| panic!("{faults:?}"));
-        self.ask_spec(document.spec);
+    pub fn apply_document(&mut self, text: &str) {
+        let document = parse(text, Format::Toml, "placement.toml").unwrap_or_else(|errors| panic!("{errors:?}"));
+        self.apply_spec(document.spec);
     }
 
-    pub fn ask_spec(&mut self, spec: Spec) {
+    pub fn apply_spec(&mut self, spec: Spec) {
         let (expect, _) = self.state.spec();
-        self.command(Command::SetSpec { expect, spec, why: String::new() });
+        self.command(Command::SetSpec { expect, spec, reason: String::new() });
     }
 
     pub fn assignment(&mut self, name: &str, change: AssignmentChange) {
         let module = module(name);
         let expect = self.state.assignments.get(&module).map_or(0, |assignment| assignment.version);
-        self.command(Command::Assignment { module, expect, change, why: String::new() });
+        self.command(Command::Assignment { module, expect, change, reason: String::new() });
     }
 
-    pub fn facts(&self) -> Facts<'_> {
+    pub fn info(&self) -> SchedulingInfo<'_> {
         let applied = self.applied.unwrap_or(self.state.index);
         let (_, spec) = self.state.spec();
-        let facts = Facts::new(&self.state, spec, self.now, &self.observed, self.ended.clone(), applied, self.limits);
-        Facts { reports: self.reports.clone(), ..facts }
+        let info =
+            SchedulingInfo::new(&self.state, spec, self.now, &self.observed, self.ended.clone(), applied, self.limits);
+        SchedulingInfo { reports: self.reports.clone(), ..info }
     }
 
     pub fn plan(&self) -> Plan {
-        plan(&self.facts())
+        plan(&self.info())
     }
 
-    /// Returns the planned changes as text: "cart: assign to node-1#1".
+    /// Returns the planned changes as strings, such as `cart: assign to node-1#1`.
     pub fn changes(&self) -> Vec<String> {
         let text = |planned: &super::PlanStep| match &planned.change {
             AssignmentChange::Replicate(hosts) => {
@@ -223,30 +226,31 @@ impl World {
         self.plan().changes.iter().map(text).collect()
     }
 
-    /// Applies the changes of a plan.
-    pub fn carry_out(&mut self, plan: &Plan) {
+    /// Applies all changes in a plan.
+    pub fn apply_plan(&mut self, plan: &Plan) {
         for planned in &plan.changes {
             let module = planned.module.clone();
             let expect = planned.expect;
             let change = planned.change.clone();
-            self.command(Command::Assignment { module, expect, change, why: planned.reason.clone() });
+            self.command(Command::Assignment { module, expect, change, reason: planned.reason.clone() });
         }
     }
 
     fn runs(&self, incarnation: &Incarnation) -> bool {
-        self.facts().runs(incarnation)
+        self.info().runs(incarnation)
     }
 
-    /// Lets the nodes do their work: targets get ready, owners hand over, hosts serve. Returns whether the nodes did
-    /// anything.
+    /// Simulates one step of progress on every node, such as activating a module or completing a handover.
+    ///
+    /// Returns `true` if anything changed.
     pub fn act(&mut self) -> bool {
         let mut acted = false;
         for (name, assignment) in self.state.assignments.clone() {
             let failed = |node: &NodeId| self.observed[node].failed.contains_key(&name);
             let moved = AssignmentChange::Moved { bytes: 0, waited_us: 0 };
             let change = match &assignment.hosting {
-                // A module that is being handed over goes to its target. If the target fails, the module stays.
-                Hosting::Exclusive { owner, from: Some(from), .. } if self.runs(owner) && self.runs(&from.who) => {
+                // Complete the handover, or revert it if the module failed on the target.
+                Hosting::Exclusive { owner, from: Some(from), .. } if self.runs(owner) && self.runs(&from.process) => {
                     Some(if failed(&owner.node) { AssignmentChange::TakeBack } else { moved })
                 }
                 Hosting::Exclusive { owner, from: None, active: false, .. }
@@ -265,7 +269,7 @@ impl World {
             }
             let hosts: BTreeSet<NodeId> = self.state.assignments[&name].hosts().into_iter().cloned().collect();
             for (node, observed) in &mut self.observed {
-                let up = observed.standing.is_up();
+                let up = observed.condition.is_up();
                 let should = up && hosts.contains(node) && !observed.failed.contains_key(&name);
                 let changed = if should { observed.serves.insert(name.clone()) } else { observed.serves.remove(&name) };
                 acted |= changed;
@@ -274,23 +278,23 @@ impl World {
         acted
     }
 
-    /// Plans, and lets the nodes act, until there is nothing to do. Returns all changes.
+    /// Alternates between scheduling and simulating nodes until the cluster converges, and returns all applied changes.
     pub fn settle(&mut self) -> Vec<super::PlanStep> {
         let mut changes = Vec::new();
         let bound = 60 + 6 * self.state.assignments.len().max(self.program.len());
         for _ in 0..bound {
             let plan = self.plan();
-            self.carry_out(&plan);
+            self.apply_plan(&plan);
             let acted = self.act();
             if plan.changes.is_empty() && !acted {
                 return changes;
             }
             changes.extend(plan.changes);
         }
-        panic!("it does not settle: {:#?}", self.plan());
+        panic!("placement did not converge: {:#?}", self.plan());
     }
 
-    /// Returns the hosts of a module as text: "node-1" or "node-1, node-2".
+    /// Returns the hosts of a module as a comma-separated string, such as `node-1, node-2`.
     pub fn hosts(&self, name: &str) -> String {
         let assignment = self.state.assignments.get(&module(name));
         let hosts: Vec<&str> =
@@ -307,6 +311,6 @@ impl World {
     }
 }
 
-fn reasons(unmet: &[super::Shortfall], name: &str) -> Vec<String> {
+fn reasons(unmet: &[super::PlacementProblem], name: &str) -> Vec<String> {
     unmet.iter().filter(|unmet| unmet.module.as_str() == name).flat_map(|unmet| unmet.reasons.clone()).collect()
 }

@@ -1,4 +1,4 @@
-//! Applies the changes of an assignment: its first owner, a take-over, its replicas, and the steps of a move.
+//! Applies assignment changes: initial placement, failover, replica changes and the steps of a move.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 
 use super::{ModuleDeclaration, Proposal, Rejection, State, event_draft::EventDraft};
 use crate::{
-    assignment::{Assignment, AssignmentChange, Hosting, Keeping, Move, MoveCause, Source},
+    assignment::{Assignment, AssignmentChange, Hosting, Move, MoveCause, MoveSource, StateLocation},
     spec::StateClass,
 };
 
-/// A change of one assignment, while it is applied.
-pub(super) struct Edit<'a> {
-    /// The state before the change.
+/// An assignment change that is being applied.
+pub(super) struct AssignmentEdit<'a> {
+    /// State before the change.
     pub(super) state: &'a State,
     pub(super) proposal: &'a Proposal,
     pub(super) module: &'a ModuleName,
-    /// A copy of the assignment. It enters the state only if the change succeeds.
+    /// Working copy of the assignment, which is written back only if the change succeeds.
     pub(super) assignment: Assignment,
 }
 
@@ -27,28 +27,32 @@ impl State {
         proposal: &Proposal,
         module: &ModuleName,
         change: &AssignmentChange,
-        why: &str,
+        reason: &str,
     ) -> Result<EventDraft, Rejection> {
         let assignment = self.assignments.get(module).cloned().unwrap_or_else(Assignment::unplaced);
-        let mut edit = Edit { state: self, proposal, module, assignment };
+        let mut edit = AssignmentEdit { state: self, proposal, module, assignment };
         let event = match change {
             AssignmentChange::Assign(to) => edit.assign(to),
-            AssignmentChange::Replicate(hosts) if hosts.is_empty() => Err(edit.refuse("it would be on no node")),
+            AssignmentChange::Replicate(hosts) if hosts.is_empty() => {
+                Err(edit.reject("a replicated module needs at least one host"))
+            }
             AssignmentChange::Replicate(hosts) => edit.replicate(Hosting::Replicated { hosts: hosts.clone() }),
             AssignmentChange::Pool(hosts) => edit.replicate(Hosting::Pool { hosts: hosts.clone() }),
-            AssignmentChange::BeginMove { to, cause } => edit.begin_move(to, *cause),
+            AssignmentChange::StartMove { to, cause } => edit.start_move(to, *cause),
             AssignmentChange::AbortMove => edit.abort_move(),
             AssignmentChange::Handover => edit.hand_over(),
             AssignmentChange::TakeBack => edit.take_back(),
-            AssignmentChange::Moved { bytes, waited_us } => edit.end_move(*bytes, Duration::from_micros(*waited_us)),
+            AssignmentChange::Moved { bytes, waited_us } => {
+                edit.complete_move(*bytes, Duration::from_micros(*waited_us))
+            }
             AssignmentChange::Activated => edit.activate(None),
-            AssignmentChange::ActivatedAfterLoss => edit.activate(Some(why)),
+            AssignmentChange::ActivatedAfterLoss => edit.activate(Some(reason)),
             AssignmentChange::MoveOut(address) => edit.move_out(address.as_ref()),
             AssignmentChange::Recall(node) => edit.recall(node),
-            AssignmentChange::MovedIn => Ok(edit.end_return()),
+            AssignmentChange::MovedIn => Ok(edit.complete_return()),
             AssignmentChange::Split => {
                 let parent = edit.assignment;
-                return self.end_split(module, parent);
+                return self.complete_split(module, parent);
             }
         }?;
         let assignment = Assignment { version: self.index, ..edit.assignment };
@@ -57,93 +61,105 @@ impl State {
     }
 }
 
-impl Edit<'_> {
-    pub(super) fn refuse(&self, problem: &str) -> Rejection {
-        Rejection::Phase { module: self.module.clone(), problem: problem.to_owned() }
+impl AssignmentEdit<'_> {
+    pub(super) fn reject(&self, problem: &str) -> Rejection {
+        Rejection::InvalidChange { module: self.module.clone(), problem: problem.to_owned() }
     }
 
-    /// Refuses a step that only a module in a move can take.
-    fn refuse_step(&self) -> Rejection {
+    /// Returns the error used to reject a step of a move that does not match the current assignment.
+    fn reject_step(&self) -> Rejection {
         let is_exclusive = matches!(self.assignment.hosting, Hosting::Exclusive { .. });
-        self.refuse(if is_exclusive { "no move is under way" } else { "it is not placed on one node" })
+        self.reject(if is_exclusive { "no move is in progress" } else { "the module is not placed on a single node" })
     }
 
-    /// Records that what the module had in memory on a node is lost, and adds that to the text of an event.
-    pub(super) fn lose_memory(&mut self, node: &NodeId, text: &mut String) {
-        self.lose(format!("what it had in memory on {node} is lost"), text);
+    /// Records that the module's in-memory state on `node` was lost, and appends this to the event text.
+    pub(super) fn record_memory_loss(&mut self, node: &NodeId, text: &mut String) {
+        self.record_loss(format!("in-memory state on {node} was lost"), text);
     }
 
-    fn lose(&mut self, lost: String, text: &mut String) {
+    fn record_loss(&mut self, lost: String, text: &mut String) {
         *text = format!("{text}; {lost}");
         self.assignment.lost = Some(self.state.loss(self.proposal, lost));
     }
 
-    /// Records where an owner that has begun to serve keeps the state.
-    fn note_keeping(&mut self, owner: &Incarnation) {
+    /// Records where the newly active owner stores the module's state.
+    fn record_state_location(&mut self, owner: &Incarnation) {
         if let Some(declared) = self.declared_by(owner) {
-            self.assignment.kept_in = declared.keeping();
+            self.assignment.state_location = declared.state_location();
         }
-        if self.assignment.kept_in == Some(Keeping::Store) {
+        if self.assignment.state_location == Some(StateLocation::Store) {
             self.assignment.stored_at = Some(self.assignment.epoch);
         }
     }
 
-    /// Returns the module as a process declares it, unless a later process has replaced that one.
-    fn declared_by(&self, who: &Incarnation) -> Option<&ModuleDeclaration> {
-        let record = self.state.nodes.get(&who.node).filter(|record| record.generation == who.generation)?;
+    /// Returns the module as declared by the given incarnation, or `None` if that node has since restarted.
+    fn declared_by(&self, process: &Incarnation) -> Option<&ModuleDeclaration> {
+        let record = self.state.nodes.get(&process.node).filter(|record| record.generation == process.generation)?;
         record.modules.get(self.module.module())
     }
 
-    /// Gives up the checkpoints of an earlier version, if a new owner does not read them. A durable one takes them into the store.
-    fn leave_checkpoints(&mut self, to: &Incarnation, text: &mut String) {
-        let next = self.declared_by(to).and_then(ModuleDeclaration::keeping);
-        let reads_them = matches!(next, Some(Keeping::Checkpoints | Keeping::Store));
-        if self.assignment.kept_in == Some(Keeping::Checkpoints) && !reads_them {
-            self.assignment.kept_in = None;
-            self.lose(format!("what it had is lost: its version on {} does not read checkpoints", to.node), text);
+    /// Records a state loss if the previous version wrote checkpoints that the new owner will not read.
+    ///
+    /// Durable versions import existing checkpoints into the store, so they lose nothing.
+    fn abandon_checkpoints(&mut self, to: &Incarnation, text: &mut String) {
+        let next = self.declared_by(to).and_then(ModuleDeclaration::state_location);
+        let reads_them = matches!(next, Some(StateLocation::Checkpoints | StateLocation::Store));
+        if self.assignment.state_location == Some(StateLocation::Checkpoints) && !reads_them {
+            self.assignment.state_location = None;
+            self.record_loss(
+                format!(
+                    "checkpointed state was lost because the version running on {} does not read checkpoints",
+                    to.node
+                ),
+                text,
+            );
         }
     }
 
     fn assign(&mut self, to: &Incarnation) -> Result<EventDraft, Rejection> {
-        self.state.in_force(to)?;
+        self.state.check_current(to)?;
         let module = self.module;
         let before = self.assignment.clone();
         let class = self.state.class(module);
         let epoch = self.state.next_epoch(&before);
         let since = match &before.hosting {
             Hosting::Replicated { hosts } | Hosting::Pool { hosts } if hosts.iter().any(|host| *host != to.node) => {
-                return Err(self.refuse("other nodes host it still"));
+                return Err(self.reject("the module is still hosted on other nodes"));
             }
-            // The new owner has had the module all along, or still has what it gave away: more than any other node.
-            Hosting::Exclusive { from: Some(from), .. } if from.who == *to => from.since,
+            // The new owner either held the module all along or still has the state that it handed over, so its state
+            // is the best available and can be reused.
+            Hosting::Exclusive { from: Some(from), .. } if from.process == *to => from.since,
             Hosting::Exclusive { owner, since, .. } if owner == to => *since,
             _ => epoch,
         };
         let served = match &before.hosting {
-            // A new shard has acknowledged state before it has served.
+            // A newly split shard inherits acknowledged writes from its parent, so it has state to lose before it has
+            // served.
             Hosting::Exclusive { owner, since, .. } if module.is_shard() && *since < before.epoch => Some(owner),
             _ => before.served(),
         };
-        let mut text = format!("{module} is for {} to serve", to.node);
-        // The new owner of a checkpointed module reports the loss, once it has seen which checkpoint there is.
-        let kept_in = before.kept_in.or_else(|| self.state.declaration(module)?.keeping());
-        if kept_in == Some(Keeping::Memory) {
+        let mut text = format!("assigned {module} to {}", to.node);
+        // For checkpointed modules, the new owner reports the loss once it knows which checkpoint it restored.
+        let state_location = before.state_location.or_else(|| self.state.declaration(module)?.state_location());
+        if state_location == Some(StateLocation::Memory) {
             if let Some(owner) = served.filter(|_| since == epoch) {
-                self.lose_memory(&owner.node, &mut text);
+                self.record_memory_loss(&owner.node, &mut text);
             } else if let Some(lost) = loss_of_handover(&before, to, class) {
-                self.lose(lost, &mut text);
+                self.record_loss(lost, &mut text);
             }
         }
         if since == epoch {
-            self.leave_checkpoints(to, &mut text);
+            self.abandon_checkpoints(to, &mut text);
         }
+        // Raise the fence only if a previous owner may still be running calls whose responses must be rejected.
         match &before.hosting {
-            // A module that returns replaces no owner. Calls of its last one may still finish.
+            // A module that returns from an external service has no owner to fence, and calls to its last owner may
+            // still complete.
             Hosting::External { returns_to, .. } => self.assignment.chosen = returns_to.is_some(),
             _ if before.returning_from.is_some() => {}
-            // An owner that restarts its module lets its calls finish, so their answers count.
+            // An owner that restarts its own module lets in-flight calls finish, so their responses remain valid.
             Hosting::Exclusive { owner, from: None, .. } if owner == to => {}
-            // The last calls of the other replicas finish there, as they do when a module without state moves.
+            // In-flight calls are allowed to finish on the other replicas, just like when a stateless module moves.
             Hosting::Replicated { .. } | Hosting::Pool { .. } if class == StateClass::None => {
                 self.assignment.chosen = false;
             }
@@ -155,83 +171,97 @@ impl Edit<'_> {
         self.assignment.chosen |= self.assignment.sole_host.take().as_ref() == Some(&to.node);
         self.assignment.returning_from = before.address().cloned();
         self.assignment.epoch = epoch;
-        self.assignment.taken_from = before.last_owner().filter(|_| kept_in == Some(Keeping::Checkpoints));
+        self.assignment.failed_over_from =
+            before.last_owner().filter(|_| state_location == Some(StateLocation::Checkpoints));
         self.assignment.hosting = Hosting::assigned(to.clone(), since);
         Ok(EventDraft::new("assigned", text).on(&to.node))
     }
 
-    /// Sets the hosts of a replicated module, or of a pool.
+    /// Sets the hosts of a replicated module or pool.
     fn replicate(&mut self, hosting: Hosting) -> Result<EventDraft, Rejection> {
         self.assignment.returning_from = self.assignment.address().cloned();
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
         self.assignment.hosting = hosting;
-        self.assignment.kept_in = None;
+        self.assignment.state_location = None;
         let hosts = self.assignment.hosts();
         if let Some(unknown) = hosts.iter().find(|host| !self.state.nodes.contains_key(**host)) {
-            return Err(Rejection::NoNode((*unknown).clone()));
+            return Err(Rejection::UnknownNode((*unknown).clone()));
         }
         let names: Vec<&str> = hosts.into_iter().map(NodeId::as_str).collect();
-        let names = if names.is_empty() { "no node".to_owned() } else { names.join(", ") };
-        Ok(EventDraft::new("replicated", format!("{} is for {names} to serve", self.module)))
+        let names = if names.is_empty() { "no nodes".to_owned() } else { names.join(", ") };
+        Ok(EventDraft::new("replicated", format!("assigned {} to {names}", self.module)))
     }
 
-    fn begin_move(&mut self, to: &Incarnation, cause: MoveCause) -> Result<EventDraft, Rejection> {
+    fn start_move(&mut self, to: &Incarnation, cause: MoveCause) -> Result<EventDraft, Rejection> {
         let module = self.module;
-        if let Some(under_way) = self.assignment.movement() {
-            return Err(self.refuse(&format!("it is on its way to {} already", under_way.to.node)));
+        if let Some(in_progress) = self.assignment.movement() {
+            return Err(self.reject(&format!("the module is already moving to {}", in_progress.to.node)));
         }
         if cause == MoveCause::Operator && matches!(self.assignment.hosting, Hosting::Replicated { .. }) {
-            self.state.in_force(to)?;
+            self.state.check_current(to)?;
             self.assignment.sole_host = Some(to.node.clone());
-            return Ok(EventDraft::new("retained", format!("{module} is to be on {} alone", to.node)).on(&to.node));
+            return Ok(EventDraft::new("retained", format!("{module} will run only on {}", to.node)).on(&to.node));
         }
         let Hosting::Exclusive { owner, active, moving, .. } = &mut self.assignment.hosting else {
-            return Err(self.refuse_step());
+            return Err(self.reject_step());
         };
         if !*active {
-            let problem = format!("{} has not begun to serve it yet", owner.node);
-            return Err(self.refuse(&problem));
+            let problem = format!("the module is still starting on {}", owner.node);
+            return Err(self.reject(&problem));
         }
         if to == owner {
             if cause != MoveCause::Operator || !module.is_shard() {
-                return Err(self.refuse(&format!("it is on {}", to.node)));
+                return Err(self.reject(&format!("the module is already on {}", to.node)));
             }
-            // An operator gathers all shards. The balance must not take those away that are there already.
+            // The operator is moving all shards to one node, so exempt the shards that are already there from
+            // rebalancing as well.
             self.assignment.chosen = true;
-            return Ok(EventDraft::new("retained", format!("{module} stays on {}", to.node)).on(&to.node));
+            return Ok(EventDraft::new("retained", format!("keeping {module} on {}", to.node)).on(&to.node));
         }
-        self.state.in_force(to)?;
-        let Proposal { at, by, .. } = self.proposal;
-        *moving = Some(Move { id: self.state.index, to: to.clone(), cause, at: *at, by: by.clone(), split: None });
-        Ok(EventDraft::new("move-started", format!("{module} moves from {} to {}", owner.node, to.node)).on(&to.node))
+        self.state.check_current(to)?;
+        let Proposal { at, author, .. } = self.proposal;
+        *moving =
+            Some(Move { id: self.state.index, to: to.clone(), cause, at: *at, author: author.clone(), split: None });
+        Ok(EventDraft::new("move-started", format!("moving {module} from {} to {}", owner.node, to.node)).on(&to.node))
     }
 
     fn abort_move(&mut self) -> Result<EventDraft, Rejection> {
         let module = self.module;
         let Hosting::Exclusive { owner, moving, from, .. } = &mut self.assignment.hosting else {
-            return Err(self.refuse_step());
+            return Err(self.reject_step());
         };
         if let Some(aborted) = moving.take() {
-            let whole = if aborted.split.is_some() { " whole" } else { "" };
-            return Ok(EventDraft::new("move-aborted", format!("{module} stays{whole} on {}", owner.node))
-                .on(&aborted.to.node));
+            let operation = if aborted.split.is_some() { "split" } else { "move" };
+            return Ok(EventDraft::new(
+                "move-aborted",
+                format!("aborted {operation} of {module}, which remains on {}", owner.node),
+            )
+            .on(&aborted.to.node));
         }
-        let Some(from) = from else { return Err(self.refuse_step()) };
-        from.unwanted = true;
-        let source = &from.who.node;
-        let text = format!("{module} is to stay on {source}, if that has not given it to {} yet", owner.node);
+        let Some(from) = from else { return Err(self.reject_step()) };
+        // After the handover, only the source knows whether it has released the module, so all we can do is request the
+        // abort.
+        from.abort_requested = true;
+        let source = &from.process.node;
+        let text = format!("aborting move of {module} unless {source} has already released it to {}", owner.node);
         Ok(EventDraft::new("move-aborting", text).on(source))
     }
 
     fn hand_over(&mut self) -> Result<EventDraft, Rejection> {
-        let Hosting::Exclusive { owner, since, moving: Some(by), .. } = self.assignment.hosting.clone() else {
-            return Err(self.refuse_step());
+        let Hosting::Exclusive { owner, since, moving: Some(movement), .. } = self.assignment.hosting.clone() else {
+            return Err(self.reject_step());
         };
-        self.state.in_force(&by.to)?;
-        let target = by.to.clone();
-        let text = format!("{} is ready for {}, and gets it from {}", target.node, self.module, owner.node);
+        self.state.check_current(&movement.to)?;
+        let target = movement.to.clone();
+        let text = format!("{} is ready to receive {} from {}", target.node, self.module, owner.node);
         let event = EventDraft::new("move-prepared", text).on(&target.node);
-        let from = Some(Box::new(Source { who: owner, epoch: self.assignment.epoch, since, by, unwanted: false }));
+        let from = Some(Box::new(MoveSource {
+            process: owner,
+            epoch: self.assignment.epoch,
+            since,
+            movement,
+            abort_requested: false,
+        }));
         let epoch = self.state.next_epoch(&self.assignment);
         self.assignment.epoch = epoch;
         self.assignment.hosting = Hosting::Exclusive { owner: target, since: epoch, active: false, moving: None, from };
@@ -239,64 +269,72 @@ impl Edit<'_> {
     }
 
     fn take_back(&mut self) -> Result<EventDraft, Rejection> {
-        let Some(from) = self.assignment.source().cloned() else { return Err(self.refuse_step()) };
-        self.state.in_force(&from.who)?;
-        let text = format!("{} stays on {}", self.module, from.who.node);
+        let Some(from) = self.assignment.source().cloned() else { return Err(self.reject_step()) };
+        self.state.check_current(&from.process)?;
+        let text = format!("aborted move of {}, which remains on {}", self.module, from.process.node);
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
-        self.assignment.hosting = Hosting::assigned(from.who, from.since);
-        Ok(EventDraft::new("move-aborted", text).on(&from.by.to.node))
+        // The source keeps its original `since`, because it never released the module and its state is still valid.
+        self.assignment.hosting = Hosting::assigned(from.process, from.since);
+        Ok(EventDraft::new("move-aborted", text).on(&from.movement.to.node))
     }
 
-    fn end_move(&mut self, bytes: u64, waited: Duration) -> Result<EventDraft, Rejection> {
+    fn complete_move(&mut self, bytes: u64, waited: Duration) -> Result<EventDraft, Rejection> {
         let Hosting::Exclusive { active, from, .. } = &mut self.assignment.hosting else {
-            return Err(self.refuse_step());
+            return Err(self.reject_step());
         };
-        let Some(from) = from.take() else { return Err(self.refuse_step()) };
+        let Some(from) = from.take() else { return Err(self.reject_step()) };
         *active = true;
-        self.note_keeping(&from.by.to);
-        self.assignment.chosen = from.by.is_chosen();
-        let node = &from.by.to.node;
+        self.record_state_location(&from.movement.to);
+        self.assignment.chosen = from.movement.is_chosen();
+        let node = &from.movement.to.node;
+        // The CLI parses this text, so keep the phrases ", with", " of state" and "calls waited for" intact.
         let with =
             if bytes > 0 { format!(", with {} of state", ByteSize(bytes).display().iec()) } else { String::new() };
         let epoch = self.assignment.epoch;
-        let mut text = format!("{node} serves {}, at epoch {epoch}{with}; calls waited for {waited:.1?}", self.module);
+        let mut text = format!("moved {} to {node} at epoch {epoch}{with}; calls waited for {waited:.1?}", self.module);
         if self.state.class(self.module) == StateClass::Fixed {
-            self.lose_memory(&from.who.node, &mut text);
+            self.record_memory_loss(&from.process.node, &mut text);
         }
         Ok(EventDraft::new("moved", text).on(node))
     }
 
-    /// Notes that the owner serves. `loss` says what its checkpoint lacks.
+    /// Marks the owner as serving. `loss` describes any changes that were missing from its checkpoint.
     fn activate(&mut self, loss: Option<&str>) -> Result<EventDraft, Rejection> {
         if let Some(from) = self.assignment.source() {
-            return Err(self.refuse(&format!("{} has yet to get it from {}", from.by.to.node, from.who.node)));
+            return Err(self.reject(&format!(
+                "{} has not received the module from {} yet",
+                from.movement.to.node, from.process.node
+            )));
         }
         let Hosting::Exclusive { owner, active, .. } = &mut self.assignment.hosting else {
-            return Err(self.refuse_step());
+            return Err(self.reject_step());
         };
         *active = true;
         let owner = owner.clone();
-        self.note_keeping(&owner);
-        self.assignment.taken_from = None;
+        self.record_state_location(&owner);
+        self.assignment.failed_over_from = None;
         if let Some(loss) = loss {
             self.assignment.lost = Some(self.state.loss(self.proposal, loss.to_owned()));
         }
-        Ok(EventDraft::new("activated", format!("{} serves {}", owner.node, self.module)).on(&owner.node))
+        Ok(EventDraft::new("activated", format!("{} started serving {}", owner.node, self.module)).on(&owner.node))
     }
 }
 
-/// Says what may be lost if a handover is cut short, and one of its two nodes goes on. The log does not know whether the
-/// source has released the module. Before that, the target's copy counts for nothing. After it, the target has served.
+/// Describes the state that may have been lost when a failover interrupts a handover and either the source or the
+/// target survives.
+///
+/// The log does not know whether the source had released the module. If it had not, the target's copy is unusable. If
+/// it had, the target may have served calls.
 fn loss_of_handover(before: &Assignment, to: &Incarnation, class: StateClass) -> Option<String> {
     let Hosting::Exclusive { owner: target, from: Some(source), .. } = &before.hosting else { return None };
-    let source = &source.who;
+    let source = &source.process;
     if source == target {
         None
     } else if source == to {
-        Some(format!("what it had in memory on {} is lost, if that node had begun to serve", target.node))
+        Some(format!("in-memory state on {} was lost if that node had already started serving", target.node))
     } else if class == StateClass::Fixed {
-        Some(format!("what it had in memory on {} is lost", source.node))
+        Some(format!("in-memory state on {} was lost", source.node))
     } else {
-        Some(format!("what it had in memory on {} is lost, unless the move was complete", source.node))
+        Some(format!("in-memory state on {} was lost unless the move had already completed", source.node))
     }
 }

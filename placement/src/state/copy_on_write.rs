@@ -1,4 +1,4 @@
-//! Lets copies of the state share the parts that seldom change. Each node copies the state for each entry of the log.
+//! Copy-on-write sharing for the parts of the state that rarely change, since the state is cloned for every log entry.
 
 use std::{
     ops::{Deref, DerefMut},
@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A value that its clones share, until one of them changes it.
+/// A value that is shared between clones and copied on the first mutable access.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CopyOnWrite<T>(Arc<T>);

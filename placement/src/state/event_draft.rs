@@ -1,10 +1,10 @@
-//! Defines [`EventDraft`]: what a command has to say about its change.
+//! A builder for the event that describes the effect of a command.
 
 use std::borrow::Cow;
 
 use outpost_proto::id::{ModuleName, NodeId};
 
-/// An event without the index, the time and the author of its entry.
+/// An event that has not yet been stamped with the index, time and author of its log entry.
 #[derive(Debug)]
 pub(super) struct EventDraft {
     pub(super) kind: Cow<'static, str>,
@@ -26,8 +26,8 @@ impl EventDraft {
         Self { module: Some(module.clone()), ..self }
     }
 
-    /// Appends the reason to the text, unless it is empty.
-    pub(super) fn because(self, why: &str) -> Self {
-        if why.is_empty() { self } else { Self { text: format!("{}: {why}", self.text), ..self } }
+    /// Appends a reason to the event text. Does nothing if the reason is empty.
+    pub(super) fn because(self, reason: &str) -> Self {
+        if reason.is_empty() { self } else { Self { text: format!("{}: {reason}", self.text), ..self } }
     }
 }

@@ -1,24 +1,27 @@
-//! Applies the changes by which a module leaves the program, and returns.
+//! Applies the changes that move a module to an external service and back into the cluster.
 //!
 //! ```text
-//! on nodes ─ MoveOut ─▶ external ─ Assign, Replicate or Pool ─▶ on nodes, and called outside ─ MovedIn ─▶ on nodes
+//! internal ─ MoveOut ─▶ external ─ Assign, Replicate or Pool ─▶ starting, calls still external ─ MovedIn ─▶ internal
 //! ```
 
 use outpost_proto::id::NodeId;
 
-use super::{Rejection, assignments::Edit, event_draft::EventDraft};
+use super::{Rejection, assignments::AssignmentEdit, event_draft::EventDraft};
 use crate::assignment::Hosting;
 
-impl Edit<'_> {
+impl AssignmentEdit<'_> {
     pub(super) fn move_out(&mut self, address: Option<&String>) -> Result<EventDraft, Rejection> {
         let module = self.module;
+        // The version check only covers the assignment, but the spec may also have changed since this was planned.
         if self.state.spec().1.external(module) != address {
-            return Err(self.refuse("the placement has changed"));
+            return Err(self.reject("the module's external address in the placement has changed"));
         }
-        let mut text =
-            format!("{} serves {module}", address.map_or("the address in the nodes' settings", String::as_str));
+        let mut text = format!(
+            "routing calls for {module} to {}",
+            address.map_or("the address in each node's settings", String::as_str)
+        );
         if let Some(owner) = self.assignment.served().filter(|_| self.state.class(module).is_some()).cloned() {
-            self.lose_memory(&owner.node, &mut text);
+            self.record_memory_loss(&owner.node, &mut text);
         }
         self.assignment.epoch = self.state.next_epoch(&self.assignment);
         self.assignment.hosting = Hosting::External { address: address.cloned(), returns_to: None };
@@ -28,14 +31,14 @@ impl Edit<'_> {
 
     pub(super) fn recall(&mut self, node: &NodeId) -> Result<EventDraft, Rejection> {
         let Hosting::External { returns_to, .. } = &mut self.assignment.hosting else {
-            return Err(self.refuse("it is not external"));
+            return Err(self.reject("the module is not external"));
         };
         *returns_to = Some(node.clone());
-        Ok(EventDraft::new("recalled", format!("{} is to return to {node}", self.module)).on(node))
+        Ok(EventDraft::new("recalled", format!("moving {} back into the cluster on {node}", self.module)).on(node))
     }
 
-    pub(super) fn end_return(&mut self) -> EventDraft {
+    pub(super) fn complete_return(&mut self) -> EventDraft {
         self.assignment.returning_from = None;
-        EventDraft::new("moved-in", format!("the program serves {} again", self.module))
+        EventDraft::new("moved-in", format!("moved {} back into the cluster", self.module))
     }
 }

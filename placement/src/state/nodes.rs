@@ -1,4 +1,4 @@
-//! Applies the commands by which nodes join, are drained, leave and are forgotten.
+//! Applies node lifecycle commands: registration, cordoning, draining, leaving and removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 use super::{KnownInterface, Node, Rejection, State, event_draft::EventDraft};
 use crate::{assignment::Hosting, interface::Interface, spec::StateClass};
 
-/// The request of a node that has started, for the first time or again.
+/// A request to register a node that has started or restarted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Registration {
     pub node: NodeId,
     pub record: Node,
-    /// The node's interfaces that it did not find in the state.
-    pub brings: BTreeMap<String, Interface>,
-    /// The index of the state with whose interfaces the node has compared its own.
+    /// Interfaces used by the node that were not yet in the state, keyed by digest.
+    pub new_interfaces: BTreeMap<String, Interface>,
+    /// Log index of the state that the node used for its compatibility check.
     pub compared: u64,
-    /// Earlier starts on the node's data directory, back to the last one that the cluster knows.
+    /// IDs of the earlier processes that used the node's data directory, going back to the last one known to the
+    /// cluster.
     pub before: Vec<String>,
 }
 
@@ -28,16 +29,16 @@ impl State {
         if self.retired.contains(&record.raft_id) {
             return Err(Rejection::Retired(node.clone()));
         }
-        // Otherwise one node would be taken for the other.
+        // Two nodes with the same Raft ID would be indistinguishable.
         let taken =
             |(other, known): &(&NodeId, &Node)| *other != node && !known.left && known.raft_id == record.raft_id;
         if let Some((of, _)) = self.nodes.iter().find(taken) {
-            return Err(Rejection::Copied { node: node.clone(), of: of.clone() });
+            return Err(Rejection::DataDirCopied { node: node.clone(), of: of.clone() });
         }
         record.marker_since = record.generation;
-        let mut text = format!("{node} has joined");
+        let mut text = format!("{node} joined the cluster");
         if let Some(known) = self.nodes.get(node) {
-            // The node has registered before, but did not get the answer.
+            // This is a retry of a registration whose response was lost.
             if known.generation == record.generation && known.marker == record.marker {
                 return Ok(EventDraft::new("node-joined", text).on(node));
             }
@@ -49,22 +50,27 @@ impl State {
                 });
             }
             if known.marker == record.marker {
+                // A directory that doesn't know about the last registered start must have been copied before that
+                // start.
                 if !known.start.is_empty() && !before.contains(&known.start) {
-                    return Err(Rejection::Copied { node: node.clone(), of: node.clone() });
+                    return Err(Rejection::DataDirCopied { node: node.clone(), of: node.clone() });
                 }
                 record.marker_since = known.marker_since;
             }
+            // Cordons and drains persist across restarts.
             record.cordoned = known.cordoned;
             record.draining = known.draining;
-            record.lets_go = known.lets_go;
-            let with = if known.raft_id == record.raft_id { "" } else { " with another data directory" };
-            text = format!("{node} has started again{with}");
+            record.may_discard_state = known.may_discard_state;
+            let with = if known.raft_id == record.raft_id { "" } else { " with a different data directory" };
+            text = format!("{node} restarted{with}");
         }
-        self.admit_protocol(node, &record)?;
-        self.admit_keys(&record)?;
-        let leaving_store = self.admit_classes(node, &record)?;
-        self.learn_interfaces(registration)?;
-        self.note_leaving_store(&record, leaving_store);
+        // Run all checks that can fail before modifying anything, because a rejected command must leave the state
+        // unchanged.
+        self.check_protocol(node, &record)?;
+        self.check_shard_keys(&record)?;
+        let leaving_store = self.check_state_classes(node, &record)?;
+        self.record_interfaces(registration)?;
+        self.update_leaving_store(&record, leaving_store);
         let same = |known: &&Node| !known.left && known.version == record.version;
         let since = self.nodes.values().filter(same).map(|known| known.version_since).min();
         record.version_since = since.unwrap_or_else(|| {
@@ -72,38 +78,40 @@ impl State {
             self.index
         });
         if let Some(replaced) = self.nodes.get(node).cloned() {
+            // The node came back with a different data directory, so the old one must never rejoin.
             if replaced.raft_id != record.raft_id {
                 self.retired.insert(replaced.raft_id);
             }
-            self.give_up_changed(node, &replaced, &record);
+            self.remove_from_changed_modules(node, &replaced, &record);
         }
-        self.begin_epochs_above(record.epochs_above);
-        self.learn_keys(&record);
-        record.is_on_trial = self.needs_trial(node, &record);
+        self.raise_epoch_floor(record.epochs_above);
+        self.record_shard_keys(&record);
+        record.needs_state_check = self.needs_state_check(node, &record);
         let replaced = self.nodes.insert(node.clone(), record);
-        self.note_orphans(&replaced.map(|replaced| replaced.modules).unwrap_or_default(), at);
-        self.learn_store(node);
+        self.update_orphans(&replaced.map(|replaced| replaced.modules).unwrap_or_default(), at);
+        self.adopt_first_store(node);
         self.share_programs();
         self.drop_interfaces();
         Ok(EventDraft::new("node-joined", text).on(node))
     }
 
-    /// Returns whether a node that registers may get a state that another program has written.
-    fn needs_trial(&self, node: &NodeId, record: &Node) -> bool {
+    /// Returns `true` if a registering node could receive state that was written by a different program version.
+    fn needs_state_check(&self, node: &NodeId, record: &Node) -> bool {
         let mut others = self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
         let travels = |name: &ModuleName| record.modules.get(name.module()).is_some_and(|it| it.state.travels());
-        others.any(|(_, known)| !known.has_program_of(record)) && self.assignments.keys().any(travels)
+        others.any(|(_, known)| !known.has_same_program_as(record)) && self.assignments.keys().any(travels)
     }
 
-    pub(super) fn pass_trial(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {
+    pub(super) fn pass_state_check(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {
         let node = &incarnation.node;
-        self.record_of(incarnation)?.is_on_trial = false;
-        Ok(EventDraft::new("state-check-passed", format!("{node} has tried the state of the other versions")).on(node))
+        self.record_of(incarnation)?.needs_state_check = false;
+        Ok(EventDraft::new("state-check-passed", format!("{node} completed the state compatibility check")).on(node))
     }
 
-    /// Checks that a node can work with each node that may still run. Its own last process counts too, since that has
-    /// written the log that the node reads.
-    fn admit_protocol(&self, node: &NodeId, record: &Node) -> Result<(), Rejection> {
+    /// Checks that a node's protocol level is compatible with every node that may still be running.
+    ///
+    /// This includes the node's own previous process, which wrote the log that the new process reads.
+    fn check_protocol(&self, node: &NodeId, record: &Node) -> Result<(), Rejection> {
         match self.nodes.iter().find(|(_, known)| !known.left && !known.protocol.works_with(record.protocol)) {
             None => Ok(()),
             Some((other, known)) => Err(Rejection::Protocol {
@@ -115,15 +123,20 @@ impl State {
         }
     }
 
-    /// Keeps the interfaces that a node brings, if it has compared them and its schemas with all that the state has.
-    fn learn_interfaces(&mut self, registration: &Registration) -> Result<(), Rejection> {
-        let Registration { node, record, brings, compared, .. } = registration;
+    /// Stores the new interfaces in a registration.
+    ///
+    /// The registration is rejected unless the node has checked its interfaces and schemas against all of those in the
+    /// state.
+    fn record_interfaces(&mut self, registration: &Registration) -> Result<(), Rejection> {
+        let Registration { node, record, new_interfaces, compared, .. } = registration;
         let interfaces = || record.modules.values().filter_map(|declared| declared.interface.as_ref());
         let unknown: Vec<&String> = interfaces().filter(|digest| !self.interfaces.contains_key(*digest)).collect();
-        let brought = unknown.iter().all(|digest| brings.contains_key(*digest));
+        let has_all_interfaces = unknown.iter().all(|digest| new_interfaces.contains_key(*digest));
         let is_comparable = record.modules.values().any(|it| it.interface.is_some() || it.schema.is_some());
-        if !brought || (*compared < self.interfaces_since && is_comparable) {
-            return Err(Rejection::Uncompared { node: node.clone(), index: self.index });
+        // Another version may have registered after the node ran its check, or an interface that the node omitted may
+        // have been dropped since then.
+        if !has_all_interfaces || (*compared < self.interfaces_since && is_comparable) {
+            return Err(Rejection::StaleCompatCheck { node: node.clone(), index: self.index });
         }
         let has_new_schema = record.modules.iter().any(|(module, own)| {
             let mut theirs = self.programs().filter_map(|program| program.get(module));
@@ -137,16 +150,18 @@ impl State {
             for (module, _) in record.modules.iter().filter(|(_, own)| own.interface.as_ref() == Some(digest)) {
                 replaced.extend(self.nodes.values().filter_map(|known| known.modules.get(module)?.interface.clone()));
             }
-            let known = KnownInterface { since: self.index, interface: brings[digest].clone(), replaced };
+            let known = KnownInterface { since: self.index, interface: new_interfaces[digest].clone(), replaced };
             self.interfaces.insert(digest.clone(), known);
             self.interfaces_since = self.index;
         }
         Ok(())
     }
 
-    /// Makes each new epoch higher than `above`. Modules with a store of their own get a higher epoch at once, since the
-    /// store may know the old one. They lose nothing: their state is in the store.
-    fn begin_epochs_above(&mut self, above: Epoch) {
+    /// Ensures that all new epochs are greater than `above`.
+    ///
+    /// Durable modules are moved to a higher epoch immediately, because their current epoch may already have been used
+    /// in their database. This is safe because their state is persisted.
+    fn raise_epoch_floor(&mut self, above: Epoch) {
         if above <= self.epochs_above {
             return;
         }
@@ -165,10 +180,11 @@ impl State {
         }
     }
 
-    /// Removes a node that has started again with another version from replicated modules whose interface has changed
-    /// there, if they have other hosts. Otherwise the node would serve them before anybody has checked whether the versions
-    /// fit.
-    fn give_up_changed(&mut self, node: &NodeId, before: &Node, now: &Node) {
+    /// Removes a restarted node as a host of any replicated module whose interface changed with the restart, unless the
+    /// node is the module's only host.
+    ///
+    /// Otherwise, the node would serve those modules before the scheduler has checked that the versions are compatible.
+    fn remove_from_changed_modules(&mut self, node: &NodeId, before: &Node, now: &Node) {
         let interface = |record: &Node, module| record.modules.get(module).map(|declared| declared.interface.clone());
         for (module, assignment) in &mut self.assignments {
             let (Hosting::Replicated { hosts } | Hosting::Pool { hosts }) = &mut assignment.hosting else { continue };
@@ -182,89 +198,90 @@ impl State {
     pub(super) fn leave(&mut self, incarnation: &Incarnation, at: Timestamp) -> Result<EventDraft, Rejection> {
         let node = &incarnation.node;
         let record = self.record_of(incarnation)?;
-        // A node that gets no answer proposes its leave again.
+        // The node retries this proposal if the response is lost, so keep the original timestamp.
         if !record.left {
             record.left = true;
             record.left_at = at;
         }
         let program = record.modules.clone();
-        self.note_orphans(&program, at);
+        self.update_orphans(&program, at);
         self.drop_interfaces();
-        Ok(EventDraft::new("node-left", format!("{node} has left")).on(node))
+        Ok(EventDraft::new("node-left", format!("{node} left the cluster")).on(node))
     }
 
     pub(super) fn expire(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {
         let node = &incarnation.node;
-        let is_named = self.is_named(node);
+        let is_referenced = self.is_referenced(node);
         let record = self.record_of(incarnation)?;
-        // An operator's cordon or drain holds until the operator ends it.
-        if !record.left || record.cordoned || is_named {
-            return Err(Rejection::StillThere(node.clone()));
+        // Keep the records of cordoned nodes, because a cordon or drain lasts until an operator lifts it.
+        if !record.left || record.cordoned || is_referenced {
+            return Err(Rejection::NodeInUse(node.clone()));
         }
         self.nodes.remove(node);
-        Ok(EventDraft::new("node-removed", format!("{node} was forgotten: it left long ago")).on(node))
+        Ok(EventDraft::new("node-removed", format!("removed {node} automatically after a prolonged absence")).on(node))
     }
 
-    pub(super) fn forget(&mut self, node: &NodeId) -> Result<EventDraft, Rejection> {
-        let is_named = self.is_named(node);
+    pub(super) fn remove_node(&mut self, node: &NodeId) -> Result<EventDraft, Rejection> {
+        let is_referenced = self.is_referenced(node);
         let record = self.record(node)?;
-        // A crashed node can be forgotten too, once other nodes have what it hosted.
-        if !record.left && is_named {
-            return Err(Rejection::StillThere(node.clone()));
+        // A node that crashed without leaving can also be removed, once its modules have failed over.
+        if !record.left && is_referenced {
+            return Err(Rejection::NodeInUse(node.clone()));
         }
         let raft_id = record.raft_id;
         self.retired.insert(raft_id);
         self.nodes.remove(node);
         self.drop_interfaces();
-        Ok(EventDraft::new("node-removed", format!("{node} was forgotten")).on(node))
+        Ok(EventDraft::new("node-removed", format!("removed {node} from the cluster")).on(node))
     }
 
     pub(super) fn cordon(&mut self, node: &NodeId, cordoned: bool) -> Result<EventDraft, Rejection> {
         let record = self.record(node)?;
         record.cordoned = cordoned;
+        // Uncordoning cancels a drain, whereas cordoning leaves it in progress.
         record.draining &= cordoned;
-        record.lets_go &= cordoned;
+        record.may_discard_state &= cordoned;
         let event = if cordoned {
-            EventDraft::new("node-cordoned", format!("{node} gets nothing new"))
+            EventDraft::new("node-cordoned", format!("marked {node} as unschedulable"))
         } else {
-            EventDraft::new("node-uncordoned", format!("{node} may get modules again"))
+            EventDraft::new("node-uncordoned", format!("marked {node} as schedulable"))
         };
         Ok(event.on(node))
     }
 
-    pub(super) fn drain(&mut self, node: &NodeId, lose_state: bool) -> Result<EventDraft, Rejection> {
+    pub(super) fn drain(&mut self, node: &NodeId, discard_state: bool) -> Result<EventDraft, Rejection> {
         let record = self.record(node)?;
         record.cordoned = true;
         record.draining = true;
-        record.lets_go |= lose_state;
-        Ok(EventDraft::new("node-drained", format!("{node} is to give away what it hosts")).on(node))
+        record.may_discard_state |= discard_state;
+        Ok(EventDraft::new("node-drained", format!("started draining {node}")).on(node))
     }
 
-    /// Checks that an incarnation is the one in force.
-    pub(super) fn in_force(&self, incarnation: &Incarnation) -> Result<(), Rejection> {
+    /// Checks that `incarnation` is the node's current incarnation and has not left.
+    pub(super) fn check_current(&self, incarnation: &Incarnation) -> Result<(), Rejection> {
         match self.nodes.get(&incarnation.node) {
             Some(record) if record.generation == incarnation.generation && !record.left => Ok(()),
             Some(record) => Err(superseded(incarnation, record.generation)),
-            None => Err(Rejection::NoNode(incarnation.node.clone())),
+            None => Err(Rejection::UnknownNode(incarnation.node.clone())),
         }
     }
 
-    fn is_named(&self, node: &NodeId) -> bool {
+    fn is_referenced(&self, node: &NodeId) -> bool {
         self.assignments.values().any(|assignment| assignment.names(node))
     }
 
-    /// Removes interfaces that no node has any more.
+    /// Removes the interfaces that are no longer used by any node.
     fn drop_interfaces(&mut self) {
-        let there = self.programs().flat_map(|program| program.values());
-        let used: BTreeSet<String> = there.filter_map(|declared| declared.interface.clone()).collect();
+        let declarations = self.programs().flat_map(|program| program.values());
+        let used: BTreeSet<String> = declarations.filter_map(|declared| declared.interface.clone()).collect();
         self.interfaces.retain(|digest, _| used.contains(digest));
     }
 
     fn record(&mut self, node: &NodeId) -> Result<&mut Node, Rejection> {
-        self.nodes.get_mut(node).ok_or_else(|| Rejection::NoNode(node.clone()))
+        self.nodes.get_mut(node).ok_or_else(|| Rejection::UnknownNode(node.clone()))
     }
 
-    /// Returns the record of a node, unless the node has started again since this incarnation.
+    /// Returns the record for `incarnation`, or an error if the node is unknown or has since restarted.
     fn record_of(&mut self, incarnation: &Incarnation) -> Result<&mut Node, Rejection> {
         let record = self.record(&incarnation.node)?;
         if record.generation == incarnation.generation {

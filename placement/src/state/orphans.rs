@@ -1,17 +1,17 @@
-//! Notes the state that a new version of the program no longer uses: its module is gone, renamed, or not durable any more.
+//! Tracks orphaned state, which is left behind when a new version removes or renames a module, or makes it non-durable.
 //!
-//! The developer may want that, so the cluster only reports it, and deletes nothing. `versions.rs` and `store.rs` refuse a
-//! rollout in which two states would serve at once.
+//! This may be intentional, so orphaned state is only reported and never deleted. Rollouts that would serve two copies
+//! of the same state at once are rejected in `versions.rs` and `store.rs`.
 
 use outpost_proto::id::{ModuleName, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Declarations, ModuleDeclaration, State};
 
-/// The state of a module that no program uses.
+/// Module state that is not used by any running program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orphan {
-    /// The time at which the last program that used the state was replaced.
+    /// Time at which the last program that used the state was replaced.
     pub since: Timestamp,
     /// Whether the state is in the cluster's store.
     pub is_in_store: bool,
@@ -24,10 +24,11 @@ impl Orphan {
 }
 
 impl State {
-    /// Notes the states that only `former` has used, and forgets those that a program uses again. `former` is the program of a
-    /// process that has just left, or was replaced.
-    pub(super) fn note_orphans(&mut self, former: &Declarations, at: Timestamp) {
-        // A cluster that stops has given up nothing.
+    /// Marks state that was only used by `former` as orphaned, and unmarks any state that is in use again.
+    ///
+    /// `former` is the program of a process that has just left or been replaced.
+    pub(super) fn update_orphans(&mut self, former: &Declarations, at: Timestamp) {
+        // Shutting down the entire cluster doesn't orphan anything.
         if self.programs().next().is_none() {
             return;
         }

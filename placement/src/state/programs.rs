@@ -1,4 +1,4 @@
-//! Looks up the modules that the nodes' programs declare, and lets nodes with equal programs share one copy.
+//! Lookup and deduplication of the module declarations in each node's program.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,13 +9,15 @@ use outpost_proto::id::{ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Declarations, ModuleDeclaration, Node, Proposal, State};
-use crate::spec::{Kind, StateClass};
+use crate::spec::{HostingKind, StateClass};
 
-/// A state in which each program is written once. A plain state grows with nodes times modules.
+/// A compact form of [`State`] that serializes each distinct program only once.
+///
+/// Without this, the serialized size would be proportional to the number of nodes times the number of modules.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PackedState {
     state: State,
-    /// For each node whose modules are left out, a node that has the same ones.
+    /// For each node whose module list was omitted, the name of another node with an identical list.
     same_as: BTreeMap<NodeId, NodeId>,
 }
 
@@ -36,7 +38,7 @@ impl From<State> for PackedState {
 }
 
 impl PackedState {
-    /// Returns the state; `None` if it lacks a node that it refers to.
+    /// Restores the full state, or returns `None` if the packed state refers to an unknown node.
     pub fn unpack(mut self) -> Option<State> {
         for (name, other) in &self.same_as {
             self.state.nodes.get_mut(name)?.modules = Arc::clone(&self.state.nodes.get(other)?.modules);
@@ -46,39 +48,45 @@ impl PackedState {
 }
 
 impl State {
-    /// Returns the declaration of a module, or of a shard's module, as in [`State::declared`].
+    /// Returns a module's declaration. A shard name resolves to its module, and version differences are handled as in
+    /// [`State::declared`].
     pub fn declaration(&self, module: &ModuleName) -> Option<&ModuleDeclaration> {
         let nodes = self.nodes.values().filter(|node| !node.left);
         let all = nodes.filter_map(|node| Some((node.generation, node.modules.get(module.module())?)));
-        all.max_by_key(|(generation, declared)| (declared.kind != Kind::External, *generation))
+        all.max_by_key(|(generation, declared)| (declared.kind != HostingKind::External, *generation))
             .map(|(_, declared)| declared)
     }
 
-    /// Returns the state class of a module or a shard.
+    /// Returns the state class of a module or shard.
     pub fn class(&self, module: &ModuleName) -> StateClass {
         self.declaration(module).map(|declared| declared.state).unwrap_or_default()
     }
 
-    /// Returns the modules as the nodes declare them. Where versions of the program differ, the node with the newest
-    /// generation counts. But a module stays on nodes for as long as any node has its code.
+    /// Returns the declarations of all modules in the cluster.
+    ///
+    /// If nodes run different versions, the declaration from the node with the newest generation wins. However, a
+    /// module is not considered external as long as any node still implements it.
     pub fn declared(&self) -> BTreeMap<&ModuleName, &ModuleDeclaration> {
         let mut nodes: Vec<&Node> = self.nodes.values().filter(|node| !node.left).collect();
         nodes.sort_by_key(|node| node.generation);
         nodes.dedup_by(|a, b| Arc::ptr_eq(&a.modules, &b.modules));
         let all = nodes.iter().flat_map(|node| &*node.modules);
-        let without_code = all.clone().filter(|(_, declared)| declared.kind == Kind::External);
-        without_code.chain(all.filter(|(_, declared)| declared.kind != Kind::External)).collect()
+        // Later entries overwrite earlier ones in the map, so put the external declarations first.
+        let without_code = all.clone().filter(|(_, declared)| declared.kind == HostingKind::External);
+        without_code.chain(all.filter(|(_, declared)| declared.kind != HostingKind::External)).collect()
     }
 
-    /// Returns the programs of the nodes that have not left. A shared program comes once.
+    /// Returns the distinct programs run by the cluster's current nodes.
     pub fn programs(&self) -> impl Iterator<Item = &Declarations> {
         let mut seen = BTreeSet::new();
         let all = self.nodes.values().filter(|node| !node.left).map(|node| &node.modules);
         all.filter(move |program| seen.insert(Arc::as_ptr(program)))
     }
 
-    /// Returns a registration without its modules, and a node that has the same modules. Returns `None` for a new program,
-    /// and for any other proposal.
+    /// Compacts a registration by removing its module list. Returns the result and a node from which the list can be
+    /// restored.
+    ///
+    /// Returns `None` if the proposal is not a registration or if no registered node runs the same program.
     pub fn abridge(&self, proposal: &Proposal) -> Option<(Proposal, NodeId)> {
         let mut abridged = matches!(proposal.command, Command::Register(_)).then(|| proposal.clone())?;
         let program = std::mem::take(program_of(&mut abridged)?);
@@ -86,14 +94,16 @@ impl State {
         Some((abridged, same.clone()))
     }
 
-    /// Undoes [`State::abridge`]. Returns `None` if the state lacks the node, or if the proposal is no registration.
+    /// Restores a registration that was compacted by [`State::abridge`].
+    ///
+    /// Returns `None` if `same_as` is not a known node or if the proposal is not a registration.
     pub fn complete(&self, mut proposal: Proposal, same_as: &str) -> Option<Proposal> {
         let (_, same) = self.nodes.iter().find(|(name, _)| name.as_str() == same_as)?;
         *program_of(&mut proposal)? = Arc::clone(&same.modules);
         Some(proposal)
     }
 
-    /// Lets nodes with equal programs share one map.
+    /// Deduplicates module declarations so that nodes running the same program share one allocation.
     pub fn share_programs(&mut self) {
         let mut distinct: Vec<Declarations> = Vec::new();
         for node in self.nodes.values_mut() {

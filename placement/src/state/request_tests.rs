@@ -1,37 +1,37 @@
-//! A node proposes an operator's request again if it has lost the answer.
+//! Tests for deduplication of operator requests, which nodes retry when a response is lost.
 
 use super::*;
-use crate::scheduler::world::{World, module};
+use crate::scheduler::world::{SchedulerWorld, module};
 
-fn asked(id: u64, command: Command) -> Proposal {
-    let asked =
+fn operator_request(id: u64, command: Command) -> Proposal {
+    let operator_request =
         OperatorRequest { id, node: "a".to_owned(), from: String::new(), kind: "test".to_owned(), text: String::new() };
-    Proposal { asked: Some(asked), ..Proposal::new(Timestamp(0), "ada".to_owned(), command) }
+    Proposal { operator_request: Some(operator_request), ..Proposal::new(Timestamp(0), "ada".to_owned(), command) }
 }
 
 #[test]
-fn repeated_request_gets_its_first_outcome_and_is_applied_once() {
+fn retried_request_is_applied_once_and_returns_original_result() {
     let owner = Incarnation { node: NodeId::parse("a").unwrap(), generation: 1 };
     let change = AssignmentChange::Assign(owner);
     let guarded = [
-        Command::SetSpec { expect: 0, spec: Spec::default(), why: String::new() },
-        Command::Assignment { module: module("cart"), expect: 0, change, why: String::new() },
+        Command::SetSpec { expect: 0, spec: Spec::default(), reason: String::new() },
+        Command::Assignment { module: module("cart"), expect: 0, change, reason: String::new() },
     ];
     for command in guarded {
-        let mut state = World::new(&["a"], &["cart"]).state;
-        assert_eq!(state.apply(11, &asked(7, command.clone())), Ok(11));
-        assert_eq!(state.apply(12, &asked(7, command.clone())), Ok(11), "{command:?}");
+        let mut state = SchedulerWorld::new(&["a"], &["cart"]).state;
+        assert_eq!(state.apply(11, &operator_request(7, command.clone())), Ok(11));
+        assert_eq!(state.apply(12, &operator_request(7, command.clone())), Ok(11), "{command:?}");
         assert_eq!(state.audit.entries().count(), 1);
-        assert!(state.apply(13, &asked(8, command)).is_err(), "another request meets the guard");
+        assert!(state.apply(13, &operator_request(8, command)).is_err(), "a new request should fail the version check");
     }
 }
 
 #[test]
-fn late_copy_of_a_request_does_not_undo_a_later_one() {
+fn delayed_duplicate_does_not_undo_later_request() {
     let mut state = State::default();
-    let first = asked(7, Command::SetVoters { count: 3 });
+    let first = operator_request(7, Command::SetVoters { count: 3 });
     state.apply(1, &first).unwrap();
-    state.apply(2, &asked(8, Command::SetVoters { count: 5 })).unwrap();
+    state.apply(2, &operator_request(8, Command::SetVoters { count: 5 })).unwrap();
     assert_eq!(state.apply(3, &first), Ok(1));
-    assert_eq!(state.voters_set, 5);
+    assert_eq!(state.desired_voters, 5);
 }

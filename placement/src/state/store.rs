@@ -1,42 +1,43 @@
-//! Records which store has the cluster's durable state, and which store each node reaches. Refuses a program
-//! that would not look there.
+//! Tracks which store holds the cluster's durable state and which store each node is connected to, and rejects program
+//! versions that would ignore stored state.
 
 use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{ModuleDeclaration, Node, Rejection, State, event_draft::EventDraft};
 use crate::{
-    assignment::Keeping,
+    assignment::StateLocation,
     overrides::{Override, RolloutCheck},
 };
 
-/// A store that a node has reached.
+/// The identity of a store that a node has connected to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownStore {
-    /// The random id that the store got with its tables.
+    /// Random ID that was generated when the store's tables were created.
     pub id: String,
-    /// The place of the store, for people.
+    /// Human-readable location of the store.
     pub place: String,
 }
 
-/// The store that a node reaches, or the reason why it reaches none.
-pub type StoreReach = Result<KnownStore, String>;
+/// The store that a node is connected to, or the reason why it failed to connect.
+pub type StoreReachability = Result<KnownStore, String>;
 
 impl KnownStore {
-    /// Returns whether the store is a SQLite database, which nodes on other machines can't reach.
+    /// Returns `true` if the store is a SQLite database, which cannot be shared with nodes on other machines.
     pub fn is_sqlite(&self) -> bool {
         self.place.starts_with("sqlite:")
     }
 }
 
 impl State {
-    /// Returns why a node may host no module whose state is in the store.
+    /// Returns the reason why `node` cannot host modules that use the store, or `None` if it can.
     pub fn store_problem(&self, node: &Node) -> Option<String> {
         match (node.store.as_ref()?, &self.store) {
             (Err(problem), _) => Some(problem.clone()),
             (Ok(own), Some(recorded)) if own.id != recorded.id => Some(format!(
-                "it reaches store {id} at {}, and the cluster's data is in store {} at {}; give all nodes the same \
-                 `store.url`, or go on with the data of this store: `outpost cluster adopt-store {id}`",
+                "the node is connected to store {id} at {}, but the cluster's data is in store {} at {}; set the same \
+                 `store.url` on all nodes, or run `outpost cluster adopt-store {id}` to switch to the data in this \
+                 store",
                 own.place,
                 recorded.id,
                 recorded.place,
@@ -46,24 +47,24 @@ impl State {
         }
     }
 
-    /// Checks that no module of a node that registers would lose sight of its state in the store.
+    /// Checks that a registering node does not ignore stored state for any of its modules.
     ///
-    /// A rollout that makes a module durable may be undone while another node has the earlier version. The shards that have
-    /// reached the store then wait for a durable one.
+    /// A rollout that makes a module durable can still be rolled back while another node is running the previous
+    /// version. Shards that have already moved into the store then wait for a durable version to return.
     ///
-    /// Returns the modules that the node's overrides let begin empty.
-    pub(super) fn admit_classes(&self, node: &NodeId, record: &Node) -> Result<Vec<ModuleName>, Rejection> {
+    /// Returns the modules that are allowed to start empty because of an override.
+    pub(super) fn check_state_classes(&self, node: &NodeId, record: &Node) -> Result<Vec<ModuleName>, Rejection> {
         let others = || self.nodes.iter().filter(|(other, known)| *other != node && !known.left);
-        let gives_up = |module: &&ModuleName| {
+        let abandons_store = |module: &&ModuleName| {
             let theirs = || others().filter_map(|(_, known)| known.modules.get(*module));
             let mut shards = self.assignments.iter().filter(|(shard, _)| shard.module() == module.as_str());
-            let is_stored = shards.any(|(_, shard)| shard.kept_in == Some(Keeping::Store))
+            let is_stored = shards.any(|(_, shard)| shard.state_location == Some(StateLocation::Store))
                 || theirs().any(|declared| declared.uses_store);
             is_stored && !theirs().any(ModuleDeclaration::ignores_store)
         };
         let outside = record.modules.iter().filter(|(_, declared)| declared.ignores_store());
         let mut leaving = Vec::new();
-        for module in outside.map(|(module, _)| module).filter(gives_up) {
+        for module in outside.map(|(module, _)| module).filter(abandons_store) {
             let allowed_by =
                 Override::new(RolloutCheck::NotDurable, module, &[&record.version, &self.returns_to_store.to_string()]);
             if !self.leaving_store.contains(module) && !record.overrides.contains(&allowed_by) {
@@ -74,8 +75,9 @@ impl State {
         Ok(leaving)
     }
 
-    /// Records the modules that a new node takes out of the store, and forgets those that are durable in its version.
-    pub(super) fn note_leaving_store(&mut self, record: &Node, leaving: Vec<ModuleName>) {
+    /// Records which modules are no longer durable in a new node's program, and clears the record for modules that are
+    /// durable again.
+    pub(super) fn update_leaving_store(&mut self, record: &Node, leaving: Vec<ModuleName>) {
         for (module, declared) in record.modules.iter() {
             if declared.uses_store && self.leaving_store.remove(module) {
                 self.returns_to_store += 1;
@@ -84,20 +86,24 @@ impl State {
         self.leaving_store.extend(leaving);
     }
 
-    /// Makes the first store that any node reaches the cluster's.
-    pub(super) fn learn_store(&mut self, node: &NodeId) {
+    /// Adopts the store that `node` is connected to if the cluster does not have a store yet.
+    pub(super) fn adopt_first_store(&mut self, node: &NodeId) {
         if self.store.is_none() {
             self.store = self.reached_by(node);
         }
     }
 
-    pub(super) fn reach_store(&mut self, by: &Incarnation, store: &StoreReach) -> Result<EventDraft, Rejection> {
-        let node = &by.node;
-        let record = self.nodes.get_mut(node).filter(|record| record.generation == by.generation);
-        record.ok_or_else(|| Rejection::NoNode(node.clone()))?.store = Some(store.clone());
-        self.learn_store(node);
+    pub(super) fn report_store(
+        &mut self,
+        reporter: &Incarnation,
+        store: &StoreReachability,
+    ) -> Result<EventDraft, Rejection> {
+        let node = &reporter.node;
+        let record = self.nodes.get_mut(node).filter(|record| record.generation == reporter.generation);
+        record.ok_or_else(|| Rejection::UnknownNode(node.clone()))?.store = Some(store.clone());
+        self.adopt_first_store(node);
         let text = match store {
-            Ok(KnownStore { id, place }) => format!("{node} reaches store {id} at {place}"),
+            Ok(KnownStore { id, place }) => format!("{node} connected to store {id} at {place}"),
             Err(problem) => format!("{node}: {problem}"),
         };
         Ok(EventDraft::new("store-connected", text).on(node))
@@ -105,15 +111,15 @@ impl State {
 
     pub(super) fn adopt_store(&mut self, id: &str) -> Result<EventDraft, Rejection> {
         let mut reached = self.nodes.keys().filter_map(|node| self.reached_by(node));
-        let store = reached.find(|store| store.id == id).ok_or_else(|| Rejection::NoStore(id.to_owned()))?;
-        let text = format!("the cluster goes on with the data of store {id} at {}", store.place);
+        let store = reached.find(|store| store.id == id).ok_or_else(|| Rejection::UnknownStore(id.to_owned()))?;
+        let text = format!("switched the cluster to store {id} at {}", store.place);
         self.store = Some(store);
         Ok(EventDraft::new("store-adopted", text))
     }
 
     fn reached_by(&self, node: &NodeId) -> Option<KnownStore> {
         let KnownStore { id, place } = self.nodes.get(node).filter(|record| !record.left)?.store.clone()?.ok()?;
-        // Two machines may have different files of the same name.
+        // Include the node name, because the same path can refer to different files on different machines.
         Some(KnownStore { id, place: format!("{place} (from {node})") })
     }
 }

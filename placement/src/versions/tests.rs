@@ -11,13 +11,13 @@ use prost_reflect::{
 };
 
 use super::*;
-use crate::schema::{Definition, Field, Shape, StateSchema};
+use crate::schema::{Definition, Field, StateSchema, ValueShape};
 use crate::{
     assignment::AssignmentChange,
     scheduler::world::node_record,
-    shards::{Keys, Sharding},
-    spec::{Kind, StateClass},
-    state::{Command, ModuleDeclaration, Outcome, Proposal, Registration, Rejection},
+    shards::{MethodKeys, Sharding},
+    spec::{HostingKind, StateClass},
+    state::{Command, ModuleDeclaration, Proposal, ProposalResult, Registration, Rejection},
 };
 
 fn named(name: &str) -> ModuleName {
@@ -28,7 +28,7 @@ fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
 }
 
-/// Returns descriptors of `a.S` with these methods. Their message has a field of this type.
+/// Builds descriptors for a service `a.S` with the given methods, whose message has a single field of type `kind`.
 fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
     let field = FieldDescriptorProto {
         name: Some("f".to_owned()),
@@ -60,28 +60,31 @@ fn descriptors(methods: &[&str], kind: Type) -> Vec<u8> {
     FileDescriptorSet { file: vec![file] }.encode_to_vec()
 }
 
-/// Returns a node's record, with the interface of its module.
+/// Builds a node record and the interface of its only module.
 fn record(generation: u64, version: &str, descriptors: &[u8]) -> (Node, BTreeMap<String, Interface>) {
     let (digest, interface) = Interface::pack(&BTreeMap::from([("a.S", descriptors)]));
     let declared = ModuleDeclaration {
         services: vec!["a.S".to_owned()],
         interface: Some(digest.clone()),
-        ..ModuleDeclaration::new(Kind::Exclusive, StateClass::None)
+        ..ModuleDeclaration::new(HostingKind::Exclusive, StateClass::None)
     };
     let record =
         Node { version: version.to_owned(), ..node_record(generation, BTreeMap::from([(named("m"), declared)])) };
     (record, BTreeMap::from([(digest, interface)]))
 }
 
-fn apply(state: &mut State, command: Command) -> Outcome {
+fn apply(state: &mut State, command: Command) -> ProposalResult {
     let proposal = Proposal::new(Timestamp(0), "test".to_owned(), command);
     state.apply(state.index + 1, &proposal)
 }
 
-fn register(state: &mut State, name: &str, version: &str, descriptors: &[u8], compared: u64) -> Outcome {
+fn register(state: &mut State, name: &str, version: &str, descriptors: &[u8], compared: u64) -> ProposalResult {
     let generation = state.index + 1;
-    let (record, brings) = record(generation, version, descriptors);
-    apply(state, Command::Register(Registration { node: node(name), record, brings, compared, before: Vec::new() }))
+    let (record, new_interfaces) = record(generation, version, descriptors);
+    apply(
+        state,
+        Command::Register(Registration { node: node(name), record, new_interfaces, compared, before: Vec::new() }),
+    )
 }
 
 fn leave(state: &mut State, name: &str) {
@@ -89,7 +92,7 @@ fn leave(state: &mut State, name: &str) {
     apply(state, Command::Leave(incarnation)).unwrap();
 }
 
-/// Returns a state in which these nodes have joined in this order, each with its version and its module's descriptors.
+/// Builds a state by registering the given nodes in order, each with its version and module descriptors.
 fn state(nodes: &[(&str, &str, &[u8])]) -> State {
     let mut state = State::default();
     for (name, version, descriptors) in nodes {
@@ -99,18 +102,18 @@ fn state(nodes: &[(&str, &str, &[u8])]) -> State {
     state
 }
 
-/// Returns the nodes that are not fit, with the reason, if all nodes but the silent ones call.
+/// Returns the incompatible nodes and their reasons, assuming that every node except those in `silent` makes calls.
 fn unfit(state: &State, silent: &[&str]) -> Vec<(String, String)> {
-    let unfit = Versions::default().unfit(state, |node| !silent.contains(&node.as_str())).into_iter();
+    let unfit = CompatChecker::default().unfit(state, |node| !silent.contains(&node.as_str())).into_iter();
     unfit.map(|(node, problems)| (node.to_string(), problems[&named("m")].clone())).collect()
 }
 
 #[test]
-fn identical_and_compatible_interfaces_fit() {
+fn identical_and_compatible_interfaces_are_accepted() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do", "More"], Type::String);
     assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &one)]), &[]), []);
-    assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &two)]), &[]), [], "a method more does no harm");
+    assert_eq!(unfit(&state(&[("a", "1.0.0", &one), ("b", "2.0.0", &two)]), &[]), [], "adding a method is compatible");
 }
 
 #[test]
@@ -121,10 +124,10 @@ fn incompatible_node_gets_module_after_old_nodes_leave() {
     let found = unfit(&state, &[]);
     let [(at, problem)] = &found[..] else { panic!("{found:?}") };
     assert_eq!(at, "b");
-    for assignment in ["version 2.0.0", "version 1.0.0 on a", "a.M.f: its type was", "1 more"] {
-        assert!(problem.contains(assignment), "no `{assignment}` in: {problem}");
+    for part in ["version 2.0.0", "version 1.0.0 on a", "a.M.f: field type changed", "1 more"] {
+        assert!(problem.contains(part), "expected `{part}` in `{problem}`");
     }
-    assert_eq!(unfit(&state, &["a"]), [], "who calls nobody keeps nobody away");
+    assert_eq!(unfit(&state, &["a"]), [], "nodes that make no calls should be ignored");
     leave(&mut state, "a");
     assert_eq!(unfit(&state, &[]), []);
 }
@@ -141,7 +144,7 @@ fn restart_with_same_interface_keeps_its_version_order() {
         assert!(matches!(&unfit(&state, &[])[..], [(at, _)] if at == "c"));
         assert!(since(&state, name) < since(&state, "c"));
     }
-    // Once no node has this interface, the next node that brings it counts as the last.
+    // Once no node uses this interface, registering it again makes it the most recent one.
     leave(&mut state, "a");
     leave(&mut state, "b");
     let compared = state.index;
@@ -151,25 +154,28 @@ fn restart_with_same_interface_keeps_its_version_order() {
 }
 
 #[test]
-fn rollback_fits_where_the_upgrade_did() {
+fn rollback_is_compatible_if_upgrade_was() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do", "More"], Type::String);
     assert_eq!(unfit(&state(&[("a", "v1.10.0", &two), ("b", "v1.9.0", &one)]), &[]), []);
-    // Without numbers, the later version is the newer one, and it has lost a method.
+    // Without semver versions, the later registration counts as newer, so this is a method removal.
     let found = unfit(&state(&[("a", "blue", &two), ("b", "green", &one)]), &[]);
-    assert!(matches!(&found[..], [(at, problem)] if at == "b" && problem.contains("a.S/More: the method is gone")));
+    assert!(matches!(&found[..], [(at, problem)] if at == "b" && problem.contains("a.S/More: method was removed")));
 }
 
-/// INV-18.
+/// Rollbacks must be accepted even if the version number never changes (INV-18).
 #[test]
-fn rollback_fits_without_a_new_version_number() {
+fn rollback_is_compatible_without_version_bump() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do", "More"], Type::String);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)]);
     for descriptors in [&two, &one, &two, &one] {
         for name in ["a", "b"] {
-            let (record, brings) = record(99, "1.0.0", descriptors);
-            assert_eq!(Versions::default().incompatibilities(&state, &node(name), &record, &brings, false), []);
+            let (record, new_interfaces) = record(99, "1.0.0", descriptors);
+            assert_eq!(
+                CompatChecker::default().incompatibilities(&state, &node(name), &record, &new_interfaces, false),
+                []
+            );
             let compared = state.index;
             register(&mut state, name, "1.0.0", descriptors, compared).unwrap();
             assert_eq!(unfit(&state, &[]), []);
@@ -178,33 +184,37 @@ fn rollback_fits_without_a_new_version_number() {
 }
 
 #[test]
-fn joining_node_is_compared_with_all_that_have_not_left() {
+fn joining_node_is_compared_with_all_active_nodes() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do"], Type::Bytes);
     let state = state(&[("a", "1.0.0", &one)]);
-    let misfit = |name: &str, version: &str, descriptors: &[u8]| {
-        let (record, brings) = record(9, version, descriptors);
-        Versions::default().incompatibilities(&state, &node(name), &record, &brings, false).pop().map(|it| it.problem)
+    let problem_for = |name: &str, version: &str, descriptors: &[u8]| {
+        let (record, new_interfaces) = record(9, version, descriptors);
+        CompatChecker::default()
+            .incompatibilities(&state, &node(name), &record, &new_interfaces, false)
+            .pop()
+            .map(|it| it.problem)
     };
-    assert_eq!(misfit("b", "1.1.0", &one), None);
-    let problem = misfit("b", "2.0.0", &two).unwrap();
-    assert!(problem.starts_with("m: its version 2.0.0 does not fit with version 1.0.0 on a: "), "{problem}");
-    assert_eq!(misfit("a", "2.0.0", &two), None, "it takes the place of the one that it would not fit with");
+    assert_eq!(problem_for("b", "1.1.0", &one), None);
+    let problem = problem_for("b", "2.0.0", &two).unwrap();
+    assert!(problem.starts_with("m: version 2.0.0 is incompatible with version 1.0.0 on a: "), "{problem}");
+    assert_eq!(problem_for("a", "2.0.0", &two), None, "a node should not conflict with the process it replaces");
 }
 
 #[test]
-fn override_is_the_same_for_all_nodes_of_a_rollout_and_for_no_other_rollout() {
+fn override_is_unique_per_rollout_and_shared_by_its_nodes() {
     let [one, two, three] = [Type::String, Type::Bytes, Type::Float].map(|kind| descriptors(&["Do"], kind));
     let needed = |nodes: &[(&str, &str, &[u8])], descriptors: &[u8]| {
-        let (record, brings) = record(9, "1.0.0", descriptors);
-        let found = Versions::default().incompatibilities(&state(nodes), &node("new"), &record, &brings, false);
+        let (record, new_interfaces) = record(9, "1.0.0", descriptors);
+        let found =
+            CompatChecker::default().incompatibilities(&state(nodes), &node("new"), &record, &new_interfaces, false);
         found.into_iter().map(|it| it.allowed_by).collect::<Vec<_>>()
     };
     let first = needed(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)], &two);
     assert!(matches!(&first[..], [only] if only.to_string().starts_with("\"api:m:")), "{first:?}");
     assert_eq!(needed(&[("b", "1.0.0", &one), ("c", "1.0.0", &two)], &two), first);
-    assert_ne!(needed(&[("c", "1.0.0", &two)], &three), first, "the next rollout");
-    assert_ne!(needed(&[("c", "1.0.0", &two)], &one), first, "the rollback");
+    assert_ne!(needed(&[("c", "1.0.0", &two)], &three), first, "the next rollout should need a new override");
+    assert_ne!(needed(&[("c", "1.0.0", &two)], &one), first, "the rollback should need a new override");
 }
 
 #[test]
@@ -217,66 +227,73 @@ fn service_with_state_cannot_be_in_two_modules() {
     };
     let mut state = State::default();
     state.nodes.insert(node("a"), program("counter", StateClass::Durable));
-    let misfit = |state: &State, name, record| {
-        Versions::default()
+    let problem_for = |state: &State, name, record| {
+        CompatChecker::default()
             .incompatibilities(state, &node(name), &record, &BTreeMap::new(), false)
             .pop()
             .map(|it| it.problem)
     };
     assert_eq!(
-        misfit(&state, "b", program("tally", StateClass::Durable)).unwrap(),
-        "tally: on a, a.S has its state in the module counter, and a state does not follow a new name"
+        problem_for(&state, "b", program("tally", StateClass::Durable)).unwrap(),
+        "tally: the state of a.S belongs to module counter on a, and renaming a module does not migrate its state"
     );
-    assert_eq!(misfit(&state, "b", program("counter", StateClass::Durable)), None);
-    assert_eq!(misfit(&state, "b", program("tally", StateClass::None)), None);
-    assert_eq!(misfit(&state, "a", program("tally", StateClass::Durable)), None, "the old module is gone with it");
+    assert_eq!(problem_for(&state, "b", program("counter", StateClass::Durable)), None);
+    assert_eq!(problem_for(&state, "b", program("tally", StateClass::None)), None);
+    assert_eq!(
+        problem_for(&state, "a", program("tally", StateClass::Durable)),
+        None,
+        "the restart replaces the old module"
+    );
     leave(&mut state, "a");
-    assert_eq!(misfit(&state, "b", program("tally", StateClass::Durable)), None);
+    assert_eq!(problem_for(&state, "b", program("tally", StateClass::Durable)), None);
 }
 
-/// Returns a node whose durable module has a state of this form.
+/// Builds a node record with a durable module whose state has the given schema.
 fn with_schema(version: &str, definition: Definition) -> Node {
     let (mut record, _) = record(1, version, &[]);
     let mut declared = record.modules[&named("m")].clone();
     declared.state = StateClass::Durable;
     declared.interface = None;
-    declared.schema = Some(StateSchema { version: 1, root: Shape::Defined(0), definitions: vec![definition] }.into());
+    declared.schema =
+        Some(StateSchema { version: 1, root: ValueShape::Defined(0), definitions: vec![definition] }.into());
     record.modules = BTreeMap::from([(named("m"), declared)]).into();
     record
 }
 
 #[test]
-fn only_a_debug_build_may_change_its_state_for_good_without_a_new_version_number() {
+fn only_debug_rebuilds_allow_irreversible_schema_changes() {
     let program = |variants: &[&str]| {
-        let variants = variants.iter().map(|name| ((*name).to_owned(), Shape::Opaque)).collect();
+        let variants = variants.iter().map(|name| ((*name).to_owned(), ValueShape::Opaque)).collect();
         with_schema("1.0.0", Definition::Enum(variants))
     };
     let mut state = State::default();
     state.nodes.insert(node("a"), program(&["Open"]));
     let new = program(&["Open", "Closed"]);
-    for (is_debug_build, refusals) in [(false, 1), (true, 0)] {
-        let found = Versions::default().incompatibilities(&state, &node("a"), &new, &BTreeMap::new(), is_debug_build);
-        assert_eq!(found.len(), refusals, "{found:?}");
+    for (is_debug_build, rejections) in [(false, 1), (true, 0)] {
+        let found =
+            CompatChecker::default().incompatibilities(&state, &node("a"), &new, &BTreeMap::new(), is_debug_build);
+        assert_eq!(found.len(), rejections, "{found:?}");
     }
 }
 
 #[test]
 fn release_that_adds_an_alias_can_be_rolled_back() {
     let program = |version: &str, aliases: Vec<String>| {
-        let fields = BTreeMap::from([("a".to_owned(), Field { shape: Shape::Opaque, is_required: false, aliases })]);
+        let fields =
+            BTreeMap::from([("a".to_owned(), Field { shape: ValueShape::Opaque, is_required: false, aliases })]);
         with_schema(version, Definition::Struct { fields, denies_unknown: false })
     };
     let mut state = State::default();
     state.nodes.insert(node("a"), program("2.0.0", vec!["b".to_owned()]));
-    for (version, refusals) in [("1.0.0", 0), ("3.0.0", 1)] {
+    for (version, rejections) in [("1.0.0", 0), ("3.0.0", 1)] {
         let joining = program(version, Vec::new());
-        let found = Versions::default().incompatibilities(&state, &node("b"), &joining, &BTreeMap::new(), false);
-        assert_eq!(found.len(), refusals, "{found:?}");
+        let found = CompatChecker::default().incompatibilities(&state, &node("b"), &joining, &BTreeMap::new(), false);
+        assert_eq!(found.len(), rejections, "{found:?}");
     }
 }
 
 #[test]
-fn module_cannot_cease_to_be_durable_in_a_rollout() {
+fn rollout_cannot_make_module_non_durable() {
     let program = |uses_store| {
         let (mut record, _) = record(1, "1.0.0", &[]);
         let state = if uses_store { StateClass::Durable } else { StateClass::Ephemeral };
@@ -288,35 +305,40 @@ fn module_cannot_cease_to_be_durable_in_a_rollout() {
         let mut state = State::default();
         state.nodes.extend([node("a"), node("b")].into_iter().zip(others.map(program)));
         let record = Node { raft_id: 99, ..program(own) };
-        let brings = BTreeMap::new();
-        let registration = Registration { node: node("c"), record, brings, compared: 0, before: Vec::new() };
+        let new_interfaces = BTreeMap::new();
+        let registration = Registration { node: node("c"), record, new_interfaces, compared: 0, before: Vec::new() };
         apply(&mut state, Command::Register(registration)).map(drop)
     };
     assert!(matches!(join([true, true], false), Err(Rejection::NotDurable { module, .. }) if module == named("m")));
     assert_eq!(join([false, false], true), Ok(()));
-    assert_eq!(join([true, false], false), Ok(()), "the rollout that makes it durable is not done");
+    assert_eq!(join([true, false], false), Ok(()), "the rollout to a durable version is still in progress");
 }
 
-/// Returns the registration of a node with one module. Its major version is also its generation.
+/// Builds the registration for a node with one module, using its major version as the generation.
 fn release(name: &str, major: u64, declared: &ModuleDeclaration) -> Registration {
     let modules = BTreeMap::from([(named("m"), declared.clone())]);
     let record = Node { version: format!("{major}.0.0"), ..node_record(major, modules) };
-    Registration { node: node(name), record, brings: BTreeMap::new(), compared: u64::MAX, before: Vec::new() }
+    Registration { node: node(name), record, new_interfaces: BTreeMap::new(), compared: u64::MAX, before: Vec::new() }
 }
 
-/// Returns the override that a joining node needs, if the cluster has run only the node `first`.
-fn refusal(first: Registration, joining: Registration, stopped: bool) -> Option<String> {
-    let kept_in = first.record.modules[&named("m")].keeping();
+/// Returns the override that `joining` needs in a cluster where only `first` has run, if any.
+fn rejection(first: Registration, joining: Registration, stopped: bool) -> Option<String> {
+    let state_location = first.record.modules[&named("m")].state_location();
     let mut state = State::default();
     apply(&mut state, Command::Register(first)).unwrap();
     let change = AssignmentChange::Assign(state.incarnation(&node("a")).unwrap());
-    apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, why: String::new() }).unwrap();
-    state.assignments.get_mut(&named("m")).unwrap().kept_in = kept_in;
+    apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, reason: String::new() }).unwrap();
+    state.assignments.get_mut(&named("m")).unwrap().state_location = state_location;
     if stopped {
         leave(&mut state, "a");
     }
-    let mut found =
-        Versions::default().incompatibilities(&state, &joining.node, &joining.record, &joining.brings, false);
+    let mut found = CompatChecker::default().incompatibilities(
+        &state,
+        &joining.node,
+        &joining.record,
+        &joining.new_interfaces,
+        false,
+    );
     match apply(&mut state, Command::Register(joining)) {
         Ok(_) => found.pop().map(|it| it.allowed_by.to_string()),
         Err(Rejection::NotDurable { allowed_by, .. }) => Some(allowed_by.to_string()),
@@ -324,15 +346,17 @@ fn refusal(first: Registration, joining: Registration, stopped: bool) -> Option<
     }
 }
 
-/// INV-18.
+/// A state class change must be accepted in both directions or in neither (INV-18).
 #[test]
-fn change_of_the_state_class_is_accepted_only_if_its_rollback_is() {
+fn state_class_change_is_accepted_only_if_its_rollback_is() {
     use StateClass::{Checkpointed, Durable, Ephemeral, Fixed};
     let mut forms = Vec::new();
-    for sharding in [None, Some(Sharding { count: 2, keys: Keys::default() })] {
+    for sharding in [None, Some(Sharding { count: 2, keys: MethodKeys::default() })] {
         for class in [StateClass::None, Fixed, Ephemeral, Checkpointed, Durable] {
-            let declared =
-                ModuleDeclaration { sharding: sharding.clone(), ..ModuleDeclaration::new(Kind::Exclusive, class) };
+            let declared = ModuleDeclaration {
+                sharding: sharding.clone(),
+                ..ModuleDeclaration::new(HostingKind::Exclusive, class)
+            };
             if class == Durable {
                 forms.push(ModuleDeclaration { uses_store: true, ..declared.clone() });
             }
@@ -342,8 +366,8 @@ fn change_of_the_state_class_is_accepted_only_if_its_rollback_is() {
     for old in &forms {
         for new in &forms {
             for stopped in [false, true] {
-                let upgrade = refusal(release("a", 1, old), release("b", 2, new), stopped);
-                let rollback = refusal(release("a", 2, new), release("b", 1, old), stopped);
+                let upgrade = rejection(release("a", 1, old), release("b", 2, new), stopped);
+                let rollback = rejection(release("a", 2, new), release("b", 1, old), stopped);
                 assert_eq!(upgrade.is_some(), rollback.is_some(), "{upgrade:?}, {rollback:?}: {old:?} to {new:?}");
                 let crosses = old.state.travels() && new.state.travels() && old.uses_store != new.uses_store;
                 assert_eq!(upgrade.is_some(), crosses, "{old:?} to {new:?}");
@@ -353,7 +377,7 @@ fn change_of_the_state_class_is_accepted_only_if_its_rollback_is() {
 }
 
 #[test]
-fn saved_calls_of_a_module_that_goes_are_checked_unless_it_is_a_rollback() {
+fn removed_module_backlog_is_checked_except_on_rollback() {
     let mut state = state(&[("a", "2.0.0", &descriptors(&["Do"], Type::String))]);
     for is_stopped in [false, true] {
         if is_stopped {
@@ -362,30 +386,35 @@ fn saved_calls_of_a_module_that_goes_are_checked_unless_it_is_a_rollback() {
         for (version, is_checked) in [("3.0.0", true), ("2.0.0", true), ("1.0.0", false)] {
             let without = Node { version: version.to_owned(), ..node_record(9, BTreeMap::new()) };
             let removed = removed_methods(&state, &node("b"), &without, &BTreeMap::new());
-            assert_eq!(RemovedMethod::of_call(&removed, "/a.S/Do").is_some(), is_checked, "{version}");
-            assert_eq!(RemovedMethod::of_call(&removed, "/a.Sibling/Do"), None);
+            assert_eq!(RemovedMethod::for_call(&removed, "/a.S/Do").is_some(), is_checked, "{version}");
+            assert_eq!(RemovedMethod::for_call(&removed, "/a.Sibling/Do"), None);
         }
     }
 }
 
 #[test]
-fn registration_without_full_comparison_is_refused() {
+fn registration_without_full_comparison_is_rejected() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one)]);
     let seen = state.index;
-    let uncompared = |name: &str, index| Err(Rejection::Uncompared { node: node(name), index });
+    let uncompared = |name: &str, index| Err(Rejection::StaleCompatCheck { node: node(name), index });
     assert_eq!(register(&mut state, "b", "2.0.0", &two, seen - 1), uncompared("b", 2));
     assert!(!state.nodes.contains_key(&node("b")) && state.interfaces.len() == 1);
     register(&mut state, "b", "2.0.0", &two, seen).unwrap();
-    // The node's interface would have fitted the state that it saw.
+    // This is rejected even though the interface is compatible with the state that the node checked against.
     assert_eq!(register(&mut state, "c", "1.0.0", &one, seen), uncompared("c", 4));
     let (record, _) = record(9, "1.0.0", &descriptors(&["Other"], Type::String));
-    let brings = BTreeMap::new();
+    let new_interfaces = BTreeMap::new();
     let compared = state.index;
-    let command = Command::Register(Registration { node: node("c"), record, brings, compared, before: Vec::new() });
-    assert_eq!(apply(&mut state, command), uncompared("c", 5), "what it looks like is not in the state, nor with it");
-    // The version number decides which interface is the old one.
+    let command =
+        Command::Register(Registration { node: node("c"), record, new_interfaces, compared, before: Vec::new() });
+    assert_eq!(
+        apply(&mut state, command),
+        uncompared("c", 5),
+        "an unknown interface must be included in the registration"
+    );
+    // A new version number also invalidates earlier checks, because it determines which interface is older.
     let seen = state.index;
     register(&mut state, "c", "3.0.0", &one, seen).unwrap();
     assert_eq!(register(&mut state, "d", "1.0.0", &one, seen), uncompared("d", 7));
@@ -397,7 +426,7 @@ fn restart_with_incompatible_interface_drops_the_replica() {
     let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one)]);
     let change = AssignmentChange::Replicate(BTreeSet::from([node("a"), node("b")]));
-    apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, why: String::new() }).unwrap();
+    apply(&mut state, Command::Assignment { module: named("m"), expect: 0, change, reason: String::new() }).unwrap();
     let hosts =
         |state: &State| state.assignments[&named("m")].hosts().into_iter().map(NodeId::to_string).collect::<Vec<_>>();
     let again = |state: &mut State, name: &str, descriptors: &[u8]| {
@@ -411,21 +440,21 @@ fn restart_with_incompatible_interface_drops_the_replica() {
     assert_eq!(hosts(&state), ["a"]);
     assert!(state.assignments[&named("m")].epoch > epoch);
     again(&mut state, "a", &two);
-    assert_eq!(hosts(&state), ["a"], "there is no other");
+    assert_eq!(hosts(&state), ["a"], "the last host should be kept");
 }
 
 #[test]
-fn interfaces_that_no_node_has_are_forgotten() {
+fn unused_interfaces_are_removed() {
     let one = descriptors(&["Do"], Type::String);
     let two = descriptors(&["Do"], Type::Bytes);
     let mut state = state(&[("a", "1.0.0", &one), ("b", "1.0.0", &one), ("c", "2.0.0", &two)]);
     leave(&mut state, "a");
     assert_eq!(state.interfaces.len(), 2);
-    apply(&mut state, Command::Forget(node("b"))).unwrap();
+    apply(&mut state, Command::RemoveNode(node("b"))).unwrap();
     assert_eq!(state.interfaces.len(), 1);
     let compared = state.index;
     register(&mut state, "c", "1.0.0", &one, compared).unwrap();
-    assert_eq!(state.interfaces.len(), 1, "it has replaced the other one");
+    assert_eq!(state.interfaces.len(), 1, "the new interface should replace the old one");
     let text = serde_json::to_string(&state).unwrap();
     assert_eq!(serde_json::from_str::<State>(&text).unwrap(), state);
 }
@@ -441,7 +470,7 @@ fn unreadable_interface_is_reported() {
     let problem = read(&lacking.encode_to_vec()).unwrap_err().to_string();
     assert!(problem.contains("`a.S`") && problem.contains("b.proto"), "{problem}");
     assert!(matches!(read(&[]), Err(DescriptorError::Missing(service)) if service == "a.S"));
-    assert!(matches!(read(&[0xff]), Err(DescriptorError::Damaged { .. })));
+    assert!(matches!(read(&[0xff]), Err(DescriptorError::Corrupt { .. })));
     let damaged: Interface = serde_json::from_str("\"AAAA\"").unwrap();
     assert!(matches!(damaged.services(), Err(DescriptorError::Packed(_))));
     assert!(serde_json::from_str::<Interface>("\"?\"").is_err());

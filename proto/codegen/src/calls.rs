@@ -1,29 +1,31 @@
-//! Generates the constructors of the calls that are saved now and made later.
+//! Generates the `FooCall` constructors used for one-way calls and reminders.
 
 use quote::{format_ident, quote};
 use syn::{File, Ident, Item, parse_quote};
 
-use crate::handle::{Method, key_of};
+use crate::handle::{Method, key_accessor};
 
-/// Returns the items for the server's module.
+/// Generates the `FooCall` struct and its constructors, to be added to tonic's server module.
 pub(crate) fn items(service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
     let call = format_ident!("{service_trait}Call");
-    // Nobody would get the answer of a method that only reads. A call of a retired method might outlast the method.
+    // Read-only methods are skipped because the response of a deferred call is discarded. Retired methods are skipped
+    // because a stored call could still be pending when the method is removed.
     let methods = methods.iter().filter(|method| method.is_unary() && !method.options.reads && !method.options.retired);
     let constructors = methods.map(|Method { ident, path, request, options, .. }| {
         let key = match options.key.as_slice() {
             [] => quote!(::std::option::Option::None::<&str>),
-            fields => key_of(fields, &quote!(request)).1,
+            fields => key_accessor(fields, &quote!(request)).1,
         };
         quote! {
-            /// Returns a call of this method, for `Outbox::send` or for a reminder.
+            /// Creates a deferred call to this method, which can be passed to `Outbox::send` or scheduled as a
+            /// reminder.
             pub fn #ident(request: &#request) -> ::outpost::Call {
                 ::outpost::Call::new(#path, #key, request)
             }
         }
     });
     let file: File = parse_quote! {
-        /// The calls of the service that can be saved now and made later.
+        /// Constructors for deferred calls to this service, such as one-way calls and reminders.
         #[derive(Debug)]
         pub struct #call;
 

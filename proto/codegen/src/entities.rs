@@ -1,11 +1,13 @@
-//! Generates the second trait of a service whose keys are entities, and tonic's trait in terms of it.
+//! Generates the `KeyedFoo` trait for an entity service, and an implementation of tonic's service trait on top of it.
 
 use quote::{format_ident, quote};
 use syn::{File, Ident, Item, parse_quote};
 
-use crate::handle::{Method, key_of};
+use crate::handle::{Method, key_accessor};
 
-/// Returns the items for the server's module. All methods must be unary, and have a key.
+/// Generates the `KeyedFoo` trait and its adapter, to be added to tonic's server module.
+///
+/// Every method must be unary and have a key.
 pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
     let keyed = format_ident!("Keyed{service_trait}");
     let mut names = Vec::new();
@@ -14,7 +16,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
     for (index, method) in (0_u16..).zip(methods) {
         let Method { ident, path, docs, request, response, options, takes_arc, .. } = method;
         let name = path.rsplit('/').next();
-        let (field, key) = key_of(&options.key, &quote!(request.get_ref()));
+        let (field, key) = key_accessor(&options.key, &quote!(request.get_ref()));
         names.push(quote! { (#name, #field) });
         let mutable = (!options.reads).then(|| quote!(mut));
         declared.push(quote! {
@@ -66,11 +68,14 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         });
     }
     let file: File = parse_quote! {
-        /// The methods of the service, each with the entity of its key. One method at a time gets `&mut` of an entity,
-        /// and runs to its end even if its caller goes away. `Ok` commits its changes, and `Err` rolls them back. Methods with `idempotency_level = NO_SIDE_EFFECTS` get `&`,
-        /// and run together.
+        /// Generated trait containing the service's methods, each of which receives the entity for the request's key.
+        ///
+        /// A method that takes `&mut Entity` has exclusive access to the entity and runs to completion even if the
+        /// caller cancels the call. Returning `Ok` commits its changes, and returning `Err` rolls them back.
+        ///
+        /// Methods marked `idempotency_level = NO_SIDE_EFFECTS` take `&Entity` and can run concurrently.
         pub trait #keyed: ::std::marker::Send + ::std::marker::Sync + 'static {
-            /// The state of one key.
+            /// The state stored for each entity.
             type State: ::outpost::EntityState;
             #(#declared)*
         }

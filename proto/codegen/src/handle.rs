@@ -1,7 +1,7 @@
-//! Generates the handle of a service from the server that tonic generates.
+//! Generates a service's handle from the server code emitted by tonic.
 //!
-//! tonic's output is the only source: this module parses it, and takes types, names and comments from there. So every
-//! setting of tonic and prost applies to handles too, and their naming rules are not repeated here.
+//! This module parses tonic's output and takes all types, names and doc comments from it. As a result, every tonic and
+//! prost option also applies to handles, and their naming rules do not have to be duplicated here.
 
 use heck::ToSnakeCase as _;
 use prost_build::{Service, ServiceGenerator};
@@ -14,39 +14,39 @@ use syn::{
 
 use crate::{
     calls, entities, names,
-    options::{MethodOptions, Options, Place, Resume},
+    options::{FieldRef, MethodOptions, Options, Resume},
 };
 
-/// Returns the name of the file with a package's descriptors. The file is beside the generated code.
+/// Returns the name of a package's descriptor file, which is written next to the generated code.
 pub(crate) fn descriptors_file(package: &str) -> String {
     format!("{}.descriptors.bin", if package.is_empty() { "_" } else { package })
 }
 
-/// Returns the name of the file with the comments for a package's descriptors.
+/// Returns the name of the file containing a package's descriptors with their source comments.
 pub(crate) fn comments_file(package: &str) -> String {
     descriptors_file(package).replace(".descriptors.bin", ".comments.bin")
 }
 
-/// tonic's generator, with a handle added for each service.
-pub(crate) struct Generator {
+/// A service generator that wraps tonic's generator and adds a handle for each service.
+pub(crate) struct HandleGenerator {
     tonic: Box<dyn ServiceGenerator>,
     options: Options,
-    /// The end of each handle's name; `None` for no handles.
+    /// Suffix appended to the service name to form the handle name, or `None` if handles are disabled.
     suffix: Option<String>,
 }
 
-impl Generator {
-    pub(crate) fn around(tonic: Box<dyn ServiceGenerator>, options: Options, suffix: Option<String>) -> Self {
+impl HandleGenerator {
+    pub(crate) fn wrap(tonic: Box<dyn ServiceGenerator>, options: Options, suffix: Option<String>) -> Self {
         Self { tonic, options, suffix }
     }
 }
 
-impl ServiceGenerator for Generator {
+impl ServiceGenerator for HandleGenerator {
     fn generate(&mut self, mut service: Service, buf: &mut String) {
         names::make_unique(&mut service);
         let mut text = String::new();
         self.tonic.generate(service.clone(), &mut text);
-        let mut file = syn::parse_file(&text).expect("tonic generates Rust");
+        let mut file = syn::parse_file(&text).expect("tonic should generate valid Rust");
         if let Some(suffix) = &self.suffix {
             add_handle(&mut file, &service, &self.options, suffix);
         }
@@ -62,14 +62,16 @@ impl ServiceGenerator for Generator {
     }
 }
 
-/// Adds code to tonic's output for one service:
-/// - in the server's module, the code through which a node reaches the trait behind a `FooServer`;
-/// - a module with the handle, and the handle's name at the top of the package.
+/// Extends tonic's output for a single service.
 ///
-/// Changes nothing if tonic builds no server, since a handle needs the server's trait.
+/// This adds:
+/// - glue code in the server module that lets a node access the implementation inside a `FooServer`, and
+/// - a module containing the handle, which is re-exported at the package root.
+///
+/// Does nothing if tonic did not generate a server, because the handle depends on the server trait.
 fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &str) {
-    let Some(mut server) = Server::find(file, service) else { return };
-    let names = Names {
+    let Some(mut server) = ServerModule::find(file, service) else { return };
+    let names = GeneratedNames {
         server_mod: server.module.ident.clone(),
         handle_mod: handle_mod(&server.module.ident),
         server: format_ident!("{}Server", service.name),
@@ -82,10 +84,13 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
     let methods = methods(&server.service_trait(), service, options);
     let docs = server.docs();
     let codec = server.codec();
-    server.announce_when_built();
-    let carried = codec.as_ref().is_some_and(is_prost) && methods.iter().any(Method::is_unary);
-    server.items().extend([reach(&names, carried), local(&names, &methods, carried)].into_iter().flatten());
-    if carried {
+    server.register_on_construction();
+    // The fast path for encoded calls only handles unary methods, and it hardcodes prost's encoding.
+    let has_encoded_path = codec.as_ref().is_some_and(is_prost) && methods.iter().any(Method::is_unary);
+    server
+        .items()
+        .extend([reach(&names, has_encoded_path), local(&names, &methods, has_encoded_path)].into_iter().flatten());
+    if has_encoded_path {
         server.items().extend(calls::items(&names.service_trait, &methods));
     }
     if methods.iter().any(|method| method.options.entity) {
@@ -95,7 +100,7 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
     let handle_mod = handle_module(&names, &methods, &docs, codec.as_ref());
     let module = &names.handle_mod;
     let handle = &names.handle;
-    // A program whose modules call nobody does not use the handle.
+    // The re-export is unused if no module in the application calls this service.
     let re_export: Item = parse_quote! {
         #[allow(unused_imports)]
         pub use #module::#handle;
@@ -103,19 +108,19 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
     file.items.extend([Item::Mod(handle_mod), re_export]);
 }
 
-/// Returns the name of a handle's module: `cart_handle`, beside tonic's `cart_server` and `cart_client`.
+/// Returns the name of the handle's module, such as `cart_handle` for tonic's `cart_server`.
 fn handle_mod(server_mod: &Ident) -> Ident {
     let server_mod = server_mod.to_string();
     format_ident!("{}_handle", server_mod.strip_suffix("_server").unwrap_or(&server_mod))
 }
 
-struct Names {
+struct GeneratedNames {
     server_mod: Ident,
     handle_mod: Ident,
     server: Ident,
     handle: Ident,
     service_trait: Ident,
-    /// The full name: "shop.v1.Cart".
+    /// Fully qualified service name, such as `shop.v1.Cart`.
     service: String,
     descriptors: String,
     comments: String,
@@ -129,14 +134,14 @@ fn full_name(service: &Service) -> String {
     }
 }
 
-/// tonic's module for the server side of one service.
-struct Server<'a> {
+/// The server module that tonic generated for a service.
+struct ServerModule<'a> {
     module: &'a mut ItemMod,
     struct_name: Ident,
     trait_name: Ident,
 }
 
-impl<'a> Server<'a> {
+impl<'a> ServerModule<'a> {
     fn find(file: &'a mut File, service: &Service) -> Option<Self> {
         let struct_name = format_ident!("{}Server", service.name);
         let trait_name = format_ident!("{}", service.name);
@@ -154,7 +159,7 @@ impl<'a> Server<'a> {
     }
 
     fn items(&mut self) -> &mut Vec<Item> {
-        &mut self.module.content.as_mut().expect("it was found by its content").1
+        &mut self.module.content.as_mut().expect("`find` only matches modules that have a body").1
     }
 
     fn service_trait(&mut self) -> ItemTrait {
@@ -165,10 +170,10 @@ impl<'a> Server<'a> {
                 Item::Trait(found) if found.ident == name => Some(found.clone()),
                 _ => None,
             })
-            .expect("tonic's server module defines the service's trait")
+            .expect("tonic's server module should define the service trait")
     }
 
-    /// Returns the comments of the service in the .proto file.
+    /// Returns the service's doc comments from the `.proto` file.
     fn docs(&mut self) -> Vec<Attribute> {
         let name = self.struct_name.clone();
         self.items()
@@ -180,11 +185,12 @@ impl<'a> Server<'a> {
             .unwrap_or_default()
     }
 
-    /// Returns the codec that tonic uses: `tonic_prost::ProstCodec::default()` unless `codec_path` names another one. A
-    /// service without methods has none.
+    /// Returns the expression that tonic uses to construct the codec, or `None` if the service has no methods.
+    ///
+    /// This is `tonic_prost::ProstCodec::default()` unless it was overridden with `codec_path`.
     fn codec(&mut self) -> Option<Expr> {
-        struct Find(Option<Expr>);
-        impl<'ast> Visit<'ast> for Find {
+        struct CodecFinder(Option<Expr>);
+        impl<'ast> Visit<'ast> for CodecFinder {
             fn visit_local(&mut self, local: &'ast syn::Local) {
                 if let (syn::Pat::Ident(name), Some(init)) = (&local.pat, &local.init)
                     && name.ident == "codec"
@@ -194,14 +200,15 @@ impl<'a> Server<'a> {
                 syn::visit::visit_local(self, local);
             }
         }
-        let mut find = Find(None);
+        let mut find = CodecFinder(None);
         find.visit_item_mod(self.module);
         find.0
     }
 
-    /// Changes the constructors of `FooServer<T>`, so that they register how to reach the `T` inside, once for each
-    /// type. All of tonic's constructors call `from_arc`.
-    fn announce_when_built(&mut self) {
+    /// Patches `FooServer<T>` so that constructing it registers an accessor for the inner `T`, once per type.
+    ///
+    /// Only `from_arc` needs to be patched, because all of tonic's other constructors call it.
+    fn register_on_construction(&mut self) {
         let server = self.struct_name.clone();
         let service_trait = self.trait_name.clone();
         let inherent = self
@@ -211,45 +218,47 @@ impl<'a> Server<'a> {
                 Item::Impl(found) if found.trait_.is_none() && is_named(&found.self_ty, &server) => Some(found),
                 _ => None,
             })
-            .expect("tonic's server has constructors");
+            .expect("tonic's server should have an inherent impl");
         inherent.generics.make_where_clause().predicates.push(parse_quote! { T: #service_trait });
-        let from_arc = function_of(inherent, "from_arc").expect("tonic's server has `from_arc`");
+        let from_arc = find_function(inherent, "from_arc").expect("tonic's server should define `from_arc`");
         let Some(Stmt::Expr(tail, None)) = from_arc.block.stmts.last_mut() else {
-            panic!("tonic's `from_arc` ends in the value it built")
+            panic!("expected tonic's `from_arc` to end with a tail expression")
         };
         let built: ExprCall = parse_quote! { ::outpost::codegen::built(#tail) };
         *tail = Expr::Call(built);
     }
 }
 
-/// A method, with the facts that the handle needs. Types are written as in tonic's trait, relative to a module of the
-/// package.
+/// The information about a service method that is needed for code generation.
+///
+/// Types are spelled as they are in tonic's trait, that is, relative to a submodule of the package.
 pub(crate) struct Method {
     pub(crate) ident: Ident,
-    /// The path: "/shop.v1.Cart/Add".
+    /// gRPC method path, such as `/shop.v1.Cart/Add`.
     pub(crate) path: String,
     pub(crate) options: MethodOptions,
     pub(crate) docs: Vec<Attribute>,
     deprecated: bool,
-    /// The request message, without `tonic::Request` or a stream around it. `response` is the same for answers.
+    /// Request message type, without the surrounding `tonic::Request` or stream.
     pub(crate) request: Type,
+    /// Response message type, without the surrounding `tonic::Response` or stream.
     pub(crate) response: Type,
     client_streams: bool,
     server_streams: bool,
-    /// Whether the trait's method takes `self: Arc<Self>` instead of `&self` (tonic's setting `use_arc_self`).
+    /// Whether the trait method takes `self: Arc<Self>` instead of `&self` (tonic's `use_arc_self` option).
     pub(crate) takes_arc: bool,
 }
 
 fn methods(service_trait: &ItemTrait, service: &Service, options: &Options) -> Vec<Method> {
     let mut declared = service.methods.iter();
-    // tonic writes the type of a method's response stream right before the method.
+    // tonic emits the associated type for a response stream immediately before the method that returns it.
     let mut stream_item = None;
     let mut methods = Vec::new();
     for item in &service_trait.items {
         match item {
-            TraitItem::Type(stream) => stream_item = Some(item_of(stream)),
+            TraitItem::Type(stream) => stream_item = Some(stream_item_type(stream)),
             TraitItem::Fn(function) => {
-                let proto = declared.next().expect("tonic's trait has one function a method");
+                let proto = declared.next().expect("tonic's trait should have one function per RPC");
                 let path = format!("/{}/{}", full_name(service), proto.proto_name);
                 let options = options.get(&path).cloned().unwrap_or_default();
                 methods.push(Method::new(function, proto, path, options, stream_item.take()));
@@ -270,10 +279,14 @@ impl Method {
     ) -> Self {
         let mut inputs = function.sig.inputs.iter();
         let takes_arc = matches!(inputs.next(), Some(FnArg::Receiver(receiver)) if receiver.colon_token.is_some());
-        let Some(FnArg::Typed(request)) = inputs.next() else { panic!("a method of tonic's trait takes a request") };
-        let request = argument(&request.ty); // of tonic::Request<_>
-        let ReturnType::Type(_, result) = &function.sig.output else { panic!("a method of tonic's trait answers") };
-        let response = argument(&argument(result)); // of Result<tonic::Response<_>, tonic::Status>
+        let Some(FnArg::Typed(request)) = inputs.next() else {
+            panic!("expected tonic's trait method to take a request")
+        };
+        let request = argument(&request.ty); // Unwrap `tonic::Request<_>`.
+        let ReturnType::Type(_, result) = &function.sig.output else {
+            panic!("expected tonic's trait method to return a value")
+        };
+        let response = argument(&argument(result)); // Unwrap `Result<tonic::Response<_>, tonic::Status>`.
         Self {
             ident: function.sig.ident.clone(),
             path,
@@ -283,7 +296,8 @@ impl Method {
             request: if proto.client_streaming { argument(&request) } else { request },
             response: match stream_item {
                 Some(item) => item,
-                None if proto.server_streaming => argument(&response), // of BoxStream<_>, as default stubs have it
+                // With `generate_default_stubs`, tonic returns a `BoxStream<_>` instead of an associated type.
+                None if proto.server_streaming => argument(&response),
                 None => response,
             },
             client_streams: proto.client_streaming,
@@ -296,7 +310,7 @@ impl Method {
         !self.client_streams && !self.server_streams
     }
 
-    /// Returns the type of the request in tonic's trait.
+    /// Returns the request type as it appears in tonic's trait.
     fn trait_request(&self) -> Type {
         let message = &self.request;
         if self.client_streams {
@@ -306,7 +320,7 @@ impl Method {
         }
     }
 
-    /// Returns the type of the answer in the local trait: the message, or a boxed stream of messages.
+    /// Returns the response type used by the `Local` trait, which is either the message or a boxed stream of messages.
     fn local_response(&self) -> Type {
         let message = &self.response;
         if self.server_streams {
@@ -317,15 +331,15 @@ impl Method {
     }
 }
 
-/// Generates the code that reaches the `T` inside a `FooServer<T>`.
-fn reach(names: &Names, carried: bool) -> Vec<Item> {
-    let Names { server, service_trait, handle_mod, .. } = names;
-    let carrying = carried.then(|| {
+/// Generates the impl that gives a node direct access to the `T` inside a `FooServer<T>`.
+fn reach(names: &GeneratedNames, has_encoded_path: bool) -> Vec<Item> {
+    let GeneratedNames { server, service_trait, handle_mod, .. } = names;
+    let with_encoded = has_encoded_path.then(|| {
         quote! {
-            // Only the server itself refuses an answer for its size.
+            // Only tonic's server enforces the response size limit, so it cannot be bypassed if a limit is set.
             let direct = match self.max_encoding_message_size {
                 ::std::option::Option::Some(_) => direct,
-                ::std::option::Option::None => direct.carrying(
+                ::std::option::Option::None => direct.with_encoded(
                     std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner))),
                     self.max_decoding_message_size,
                     !self.send_compression_encodings.is_empty(),
@@ -334,13 +348,13 @@ fn reach(names: &Names, carried: bool) -> Vec<Item> {
         }
     });
     vec![parse_quote! {
-        impl<T: #service_trait> ::outpost::codegen::Reach for #server<T> {
+        impl<T: #service_trait> ::outpost::codegen::DirectAccess for #server<T> {
             #[allow(clippy::let_and_return)]
             fn direct(&self) -> ::outpost::codegen::Direct {
                 let local: std::sync::Arc<dyn super::#handle_mod::Local> =
                     std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner)));
                 let direct = ::outpost::codegen::Direct::new(local);
-                #carrying
+                #with_encoded
                 direct
             }
 
@@ -353,10 +367,12 @@ fn reach(names: &Names, carried: bool) -> Vec<Item> {
     }]
 }
 
-/// Generates an object-safe form of the service's trait, for the type inside a server. tonic's own trait is not object
-/// safe if a method streams to the client, because each implementation names the type of its stream.
-fn local(names: &Names, methods: &[Method], carried: bool) -> Vec<Item> {
-    let Names { service_trait, handle_mod, .. } = names;
+/// Generates the implementation of `Local`, the dyn-compatible version of the service trait.
+///
+/// tonic's own trait is not dyn-compatible if it has a server-streaming method, because each implementation chooses its
+/// own stream type.
+fn local(names: &GeneratedNames, methods: &[Method], has_encoded_path: bool) -> Vec<Item> {
+    let GeneratedNames { service_trait, handle_mod, .. } = names;
     let functions = methods.iter().map(|method| {
         let Method { ident, .. } = method;
         let signature = local_signature(method);
@@ -369,12 +385,12 @@ fn local(names: &Names, methods: &[Method], carried: bool) -> Vec<Item> {
         let body = if method.server_streams {
             quote! { Box::pin(async move { Ok(#call.await?.map(::outpost::codegen::box_stream)) }) }
         } else {
-            // tonic's trait returns boxed futures, so the generated code returns that box and allocates nothing.
+            // tonic's trait already returns a boxed future, so we can pass it through without allocating.
             call
         };
         quote! { #signature { #body } }
     });
-    let carries = carried.then(|| carries(names, methods));
+    let encoded_service_impl = has_encoded_path.then(|| encoded_service_impl(names, methods));
     let mut items = vec![
         parse_quote! { struct OutpostLocal<T>(std::sync::Arc<T>); },
         parse_quote! {
@@ -384,37 +400,36 @@ fn local(names: &Names, methods: &[Method], carried: bool) -> Vec<Item> {
             }
         },
     ];
-    items.extend(carries);
+    items.extend(encoded_service_impl);
     items
 }
 
-/// Generates the dispatch of calls from other nodes: the unary methods of the type inside a server, by path, with
-/// encoded messages.
-fn carries(names: &Names, methods: &[Method]) -> Item {
-    let Names { service_trait, handle_mod, .. } = names;
+/// Generates the `EncodedService` impl, which dispatches an encoded unary request to a service method by path.
+fn encoded_service_impl(names: &GeneratedNames, methods: &[Method]) -> Item {
+    let GeneratedNames { service_trait, handle_mod, .. } = names;
     let arms = methods.iter().filter(|method| method.is_unary()).map(|method| {
         let Method { ident, path, .. } = method;
         let call = quote! { <Self as super::#handle_mod::Local>::#ident(self, request) };
-        quote! { #path => ::outpost::codegen::carry(request, |request| #call) }
+        quote! { #path => ::outpost::codegen::call_encoded(request, |request| #call) }
     });
     parse_quote! {
         #[allow(deprecated)]
         impl<T: #service_trait> ::outpost::codegen::EncodedService for OutpostLocal<T> {
-            fn carry<'a>(
+            fn call_encoded<'a>(
                 &'a self,
                 path: &str,
                 request: ::tonic::Request<::outpost::codegen::Bytes>,
             ) -> ::outpost::codegen::EncodedFuture<'a> {
                 match path {
                     #(#arms,)*
-                    _ => ::outpost::codegen::carry_nothing(),
+                    _ => ::outpost::codegen::unknown_method(),
                 }
             }
         }
     }
 }
 
-/// Returns whether the codec is prost's, and not one of the user.
+/// Returns `true` if `codec` is the default prost codec rather than a custom one.
 fn is_prost(codec: &Expr) -> bool {
     quote! { #codec }.to_string().replace(' ', "") == "tonic_prost::ProstCodec::default()"
 }
@@ -426,17 +441,17 @@ fn local_signature(method: &Method) -> proc_macro2::TokenStream {
     quote! { fn #ident<'a>(&'a self, request: #request) -> ::outpost::codegen::CallFuture<'a, #response> }
 }
 
-fn handle_module(names: &Names, methods: &[Method], docs: &[Attribute], codec: Option<&Expr>) -> ItemMod {
-    let Names { handle_mod, handle, service, server_mod, server, descriptors, comments, .. } = names;
+fn handle_module(names: &GeneratedNames, methods: &[Method], docs: &[Attribute], codec: Option<&Expr>) -> ItemMod {
+    let GeneratedNames { handle_mod, handle, service, server_mod, server, descriptors, comments, .. } = names;
     let summary = format!(
-        " Calls `{service}` wherever its module lives: directly when it is in this process, by gRPC when it is not. \
-         Cheap to clone."
+        " A handle for calling the `{service}` service, wherever its module is running. Calls are made directly \
+         if the module is in the current process, and over gRPC otherwise. Handles are cheap to clone."
     );
-    let local_docs = format!(" What a [`{server}`](super::{server_mod}::{server}) looks like from within its process.");
+    let local_docs = format!(" In-process interface to a [`{server}`](super::{server_mod}::{server}).");
     let signatures = methods.iter().map(local_signature);
     let functions = methods.iter().map(|method| handle_function(method, codec));
     parse_quote! {
-        /// Generated handle.
+        /// Generated handle implementations.
         pub mod #handle_mod {
             #![allow(unused_variables, dead_code, missing_docs, deprecated, clippy::wildcard_imports, clippy::missing_errors_doc, clippy::useless_conversion, clippy::clone_on_copy, clippy::redundant_closure)]
 
@@ -484,7 +499,7 @@ fn handle_module(names: &Names, methods: &[Method], docs: &[Attribute], codec: O
 fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenStream {
     let Method { ident, path, docs, request, response, .. } = method;
     let deprecated = method.deprecated.then(|| quote! { #[deprecated] });
-    let (by, into, argument) = if method.client_streams {
+    let (stream_fn, into, argument) = if method.client_streams {
         (
             Some(if method.server_streams { "bidi" } else { "client_stream" }),
             quote! { into_streaming_request },
@@ -503,11 +518,11 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         quote! { #response }
     };
     let local = if method.options.dedupe { quote!(()) } else { quote!(dyn Local) };
-    // A stream of requests has no key yet, so its node reads the key from the first message.
+    // For a streaming request the key is not known yet, so the node reads it from the first message instead.
     let (begin, route) = if method.options.key.is_empty() || method.client_streams {
         (quote! { begin::<#local, _>(#path, &mut request) }, quote! { self.route })
     } else {
-        let (field, key) = key_of(&method.options.key, &quote!(request.get_ref()));
+        let (field, key) = key_accessor(&method.options.key, &quote!(request.get_ref()));
         let shard = quote! { self.route.shard(#field, #key)? };
         (quote! { begin_at::<#local, _>(#shard, #path, &mut request) }, quote! { self.route.to(#shard) })
     };
@@ -515,16 +530,16 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         let mut request = request.into_request();
         let call = self.route.#begin?;
     };
-    let body = match (by, &method.options.resume) {
-        // Such a call never goes directly to the module, since only the gRPC path has the table of kept answers.
+    let body = match (stream_fn, &method.options.resume) {
+        // Deduplicated calls never take the direct path, because only the gRPC path checks the dedupe cache.
         (None, _) if method.options.dedupe => quote! {
             #begin
             call.unary(request, #codec).await
         },
-        // The code is generated inline and calls no function of the route: each function on the way copies the request
-        // or response once more.
+        // This is generated inline rather than calling a helper on the route, because every additional function would
+        // copy the request or response again.
         (None, _) => {
-            let elsewhere = if codec.is_some_and(is_prost) {
+            let fallback = if codec.is_some_and(is_prost) {
                 quote!(message::<dyn Local, _, _, _>(request, #codec, |service, request| service.#ident(request)))
             } else {
                 quote!(unary(request, #codec))
@@ -533,12 +548,12 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
                 #begin
                 match call.local::<dyn Local>() {
                     Some(service) => call.direct(|| service.#ident(request)).await,
-                    None => call.#elsewhere.await,
+                    None => call.#fallback.await,
                 }
             }
         }
         (Some(_), Some(resume)) => {
-            let go_on = go_on(resume);
+            let resume_closure = resume_closure(resume);
             quote! {
                 let request = request.#into();
                 #route
@@ -547,17 +562,17 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
                         request,
                         || #codec,
                         |service, request| service.#ident(request),
-                        #go_on,
+                        #resume_closure,
                     )
                     .await
             }
         }
-        (Some(by), None) => {
-            let by = format_ident!("{by}");
+        (Some(stream_fn), None) => {
+            let stream_fn = format_ident!("{stream_fn}");
             quote! {
                 let request = request.#into();
                 #route
-                    .#by::<dyn Local, _, _, _>(#path, request, #codec, |service, request| service.#ident(request))
+                    .#stream_fn::<dyn Local, _, _, _>(#path, request, #codec, |service, request| service.#ident(request))
                     .await
             }
         }
@@ -574,22 +589,25 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
     }
 }
 
-/// Returns the path of a key, and generates the `Option` of a reference to the key in `message`.
-pub(crate) fn key_of(fields: &[Place], message: &proc_macro2::TokenStream) -> (String, proc_macro2::TokenStream) {
-    let steps = fields.iter().map(|place| {
-        let name = field(place);
-        if place.optional {
+/// Returns the dotted path of the key field, and an expression that borrows the key from `message` as an `Option`.
+pub(crate) fn key_accessor(
+    fields: &[FieldRef],
+    message: &proc_macro2::TokenStream,
+) -> (String, proc_macro2::TokenStream) {
+    let steps = fields.iter().map(|step| {
+        let name = field(step);
+        if step.optional {
             quote! { .and_then(|it| it.#name.as_ref()) }
         } else {
             quote! { .map(|it| &it.#name) }
         }
     });
-    let path: Vec<&str> = fields.iter().map(|place| place.name.as_str()).collect();
+    let path: Vec<&str> = fields.iter().map(|step| step.name.as_str()).collect();
     (path.join("."), quote! { ::std::option::Option::Some(#message) #(#steps)* })
 }
 
-/// Generates the request for the rest of a stream, after the last message that arrived.
-fn go_on(Resume { response, request }: &Resume) -> proc_macro2::TokenStream {
+/// Generates a closure that updates a request so that the stream resumes after the last message received.
+fn resume_closure(Resume { response, request }: &Resume) -> proc_macro2::TokenStream {
     let from = field(response);
     let to = field(request);
     let value = match (response.optional, request.optional) {
@@ -605,12 +623,14 @@ fn go_on(Resume { response, request }: &Resume) -> proc_macro2::TokenStream {
     quote! { |request, last| request.#to = #value }
 }
 
-/// Returns the name that prost gives a field. prost does not export its rule, so this function repeats it. If the rules
-/// differed, the generated code would not compile.
-fn field(Place { name, .. }: &Place) -> Ident {
+/// Returns the Rust identifier that prost generates for a field.
+///
+/// prost does not export its naming rules, so they are duplicated here. A mismatch would cause a compile error in the
+/// generated code.
+fn field(FieldRef { name, .. }: &FieldRef) -> Ident {
     match name.to_snake_case().as_str() {
         name @ ("self" | "super" | "crate" | "extern") => format_ident!("{name}_"),
-        // A raw identifier is valid for any other name, whether it is a keyword of Rust or not.
+        // Any other name is valid as a raw identifier, so there is no need to check for keywords.
         name => format_ident!("r#{name}"),
     }
 }
@@ -619,7 +639,7 @@ fn documentation(attributes: &[Attribute]) -> Vec<Attribute> {
     attributes.iter().filter(|attribute| attribute.path().is_ident("doc")).cloned().collect()
 }
 
-fn function_of<'a>(implementation: &'a mut ItemImpl, name: &str) -> Option<&'a mut syn::ImplItemFn> {
+fn find_function<'a>(implementation: &'a mut ItemImpl, name: &str) -> Option<&'a mut syn::ImplItemFn> {
     implementation.items.iter_mut().find_map(|item| match item {
         ImplItem::Fn(function) if function.sig.ident == name => Some(function),
         _ => None,
@@ -637,11 +657,11 @@ fn is_named(ty: &Type, name: &Ident) -> bool {
     path_of(ty).and_then(|path| path.segments.last()).is_some_and(|segment| segment.ident == *name)
 }
 
-/// Returns the first type argument: `X` of `Some<X>` or `Some<X, Other>`.
+/// Returns the first type argument of `ty`, such as `X` for `Foo<X>` or `Foo<X, Y>`.
 fn argument(ty: &Type) -> Type {
     let segment = path_of(ty).and_then(|path| path.segments.last());
     first_argument(segment.map(|segment| &segment.arguments))
-        .unwrap_or_else(|| panic!("tonic wrote `{}` where a generic type was expected", quote! { #ty }))
+        .unwrap_or_else(|| panic!("expected a generic type in tonic's output, found `{}`", quote! { #ty }))
 }
 
 fn first_argument(arguments: Option<&PathArguments>) -> Option<Type> {
@@ -652,8 +672,8 @@ fn first_argument(arguments: Option<&PathArguments>) -> Option<Type> {
     })
 }
 
-/// Returns the item of a stream: `X` of `type FooStream: Stream<Item = Result<X, Status>> + Send + 'static`.
-fn item_of(stream: &TraitItemType) -> Type {
+/// Extracts the message type `X` from `type FooStream: Stream<Item = Result<X, Status>> + Send + 'static`.
+fn stream_item_type(stream: &TraitItemType) -> Type {
     stream
         .bounds
         .iter()
@@ -665,5 +685,5 @@ fn item_of(stream: &TraitItemType) -> Type {
                 _ => None,
             })
         })
-        .unwrap_or_else(|| panic!("the stream type `{}` of tonic's trait has an item", stream.ident))
+        .unwrap_or_else(|| panic!("expected stream type `{}` in tonic's trait to have an `Item` bound", stream.ident))
 }

@@ -1,8 +1,8 @@
-//! What an application's `build.rs` calls.
+//! Compiles `.proto` files for an Outpost application. Call this crate from your `build.rs`.
 //!
 //! ```text
-//! .proto ──protox──▶ descriptors ─┬─ tonic-prost-build ─▶ messages, FooClient, FooServer   (tonic's own)
-//!                                 ├─ handle ────────────▶ FooHandle: direct when local, gRPC when not
+//! .proto ──protox──▶ descriptors ─┬─ tonic-prost-build ─▶ messages, FooClient, FooServer   (as in tonic)
+//!                                 ├─ handle ────────────▶ FooHandle: direct if local, gRPC otherwise
 //!                                 └─────────────────────▶ PACKAGE.descriptors.bin          (reflection)
 //! ```
 //!
@@ -13,19 +13,19 @@
 //! }
 //! ```
 //!
-//! The application includes the code as with tonic: `tonic::include_proto!("shop.v1")`. For a service `Cart`, the code
-//! contains a `CartHandle` beside `cart_client::CartClient` and `cart_server::{Cart, CartServer}`. No `protoc` is
-//! needed.
+//! Include the generated code as you would with tonic, using `tonic::include_proto!("shop.v1")`. For a service named
+//! `Cart`, it contains a `CartHandle` in addition to the usual `cart_client::CartClient` and
+//! `cart_server::{Cart, CartServer}`. `protoc` is not required.
 //!
-//! `import "outpost/v1/options.proto"` works without a copy of that file. Its options declare what happens to a call
-//! whose answer was lost.
+//! `outpost/v1/options.proto` is built in, so you can import it without copying it into your project. It defines
+//! Outpost's service and method options, such as whether a call can be retried after its response is lost.
 
 mod calls;
 mod entities;
 mod handle;
 mod names;
 mod options;
-#[expect(unreachable_pub, reason = "`outpost-proto` exports the same file")]
+#[expect(unreachable_pub, reason = "this file is shared with `outpost-proto`, which exports it")]
 mod routing;
 
 use std::{
@@ -39,20 +39,22 @@ use prost_types::{FileDescriptorProto, FileDescriptorSet};
 use protox::file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver};
 pub use tonic_prost_build;
 
-use options::{Fault, Options};
+use options::{OptionError, Options};
 
 /// Compiles `.proto` files with the default settings.
 ///
-/// If the files are below the folder `proto`, imports are looked up there. Otherwise they are looked up in the files'
-/// own folders.
+/// Imports are resolved relative to the `proto` directory for files inside it, and relative to the file's parent
+/// directory otherwise. Use [`configure`] to change this or any other setting.
 ///
 /// # Errors
-/// See [`Builder::compile`].
+/// Fails under the same conditions as [`Builder::compile`].
 pub fn compile(files: &[impl AsRef<Path>]) -> Result<(), Error> {
     configure().compile(files)
 }
 
-/// Returns settings that can be changed before the compilation, for applications that [`compile`] does not fit.
+/// Returns a [`Builder`] with the default settings.
+///
+/// Use this instead of [`compile`] to customize code generation.
 #[must_use]
 pub fn configure() -> Builder {
     Builder {
@@ -64,7 +66,7 @@ pub fn configure() -> Builder {
     }
 }
 
-/// The settings for compiling `.proto` files. [`configure`] returns the defaults.
+/// A builder for configuring how `.proto` files are compiled. Created by [`configure`].
 #[derive(Debug)]
 pub struct Builder {
     includes: Vec<PathBuf>,
@@ -75,38 +77,45 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Adds a folder in which imports are looked up. The first call replaces the default.
+    /// Adds a directory to the import search path.
+    ///
+    /// If this method is called at least once, the default search path is not used.
     #[must_use]
     pub fn include(mut self, dir: impl Into<PathBuf>) -> Self {
         self.includes.push(dir.into());
         self
     }
 
-    /// Writes the code into this folder instead of cargo's `OUT_DIR`.
+    /// Sets the output directory for the generated code. Defaults to Cargo's `OUT_DIR`.
     #[must_use]
     pub fn out_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.out_dir = Some(dir.into());
         self
     }
 
-    /// Names the handles otherwise: with the suffix `Port`, the handle of a service `Cart` is `CartPort`. Use this for
-    /// published interfaces that have a message `CartHandle`.
+    /// Sets the suffix used to name handles. Defaults to `Handle`.
+    ///
+    /// For example, with the suffix `Port`, the handle for the `Cart` service is named `CartPort`. This is useful when
+    /// an existing API already defines a message named `CartHandle`.
     #[must_use]
     pub fn handle_suffix(mut self, suffix: impl Into<String>) -> Self {
         self.handles = Some(suffix.into());
         self
     }
 
-    /// Generates no handles, and so the same code as tonic does. Calls between modules of one process are then encoded, and
-    /// server reflection does not know the services.
+    /// Disables handle generation, so that the output is the same as tonic's.
+    ///
+    /// Without handles, calls between modules in the same process have to be serialized, and the services are not
+    /// available through server reflection.
     #[must_use]
     pub fn without_handles(mut self) -> Self {
         self.handles = None;
         self
     }
 
-    /// Changes the settings of [`tonic_prost_build`]: extern paths, attributes, bytes and the like. Settings about files
-    /// and `protoc` have no effect: see [`Builder::out_dir`].
+    /// Configures the underlying [`tonic_prost_build`] builder, for example to set extern paths or type attributes.
+    ///
+    /// Options related to files or `protoc` are ignored. Use [`Builder::out_dir`] to set the output directory.
     ///
     /// ```no_run
     /// outpost_build::configure()
@@ -120,28 +129,31 @@ impl Builder {
         self
     }
 
-    /// Changes the settings of [`prost_build`] that [`Builder::tonic`] does not offer.
+    /// Configures the underlying [`prost_build`] config, for options that are not available through [`Builder::tonic`].
     #[must_use]
     pub fn prost(mut self, change: impl FnOnce(&mut prost_build::Config)) -> Self {
         change(&mut self.prost);
         self
     }
 
-    /// Compiles the files into `OUT_DIR`. Cargo runs the build script again when one of the files or their imports
-    /// changes.
+    /// Compiles the given `.proto` files and writes the generated code to the output directory.
+    ///
+    /// Cargo will rerun the build script whenever one of the files or their imports changes.
     ///
     /// # Errors
-    /// [`Error::Proto`] when a file does not parse or check, with its place; [`Error::NameTaken`] when a message has the
-    /// name of a handle; [`Error::Output`] when the code can't be written.
+    /// - [`Error::Proto`] if a file fails to parse or validate.
+    /// - [`Error::NameTaken`] if a message or enum has the same name as a handle.
+    /// - [`Error::Output`] if the generated code cannot be written.
+    /// - [`Error::NoOutDir`] if no output directory was configured and `OUT_DIR` is not set.
     pub fn compile(mut self, files: &[impl AsRef<Path>]) -> Result<(), Error> {
         let includes = if self.includes.is_empty() { default_includes(files) } else { self.includes };
         let ParsedFiles { mut descriptors, embedded, options, sources } = parse(files, &includes)?;
-        #[expect(clippy::print_stdout, reason = "how a build script speaks to cargo")]
+        #[expect(clippy::print_stdout, reason = "build scripts communicate with Cargo through stdout")]
         for source in &sources {
             println!("cargo:rerun-if-changed={}", source.display());
         }
         if let Some(suffix) = &self.handles {
-            handle_names_are_free(&descriptors, suffix)?;
+            check_handle_names(&descriptors, suffix)?;
         }
 
         let out_dir = match self.out_dir {
@@ -160,13 +172,13 @@ impl Builder {
             }
         }
 
-        // Only this crate uses the file, and no message depends on it.
+        // The options file is only needed by this crate and no message depends on it, so don't generate code for it.
         descriptors.file.retain(|file| file.name() != options::FILE);
-        let generator = handle::Generator::around(self.tonic.clone().service_generator(), options, self.handles);
-        // A live topic has the name of its messages.
+        let generator = handle::HandleGenerator::wrap(self.tonic.clone().service_generator(), options, self.handles);
+        // Broadcast topics are named after their message type, which requires `prost::Name`.
         self.prost.enable_type_names();
         self.prost.service_generator(Box::new(generator));
-        // If tonic builds neither side, it does not replace the generator.
+        // With both the client and the server disabled, tonic leaves our service generator in place.
         self.tonic
             .out_dir(&out_dir)
             .build_client(false)
@@ -176,36 +188,38 @@ impl Builder {
     }
 }
 
-/// The reason why `.proto` files could not be compiled. The `Debug` output is the message, since that is what cargo
-/// prints for a failed `build.rs`.
+/// Error returned when compiling `.proto` files fails.
+///
+/// The `Debug` output is the same as the `Display` output, because `Debug` is what gets printed when a build script's
+/// `main` returns an error.
 #[derive(thiserror::Error)]
 pub enum Error {
-    /// An error in a file: `FILE:LINE:COLUMN: what is wrong`, where the position is known.
+    /// A `.proto` file is invalid. The message starts with `FILE:LINE:COLUMN` if the location is known.
     #[error("{0}")]
     Proto(String),
-    /// A message or enum that has the name of a service's handle.
+    /// A message or enum has the same name as a generated handle.
     #[error(
-        "{file}: `{name}` has the name of the handle of service `{service}`; name handles otherwise, with \
+        "{file}: `{name}` conflicts with the generated handle for service `{service}`; choose a different suffix with \
          `outpost_build::configure().handle_suffix(\"Port\")`"
     )]
     NameTaken {
         /// The file that defines the service.
         file: String,
-        /// The name with two meanings.
+        /// The conflicting name.
         name: String,
-        /// The service of the handle.
+        /// The service that the handle belongs to.
         service: String,
     },
-    /// A failure to write the generated code.
-    #[error("{}: {error}", path.display())]
+    /// The generated code could not be written.
+    #[error("failed to write generated code to `{}`: {error}", path.display())]
     Output {
-        /// The path of the file or folder.
+        /// The file or directory that was being written.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// A call from outside a build script.
-    #[error("OUT_DIR is not set: call outpost_build from a build script (build.rs)")]
+    /// `OUT_DIR` is not set, which usually means that the caller is not a build script.
+    #[error("OUT_DIR is not set; `outpost_build` must be called from a build script (build.rs)")]
     NoOutDir,
 }
 
@@ -215,8 +229,9 @@ impl fmt::Debug for Error {
     }
 }
 
-/// Returns the files with their comments, for OpenAPI. Leaves out the files of options and well-known types, and each
-/// location without a comment.
+/// Returns the descriptors that provide comments for the OpenAPI document.
+///
+/// Option definitions, well-known types and source locations without a comment are stripped to save space.
 fn with_comments(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
     let mut files = descriptors.clone();
     files.file.retain(|file| !["google.protobuf", "google.api", "outpost.v1"].contains(&file.package()));
@@ -243,10 +258,12 @@ fn default_includes(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {
 
 /// The parsed files and their imports.
 struct ParsedFiles {
-    /// The descriptors with comments, and without options that are not protobuf's own.
+    /// Descriptors used for code generation. They include comments but not custom options.
     descriptors: FileDescriptorSet,
-    /// The descriptors that nodes get. They have no comments, which are most of a descriptor's size and which neither
-    /// reflection nor the compatibility check reads. They keep the options, since nodes read these.
+    /// Encoded descriptors to embed in the binary.
+    ///
+    /// Custom options are retained because nodes read them at runtime. Comments are stripped because they account for
+    /// most of the size, and neither reflection nor the compatibility check uses them.
     embedded: Vec<u8>,
     options: Options,
     /// The paths of all files that were read.
@@ -255,18 +272,18 @@ struct ParsedFiles {
 
 fn parse(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<ParsedFiles, Error> {
     let mut resolver = ChainFileResolver::new();
-    // These resolvers come first, so that copies of these files are ignored. A copy of the options file may be older, and
-    // the compiler can't read protobuf's newest `descriptor.proto`.
-    resolver.add(options::Resolver);
+    // The built-in resolvers come first so that they shadow any vendored copies. A vendored options file may be
+    // outdated, and protox cannot parse the latest upstream `descriptor.proto`.
+    resolver.add(options::BuiltinResolver);
     resolver.add(GoogleFileResolver::new());
     for include in includes.iter() {
         resolver.add(IncludeFileResolver::new(include.clone()));
     }
     let mut compiler = protox::Compiler::with_file_resolver(resolver);
     compiler.include_source_info(true).include_imports(true);
-    compiler.open_files(files).map_err(|error| Error::Proto(located(&error, includes)))?;
-    let options = options::read(&compiler.descriptor_pool()).map_err(|faults| {
-        let lines: Vec<String> = faults.iter().map(|fault| told(fault, includes)).collect();
+    compiler.open_files(files).map_err(|error| Error::Proto(format_compiler_error(&error, includes)))?;
+    let options = options::read(&compiler.descriptor_pool()).map_err(|errors| {
+        let lines: Vec<String> = errors.iter().map(|error| format_option_error(error, includes)).collect();
         Error::Proto(lines.join("\n"))
     })?;
     Ok(ParsedFiles {
@@ -277,8 +294,8 @@ fn parse(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<ParsedFiles
     })
 }
 
-/// Formats a fault like an error of the compiler.
-fn told(Fault { file, at, problem }: &Fault, includes: &[PathBuf]) -> String {
+/// Formats an option error in the same `FILE:LINE:COLUMN: message` style as a compiler error.
+fn format_option_error(OptionError { file, at, problem }: &OptionError, includes: &[PathBuf]) -> String {
     let path = path_of(file, includes).map_or_else(|| file.clone(), |path| path.display().to_string());
     match at {
         Some((line, column)) => format!("{path}:{line}:{column}: {problem}"),
@@ -286,22 +303,23 @@ fn told(Fault { file, at, problem }: &Fault, includes: &[PathBuf]) -> String {
     }
 }
 
-/// Returns the path of a file relative to the build script, so that an editor can open it.
+/// Resolves an import name to a path relative to the build script, so that editors can open the file named in an error
+/// message.
 fn path_of(file: &str, includes: &[PathBuf]) -> Option<PathBuf> {
     includes.iter().map(|include| include.join(file)).find(|path| path.exists())
 }
 
-/// Formats a compiler error with the file's path: `shop/v1/cart.proto:3:9: ...`.
-fn located(error: &protox::Error, includes: &[PathBuf]) -> String {
-    // protox's `Debug` is the text with file, line and column; its `Display` has no place.
+/// Formats a compiler error, prefixed with the file path, as in `shop/v1/cart.proto:3:9: ...`.
+fn format_compiler_error(error: &protox::Error, includes: &[PathBuf]) -> String {
+    // protox only includes the file, line and column in its `Debug` output, not in `Display`.
     let mut text = format!("{error:?}");
     if text.contains("name 'outpost.v1.") {
         text.push_str("; add `import \"outpost/v1/options.proto\";`");
     }
     let Some(file) = error.file() else { return text };
     let path = path_of(file, includes);
-    if let Some(fault) = path.as_deref().and_then(edition) {
-        return fault;
+    if let Some(message) = path.as_deref().and_then(edition_error) {
+        return message;
     }
     match (text.strip_prefix(file), path) {
         (Some(rest), Some(path)) => format!("{}{rest}", path.display()),
@@ -311,22 +329,22 @@ fn located(error: &protox::Error, includes: &[PathBuf]) -> String {
     }
 }
 
-/// Returns the error for a file that is written in an edition of protobuf, which the compiler does not know yet.
-fn edition(path: &Path) -> Option<String> {
+/// Returns an error message if the file uses protobuf editions, which protox does not support yet.
+fn edition_error(path: &Path) -> Option<String> {
     let text = std::fs::read_to_string(path).ok()?;
-    let says =
+    let declares_edition =
         |line: &str| line.trim_start().strip_prefix("edition").is_some_and(|rest| rest.trim_start().starts_with('='));
-    let at = text.lines().position(says)?;
+    let at = text.lines().position(declares_edition)?;
     let path = path.display();
     Some(format!(
-        "{path}:{}:1: editions of protobuf are not supported; compile a copy that begins with `syntax = \"proto3\";` and has \
-         no `features`",
+        "{path}:{}:1: protobuf editions are not supported; use a copy of this file that declares `syntax = \
+         \"proto3\";` and does not set `features`",
         at + 1
     ))
 }
 
-fn handle_names_are_free(descriptors: &FileDescriptorSet, suffix: &str) -> Result<(), Error> {
-    // prost turns `cart_handle` into `CartHandle`.
+fn check_handle_names(descriptors: &FileDescriptorSet, suffix: &str) -> Result<(), Error> {
+    // Ignore case and underscores, because prost converts a name like `cart_handle` to `CartHandle`.
     let folded = |name: &str| name.replace('_', "").to_ascii_lowercase();
     let mut types = HashSet::new();
     for file in &descriptors.file {
@@ -352,8 +370,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the error for the content of one file.
-    fn error_of(proto: &str) -> String {
+    /// Compiles a single file with the given contents and returns the error message.
+    fn error_message(proto: &str) -> String {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("shop")).unwrap();
         let file = dir.path().join("shop/cart.proto");
@@ -361,46 +379,46 @@ mod tests {
         let includes = [dir.path().to_owned()];
         let error = match parse(&[&file], &includes) {
             Err(error) => error,
-            Ok(parsed) => handle_names_are_free(&parsed.descriptors, "Handle").unwrap_err(),
+            Ok(parsed) => check_handle_names(&parsed.descriptors, "Handle").unwrap_err(),
         };
-        // Cargo shows the `Debug` output of a failed build script.
+        // A failing build script prints its error with `Debug`, so that is what users see.
         format!("{error:?}").replace(&*dir.path().to_string_lossy(), "DIR")
     }
 
     #[test]
-    fn a_fault_has_file_line_and_column() {
-        let text = error_of("syntax = \"proto3\";\nmessage Cart {\n  int32 lines 1;\n}\n");
+    fn syntax_error_has_file_line_and_column() {
+        let text = error_message("syntax = \"proto3\";\nmessage Cart {\n  int32 lines 1;\n}\n");
         assert!(text.starts_with("DIR/shop/cart.proto:3:15: "), "{text}");
     }
 
     #[test]
     fn unknown_type_error_has_its_position() {
-        let text = error_of("syntax = \"proto3\";\nmessage Cart {\n  Line line = 1;\n}\n");
+        let text = error_message("syntax = \"proto3\";\nmessage Cart {\n  Line line = 1;\n}\n");
         assert!(text.starts_with("DIR/shop/cart.proto:3:3: ") && text.contains("Line"), "{text}");
     }
 
     #[test]
     fn missing_import_error_has_its_position() {
-        let text = error_of("syntax = \"proto3\";\nimport \"shop/line.proto\";\n");
+        let text = error_message("syntax = \"proto3\";\nimport \"shop/line.proto\";\n");
         assert!(text.starts_with("DIR/shop/cart.proto:2:1: ") && text.contains("shop/line.proto"), "{text}");
     }
 
     #[test]
-    fn option_without_its_import_is_refused_with_the_import() {
+    fn missing_options_import_suggests_the_import() {
         let text =
-            error_of("syntax = \"proto3\";\npackage shop;\nservice Cart { option (outpost.v1.key) = \"id\"; }\n");
+            error_message("syntax = \"proto3\";\npackage shop;\nservice Cart { option (outpost.v1.key) = \"id\"; }\n");
         assert!(text.ends_with("add `import \"outpost/v1/options.proto\";`"), "{text}");
     }
 
     #[test]
-    fn edition_is_refused_with_the_way_out() {
-        let text = error_of("// comment\nedition = \"2023\";\npackage shop;\n");
-        assert!(text.starts_with("DIR/shop/cart.proto:2:1: editions") && text.contains("proto3"), "{text}");
+    fn editions_are_rejected_with_a_workaround() {
+        let text = error_message("// comment\nedition = \"2023\";\npackage shop;\n");
+        assert!(text.starts_with("DIR/shop/cart.proto:2:1: protobuf editions") && text.contains("proto3"), "{text}");
     }
 
-    /// Trees of published files often have the newest `descriptor.proto`, which the compiler can't read.
+    /// Vendored proto trees often include the latest `descriptor.proto`, which protox cannot parse.
     #[test]
-    fn copies_of_protobufs_own_files_are_ignored() {
+    fn vendored_well_known_files_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("google/protobuf")).unwrap();
         fs::write(dir.path().join("google/protobuf/descriptor.proto"), "syntax = \"of the future\";").unwrap();
@@ -411,26 +429,26 @@ mod tests {
     }
 
     #[test]
-    fn a_message_named_like_a_handle_is_refused() {
-        let text = error_of("syntax = \"proto3\";\npackage shop;\nservice Cart {}\nmessage CartHandle {}\n");
+    fn message_named_like_a_handle_is_rejected() {
+        let text = error_message("syntax = \"proto3\";\npackage shop;\nservice Cart {}\nmessage CartHandle {}\n");
         assert_eq!(
             text,
-            "shop/cart.proto: `CartHandle` has the name of the handle of service `Cart`; name handles otherwise, with \
-             `outpost_build::configure().handle_suffix(\"Port\")`"
+            "shop/cart.proto: `CartHandle` conflicts with the generated handle for service `Cart`; choose a different \
+             suffix with `outpost_build::configure().handle_suffix(\"Port\")`"
         );
     }
 
     #[test]
-    fn method_without_a_usable_key_is_refused_with_the_remedy() {
+    fn invalid_key_is_rejected_with_a_hint() {
         for (key, method, remedy) in [
-            ("user", "(Ask);", "has the fields [id, tags, weight]; give the method `option (outpost.v1.method_key)"),
-            ("id.name", "(Ask);", "the field before `name` is no message"),
+            ("user", "(Ask);", "(available fields: [id, tags, weight]); set `option (outpost.v1.method_key)"),
+            ("id.name", "(Ask);", "cannot access `name` because its parent field is not a message"),
             ("tags", "(Ask);", "`Ask.tags` is repeated"),
-            ("weight", "(Ask);", "a key is an integer, string, bytes, bool or enum"),
+            ("weight", "(Ask);", "must be an integer, string, bytes, bool or enum"),
             ("id", "(Ask) { option (outpost.v1.keyless) = EACH; }", "return a stream"),
             ("id", "(stream Ask); option (outpost.v1.entities) = true;", "must be unary"),
         ] {
-            let text = error_of(&format!(
+            let text = error_message(&format!(
                 "syntax = 'proto3'; import 'outpost/v1/options.proto';\n\
                  message Ask {{ string id = 1; repeated string tags = 2; float weight = 3; }}\n\
                  service Cart {{ option (outpost.v1.key) = '{key}';\nrpc Add(Ask) returns {method} }}"
@@ -439,27 +457,26 @@ mod tests {
         }
     }
 
-    /// Returns the error for one method with options. The method is in line 8 of its file.
-    fn error_of_method(method: &str) -> String {
-        error_of(&format!(
-            "syntax = \"proto3\";\npackage shop;\nimport \"outpost/v1/options.proto\";\n\
-             message Ask {{ uint64 after = 1; repeated uint64 all = 2; oneof a {{ uint64 one = 3; }} string name = 4; }}\n\
-             message Event {{ uint64 sequence = 1; Ask ask = 2; bool flag = 3; bytes raw = 4; }}\n\n\
-             service Cart {{\n{method}\n}}\n"
+    /// Compiles a service containing `method`, which starts on line 8 of the file, and returns the error message.
+    fn method_error(method: &str) -> String {
+        error_message(&format!(
+            "syntax = \"proto3\";\npackage shop;\nimport \"outpost/v1/options.proto\";\nmessage Ask {{ uint64 after = \
+             1; repeated uint64 all = 2; oneof a {{ uint64 one = 3; }} string name = 4; }}\nmessage Event {{ uint64 \
+             sequence = 1; Ask ask = 2; bool flag = 3; bytes raw = 4; }}\n\nservice Cart {{\n{method}\n}}\n"
         ))
     }
 
-    fn error_of_resume(response: &str, request: &str) -> String {
-        error_of_method(&format!(
+    fn resume_error(response: &str, request: &str) -> String {
+        method_error(&format!(
             "rpc Watch(Ask) returns (stream Event) {{\n  option (outpost.v1.resume) = {{ {response} {request} }};\n}}"
         ))
     }
 
     #[test]
-    fn dedupe_delivery_of_streaming_methods_is_refused() {
+    fn dedupe_is_rejected_on_streaming_methods() {
         for kind in ["stream Ask) returns (Event", "Ask) returns (stream Event", "stream Ask) returns (stream Event"] {
-            let text = error_of_method(&format!("rpc Add({kind}) {{\n  option (outpost.v1.delivery) = DEDUPE;\n}}"));
-            assert!(text.starts_with("DIR/shop/cart.proto:9:3: method `Add` streams"), "{text}");
+            let text = method_error(&format!("rpc Add({kind}) {{\n  option (outpost.v1.delivery) = DEDUPE;\n}}"));
+            assert!(text.starts_with("DIR/shop/cart.proto:9:3: method `Add` cannot use DEDUPE"), "{text}");
         }
     }
 
@@ -467,8 +484,8 @@ mod tests {
     fn only_server_streaming_methods_can_be_resumed() {
         for kind in ["Ask) returns (Event", "stream Ask) returns (Event", "stream Ask) returns (stream Event"] {
             let option = "option (outpost.v1.resume) = { response_field: \"sequence\" request_field: \"after\" };";
-            let text = error_of_method(&format!("rpc Add({kind}) {{\n  {option}\n}}"));
-            assert!(text.starts_with("DIR/shop/cart.proto:9:3: method `Add` can't be resumed"), "{text}");
+            let text = method_error(&format!("rpc Add({kind}) {{\n  {option}\n}}"));
+            assert!(text.starts_with("DIR/shop/cart.proto:9:3: method `Add` cannot be resumed"), "{text}");
         }
     }
 
@@ -480,40 +497,44 @@ mod tests {
             (
                 "response_field: \"sequel\"",
                 after,
-                "message `shop.Event` has no field `sequel`; it has `sequence`, `ask`",
+                "message `shop.Event` has no field `sequel`; expected one of `sequence`, `ask`",
             ),
-            (sequence, "request_field: \"before\"", "message `shop.Ask` has no field `before`; it has `after`"),
-            ("", after, "`response_field` is missing: name a field of message `shop.Event`"),
-            (sequence, "", "`request_field` is missing: name a field of message `shop.Ask`"),
-            (sequence, "request_field: \"name\"", "`shop.Event.sequence` is uint64 and `shop.Ask.name` is string"),
-            (sequence, "request_field: \"all\"", "`shop.Ask.all` can't tell a place in a stream"),
-            (sequence, "request_field: \"one\"", "`shop.Ask.one` can't tell a place in a stream"),
-            ("response_field: \"ask\"", after, "`shop.Event.ask` can't tell a place in a stream"),
-            ("response_field: \"flag\"", after, "`shop.Event.flag` can't tell a place in a stream"),
+            (
+                sequence,
+                "request_field: \"before\"",
+                "message `shop.Ask` has no field `before`; expected one of `after`",
+            ),
+            ("", after, "missing `response_field`; set it to a field of message `shop.Event`"),
+            (sequence, "", "missing `request_field`; set it to a field of message `shop.Ask`"),
+            (sequence, "request_field: \"name\"", "`shop.Event.sequence` is uint64 but `shop.Ask.name` is string"),
+            (sequence, "request_field: \"all\"", "`shop.Ask.all` cannot be used as a stream position"),
+            (sequence, "request_field: \"one\"", "`shop.Ask.one` cannot be used as a stream position"),
+            ("response_field: \"ask\"", after, "`shop.Event.ask` cannot be used as a stream position"),
+            ("response_field: \"flag\"", after, "`shop.Event.flag` cannot be used as a stream position"),
         ] {
-            let text = error_of_resume(response, request);
+            let text = resume_error(response, request);
             assert!(text.starts_with("DIR/shop/cart.proto:9:3: ") && text.contains(problem), "{text}");
         }
     }
 
     #[test]
     fn every_invalid_option_is_reported() {
-        let text = error_of_method(
+        let text = method_error(
             "rpc A(Ask) returns (stream Event) {\n  option (outpost.v1.delivery) = DEDUPE;\n}\n\
              rpc B(Ask) returns (Event) {\n  option (outpost.v1.resume) = {};\n}",
         );
-        let places: Vec<_> = text.lines().map(|line| line.split(": ").next().unwrap()).collect();
-        assert_eq!(places, ["DIR/shop/cart.proto:9:3", "DIR/shop/cart.proto:12:3"], "{text}");
+        let locations: Vec<_> = text.lines().map(|line| line.split(": ").next().unwrap()).collect();
+        assert_eq!(locations, ["DIR/shop/cart.proto:9:3", "DIR/shop/cart.proto:12:3"], "{text}");
     }
 
     #[test]
     fn unknown_delivery_error_has_its_position() {
-        let text = error_of_method("rpc Add(Ask) returns (Event) {\n  option (outpost.v1.delivery) = TWICE;\n}");
+        let text = method_error("rpc Add(Ask) returns (Event) {\n  option (outpost.v1.delivery) = TWICE;\n}");
         assert!(text.starts_with("DIR/shop/cart.proto:9:") && text.contains("TWICE"), "{text}");
     }
 
     #[test]
-    fn retired_method_has_no_saved_call_and_a_deprecated_handle_method() {
+    fn retired_method_is_deprecated_and_has_no_call_constructor() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cart.proto");
         let proto = "syntax = 'proto3'; package shop; import 'outpost/v1/options.proto'; message Ask {}\n\
@@ -525,11 +546,11 @@ mod tests {
         assert!(code.contains("pubfnadd(request:") && !code.contains("pubfngift(request:"), "{code}");
         assert!(code.contains("#[deprecated]pubasyncfngift(&self,"), "{code}");
         assert!(!code.contains("#[deprecated]pubasyncfnadd("), "{code}");
-        assert!(code.contains(r#""/shop.Cart/Gift"=>"#), "the server must still route saved calls: {code}");
+        assert!(code.contains(r#""/shop.Cart/Gift"=>"#), "the server must still route stored calls: {code}");
     }
 
     #[test]
-    fn default_include_is_the_proto_folder_or_the_files_own() {
+    fn default_include_is_proto_dir_or_parent_dir() {
         assert_eq!(default_includes(&["proto/shop/v1/cart.proto", "proto/a.proto"]), [Path::new("proto")]);
         assert_eq!(default_includes(&["api/cart.proto"]), [Path::new("api")]);
         assert_eq!(default_includes(&["cart.proto"]), [Path::new(".")]);

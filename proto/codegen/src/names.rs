@@ -1,12 +1,14 @@
-//! Renames services and methods whose names have another meaning in the code that tonic generates. On the wire they keep
-//! their names.
+//! Renames services and methods whose Rust names would collide with names in tonic's generated code.
+//!
+//! Only the Rust identifiers are affected. The names used on the wire do not change.
 
 use std::collections::HashSet;
 
 use prost_build::Service;
 
-/// The types that tonic's server modules name without a path. A trait of the same name would hide them.
-const TYPES: [&str; 22] = [
+/// Type names that tonic's server modules use unqualified. A service trait with one of these names would shadow the
+/// type.
+const RESERVED_TYPES: [&str; 22] = [
     "Arc",
     "B",
     "Body",
@@ -31,8 +33,8 @@ const TYPES: [&str; 22] = [
     "T",
 ];
 
-/// The functions that tonic gives each client.
-const FUNCTIONS: [&str; 8] = [
+/// Methods that tonic defines on every generated client.
+const RESERVED_METHODS: [&str; 8] = [
     "accept_compressed",
     "connect",
     "max_decoding_message_size",
@@ -43,22 +45,26 @@ const FUNCTIONS: [&str; 8] = [
     "with_origin",
 ];
 
-/// The types that prost has for messages such as `google.protobuf.Int64Value`. tonic takes them for types of the package.
-const NUMBERS: [&str; 7] = ["bool", "f32", "f64", "i32", "i64", "u32", "u64"];
+/// Primitive types that prost substitutes for wrapper messages such as `google.protobuf.Int64Value`.
+///
+/// These must be fully qualified, because tonic would otherwise treat them as types defined in the package.
+const PRIMITIVE_TYPES: [&str; 7] = ["bool", "f32", "f64", "i32", "i64", "u32", "u64"];
 
-/// Renames a service `Poll` to `PollService`, and a method `connect` to `connect_`. Two methods whose names differ only in
-/// case or underscores get different names too.
+/// Resolves name collisions in `service`.
+///
+/// For example, a service named `Poll` becomes `PollService`, and a method named `connect` becomes `connect_`. Methods
+/// whose names differ only in case or underscores are also disambiguated.
 pub(crate) fn make_unique(service: &mut Service) {
-    if TYPES.contains(&service.name.as_str()) {
+    if RESERVED_TYPES.contains(&service.name.as_str()) {
         service.name.push_str("Service");
     }
-    let mut taken: HashSet<String> = FUNCTIONS.map(str::to_owned).into();
+    let mut taken: HashSet<String> = RESERVED_METHODS.map(str::to_owned).into();
     for method in &mut service.methods {
         while !taken.insert(method.name.clone()) {
             method.name.push('_');
         }
         for message in [&mut method.input_type, &mut method.output_type] {
-            if NUMBERS.contains(&message.as_str()) {
+            if PRIMITIVE_TYPES.contains(&message.as_str()) {
                 message.insert_str(0, "::core::primitive::");
             }
         }

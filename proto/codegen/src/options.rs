@@ -1,4 +1,4 @@
-//! Reads and checks the options that a `.proto` file sets on its methods, as defined in `outpost/v1/options.proto`.
+//! Parses and validates the method options defined in `outpost/v1/options.proto`.
 
 use std::collections::HashMap;
 
@@ -9,8 +9,7 @@ use crate::routing::{self, Routing};
 
 /// The import path of the options file.
 pub(crate) const FILE: &str = "outpost/v1/options.proto";
-/// The text of the options file. `outpost-proto` publishes it, and the package of this crate contains a copy through a
-/// link.
+/// Contents of the options file. The file lives in `outpost-proto` and is included in this package through a symlink.
 const SOURCE: &str = include_str!("../options.proto");
 
 const DELIVERY: &str = "outpost.v1.delivery";
@@ -18,10 +17,10 @@ const RESUME: &str = "outpost.v1.resume";
 const RETIRED: &str = "outpost.v1.retired";
 const SUBSCRIBE: &str = "outpost.v1.subscribe";
 
-/// Resolves the import of the options file without a folder that contains it.
-pub(crate) struct Resolver;
+/// Resolves imports of the options file to the built-in copy.
+pub(crate) struct BuiltinResolver;
 
-impl FileResolver for Resolver {
+impl FileResolver for BuiltinResolver {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         match name {
             FILE => File::from_source(name, SOURCE),
@@ -30,72 +29,72 @@ impl FileResolver for Resolver {
     }
 }
 
-/// The options of methods, by path: "/shop.v1.Cart/Add". Methods without options are missing.
+/// Method options keyed by method path, such as `/shop.v1.Cart/Add`. Methods that only use the defaults are omitted.
 pub(crate) type Options = HashMap<String, MethodOptions>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct MethodOptions {
-    /// Whether every call must pass through the table of kept answers.
+    /// Whether every call must go through the dedupe cache.
     pub(crate) dedupe: bool,
     pub(crate) resume: Option<Resume>,
-    /// The fields that lead to the key. Empty if the method has none.
-    pub(crate) key: Vec<Place>,
-    /// Whether the method gets the entity of its key.
+    /// Field path to the key within the request, or empty if the method has no key.
+    pub(crate) key: Vec<FieldRef>,
+    /// Whether the method receives the entity for its key.
     pub(crate) entity: bool,
-    /// Whether the method only reads its entity.
+    /// Whether the method has read-only access to its entity.
     pub(crate) reads: bool,
-    /// Whether the next release may remove the method.
+    /// Whether the method is retired, meaning that it may be removed in the next release.
     pub(crate) retired: bool,
 }
 
-/// The fields with which a handle requests the rest of a stream.
+/// The response and request fields that a handle uses to resume an interrupted stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Resume {
-    pub(crate) response: Place,
-    pub(crate) request: Place,
+    pub(crate) response: FieldRef,
+    pub(crate) request: FieldRef,
 }
 
-/// A field that generated code reads or writes.
+/// A message field accessed by the generated code.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// The name of the field in the .proto file.
+pub(crate) struct FieldRef {
+    /// Field name as written in the `.proto` file.
     pub(crate) name: String,
     /// Whether the field is an `Option` in Rust.
     pub(crate) optional: bool,
 }
 
-/// An invalid option.
+/// An error describing an invalid option and where it was set.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct OptionError {
     pub(crate) file: String,
-    /// The line and column, counted from 1, if they are known.
+    /// One-based line and column, if known.
     pub(crate) at: Option<(i32, i32)>,
     pub(crate) problem: String,
 }
 
-/// Reads the options of all methods. `pool` has the positions and extensions.
+/// Reads the options of every method in `pool`, which must include source locations and extensions.
 ///
 /// # Errors
-/// All invalid options.
-pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
+/// Returns one error for each invalid option.
+pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
     let mut options = Options::new();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     for method in methods {
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let delivery = delivery(pool, &method).unwrap_or_else(|problem| {
-            faults.push(fault(pool, &method, DELIVERY, problem));
+            errors.push(option_error(pool, &method, DELIVERY, problem));
             String::new()
         });
         if let Err(problem) = check_subscriber(&method) {
-            faults.push(fault(pool, &method, SUBSCRIBE, problem));
+            errors.push(option_error(pool, &method, SUBSCRIBE, problem));
         }
         let entity =
             routing::option(&method.parent_service().options(), "outpost.v1.entities") == Some(Value::Bool(true));
         let level = method.method_descriptor_proto().options.as_ref().map(|options| options.idempotency_level());
         let own = MethodOptions {
             key: key(&method, entity).unwrap_or_else(|problem| {
-                faults.push(fault(pool, &method, "", problem));
+                errors.push(option_error(pool, &method, "", problem));
                 Vec::new()
             }),
             entity,
@@ -103,7 +102,7 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
             retired: routing::option(&method.options(), RETIRED) == Some(Value::Bool(true)),
             dedupe: delivery == "DEDUPE",
             resume: resume(&method).unwrap_or_else(|problem| {
-                faults.push(fault(pool, &method, RESUME, problem));
+                errors.push(option_error(pool, &method, RESUME, problem));
                 None
             }),
         };
@@ -111,31 +110,31 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<Fault>> {
             options.insert(path, own);
         }
     }
-    if faults.is_empty() { Ok(options) } else { Err(faults) }
+    if errors.is_empty() { Ok(options) } else { Err(errors) }
 }
 
 fn check_subscriber(method: &MethodDescriptor) -> Result<(), String> {
     let subscribes = routing::option(&method.options(), SUBSCRIBE) == Some(Value::Bool(true));
     if subscribes && (method.is_client_streaming() || method.is_server_streaming()) {
-        return Err(format!("method `{}` streams, and a subscriber takes one event; remove `stream`", method.name()));
+        return Err(format!("subscriber method `{}` must be unary; remove `stream`", method.name()));
     }
     Ok(())
 }
 
-/// Returns the fields that lead to a method's key.
-fn key(method: &MethodDescriptor, entity: bool) -> Result<Vec<Place>, String> {
+/// Returns the field path to the key within a method's request.
+fn key(method: &MethodDescriptor, entity: bool) -> Result<Vec<FieldRef>, String> {
     let fields = Routing::declared(method)?.map_or(Ok(Vec::new()), |routing| routing.fields(method))?;
     if entity && (fields.is_empty() || method.is_client_streaming() || method.is_server_streaming()) {
         return Err(format!(
-            "method `{}` of entities must be unary and have a key; write `option (outpost.v1.key) = \"FIELD\";` in the \
-             service, or move the method to a second service of the module",
+            "method `{}` must be unary and have a key because it belongs to an entity service; add `option \
+             (outpost.v1.key) = \"FIELD\";` to the service, or move the method to another service in the same module",
             method.name()
         ));
     }
-    Ok(fields.iter().map(Place::of).collect())
+    Ok(fields.iter().map(FieldRef::of).collect())
 }
 
-impl Place {
+impl FieldRef {
     fn of(field: &FieldDescriptor) -> Self {
         Self {
             name: field.name().to_owned(),
@@ -144,7 +143,7 @@ impl Place {
     }
 }
 
-/// Returns the name of a method's delivery, or an empty name if the method sets none.
+/// Returns the name of the method's `delivery` value, or an empty string if the option is not set.
 fn delivery(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<String, String> {
     let Some(Value::EnumNumber(number)) = routing::option(&method.options(), DELIVERY) else {
         return Ok(String::new());
@@ -153,7 +152,8 @@ fn delivery(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<String, 
     let name = name.map(|value| value.name().to_owned()).unwrap_or_default();
     if name == "DEDUPE" && (method.is_client_streaming() || method.is_server_streaming()) {
         return Err(format!(
-            "method `{}` streams, and only the answers of unary methods can be kept; remove DEDUPE, or use IDEMPOTENT",
+            "method `{}` cannot use DEDUPE because only unary methods can be deduplicated; remove the option or use \
+             IDEMPOTENT",
             method.name()
         ));
     }
@@ -164,63 +164,70 @@ fn resume(method: &MethodDescriptor) -> Result<Option<Resume>, String> {
     let Some(Value::Message(resume)) = routing::option(&method.options(), RESUME) else { return Ok(None) };
     if method.is_client_streaming() || !method.is_server_streaming() {
         return Err(format!(
-            "method `{}` can't be resumed: only one with one request and a stream of responses can; remove the option",
+            "method `{}` cannot be resumed because `resume` is only supported on server-streaming methods; remove the \
+             option",
             method.name()
         ));
     }
     let named = |field: &str, message: &MessageDescriptor| {
         let value = resume.get_field_by_name(field);
         let name = value.as_deref().and_then(Value::as_str).unwrap_or_default();
-        place(field, name, message)
+        position_field(field, name, message)
     };
     let response = named("response_field", &method.output())?;
     let request = named("request_field", &method.input())?;
     if response.kind() != request.kind() {
         return Err(format!(
-            "`{}` is {:?} and `{}` is {:?}; the fields of a resume are of the same type",
+            "mismatched `resume` field types: `{}` is {:?} but `{}` is {:?}",
             response.full_name(),
             response.kind(),
             request.full_name(),
             request.kind()
         ));
     }
-    Ok(Some(Resume { response: Place::of(&response), request: Place::of(&request) }))
+    Ok(Some(Resume { response: FieldRef::of(&response), request: FieldRef::of(&request) }))
 }
 
-/// Returns the field of a message that an option names.
-fn place(option: &str, name: &str, message: &MessageDescriptor) -> Result<FieldDescriptor, String> {
+/// Looks up the field that a `resume` option refers to, and checks that it can hold a stream position.
+fn position_field(option: &str, name: &str, message: &MessageDescriptor) -> Result<FieldDescriptor, String> {
     if name.is_empty() {
-        return Err(format!("`{option}` is missing: name a field of message `{}`", message.full_name()));
+        return Err(format!("missing `{option}`; set it to a field of message `{}`", message.full_name()));
     }
     let Some(field) = message.get_field_by_name(name) else {
         let names: Vec<String> = message.fields().map(|field| format!("`{}`", field.name())).collect();
-        let known = if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
-        return Err(format!("`{option}`: message `{}` has no field `{name}`; {known}", message.full_name()));
+        let known = if names.is_empty() {
+            "the message is empty".to_owned()
+        } else {
+            format!("expected one of {}", names.join(", "))
+        };
+        return Err(format!("invalid `{option}`: message `{}` has no field `{name}`; {known}", message.full_name()));
     };
     let proto = field.field_descriptor_proto();
-    // proto3 represents an optional field as a oneof that nobody wrote.
+    // proto3 represents an `optional` field as a synthetic oneof, which doesn't count here.
     let in_oneof = field.containing_oneof().is_some() && !proto.proto3_optional();
-    let orders = !matches!(field.kind(), Kind::Message(_) | Kind::Enum(_) | Kind::Bool | Kind::Double | Kind::Float);
-    if field.is_list() || field.is_map() || in_oneof || !orders {
+    let is_ordered =
+        !matches!(field.kind(), Kind::Message(_) | Kind::Enum(_) | Kind::Bool | Kind::Double | Kind::Float);
+    if field.is_list() || field.is_map() || in_oneof || !is_ordered {
         return Err(format!(
-            "`{option}`: `{}` can't tell a place in a stream; an integer, a string or bytes can, neither repeated nor \
-             in a oneof",
+            "invalid `{option}`: `{}` cannot be used as a stream position; expected an integer, string or bytes field \
+             that is not repeated or part of a oneof",
             field.full_name()
         ));
     }
     Ok(field)
 }
 
-/// Returns a fault at an option of a method, or at the method itself if there is no such option.
-fn fault(pool: &DescriptorPool, method: &MethodDescriptor, option: &str, problem: String) -> Fault {
+/// Creates an error that points to the given method option, or to the method itself if `option` is not a known
+/// extension.
+fn option_error(pool: &DescriptorPool, method: &MethodDescriptor, option: &str, problem: String) -> OptionError {
     const OPTIONS: i32 = 4; // `MethodDescriptorProto.options`
     let file = method.parent_file();
     let number = pool.get_extension_by_name(option).map(|extension| extension.number());
     let path = [method.path(), &number.map_or(Vec::new(), |number| vec![OPTIONS, number.cast_signed()])].concat();
     let info = file.file_descriptor_proto().source_code_info.as_ref();
-    // An aggregate option may have positions only for its parts.
-    let places = info.into_iter().flat_map(|info| &info.location);
-    let span = places.filter(|place| place.path.starts_with(&path)).map(|place| &place.span).min();
+    // An aggregate option may only have locations for its individual fields, so match by prefix and use the earliest.
+    let locations = info.into_iter().flat_map(|info| &info.location);
+    let span = locations.filter(|location| location.path.starts_with(&path)).map(|location| &location.span).min();
     let at = span.and_then(|span| Some((span.first()? + 1, span.get(1)? + 1)));
-    Fault { file: file.name().to_owned(), at, problem }
+    OptionError { file: file.name().to_owned(), at, problem }
 }

@@ -1,4 +1,4 @@
-//! Renders a call graph as a table, for mermaid, and for Graphviz.
+//! Renders a call graph as a text table, a Mermaid flowchart or a Graphviz graph.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,11 @@ impl CallStats {
     }
 
     fn route(&self) -> String {
+        // Round up so that an edge with any remote calls is never labeled as local.
         match (100.0 * self.remote_per_second / self.calls_per_second).ceil() as u32 {
             0 => "local".to_owned(),
-            100.. => "between nodes".to_owned(),
-            share => format!("{share} % between nodes"),
+            100.. => "remote".to_owned(),
+            share => format!("{share}% remote"),
         }
     }
 
@@ -26,7 +27,7 @@ impl CallStats {
 }
 
 impl Edge {
-    /// Returns the events, without their packages.
+    /// Formats the edge's event names without their package prefix, or returns `None` if there are no events.
     fn event_names(&self) -> Option<String> {
         let names: Vec<&str> = self.events.iter().filter_map(|event| event.rsplit('.').next()).collect();
         (!names.is_empty()).then(|| format!("event {}", names.join(", ")))
@@ -44,10 +45,11 @@ impl Edge {
 }
 
 impl Graph {
-    /// Renders the edges and the modules as tables for a terminal, with the circles below.
+    /// Renders the edges and modules as text tables, followed by a list of dependency cycles.
     pub fn table(&self) -> String {
+        // The graph is empty when it was filtered for cycles and there are none.
         if self.modules.is_empty() {
-            return "no modules call each other in a circle\n".to_owned();
+            return "no dependency cycles found\n".to_owned();
         }
         let rows = self.edges.iter().map(|edge| {
             let cell = |text: fn(&CallStats) -> Option<String>| {
@@ -69,16 +71,17 @@ impl Graph {
             false => table(["FROM", "TO"], rows.map(|[from, to, ..]| [from, to])),
         };
         if self.edges.iter().flat_map(|edge| &edge.measured).any(|it| it.estimated) {
-            text += " ~ is estimated from a sample of direct calls\n";
+            text += " values marked ~ are estimated by sampling direct calls\n";
         }
         let modules = self.modules.iter().map(|it| [it.name.clone(), it.fan_in.to_string(), it.fan_out.to_string()]);
-        let cycles: String = self.cycles.iter().map(|cycle| format!("\ncircle: {}\n", cycle.join(" -> "))).collect();
+        let cycles: String = self.cycles.iter().map(|cycle| format!("\ncycle: {}\n", cycle.join(" -> "))).collect();
         format!("{text}\n{}{cycles}", table(["MODULE", "FAN-IN", "FAN-OUT"], modules))
     }
 
-    /// Renders a [mermaid](https://mermaid.js.org) flow chart. Calls between nodes are thick, and idle edges are dotted.
+    /// Renders a [Mermaid](https://mermaid.js.org) flowchart. Edges with remote calls are bold, and idle edges are
+    /// dotted.
     pub fn mermaid(&self) -> String {
-        // `end` is a keyword there and a dash begins an arrow, so no plain name is safe.
+        // Module names can't be used as IDs directly, because `end` is a Mermaid keyword and a dash starts an arrow.
         let id = |name: &str| format!("m_{}", name.replace(['-', '(', ')'], "_"));
         let mut text = "graph LR\n".to_owned();
         let idle = if self.is_measured() { "-.->" } else { "-->" };
@@ -95,16 +98,18 @@ impl Graph {
         text
     }
 
-    /// Renders the graph for [Graphviz](https://graphviz.org), with the lines of [`Graph::mermaid`].
+    /// Renders the graph in [Graphviz](https://graphviz.org) DOT format, using the same edge styles as
+    /// [`Graph::mermaid`].
     pub fn dot(&self) -> String {
         let mut text = "digraph calls {\n    rankdir=LR\n    node [shape=box]\n".to_owned();
         text.extend(self.names().iter().map(|name| format!("    \"{name}\"\n")));
         text.extend(self.edges.iter().map(|edge| {
-            let mut looks = Vec::from_iter(edge.label().map(|label| format!("label=\"{label}\"")));
-            looks.extend(edge.is_remote().then(|| "style=bold".to_owned()));
-            looks.extend((self.is_measured() && edge.measured.is_none()).then(|| "style=dotted".to_owned()));
-            let looks = if looks.is_empty() { String::new() } else { format!(" [{}]", looks.join(", ")) };
-            format!("    \"{}\" -> \"{}\"{looks}\n", edge.from, edge.to)
+            let mut attributes = Vec::from_iter(edge.label().map(|label| format!("label=\"{label}\"")));
+            attributes.extend(edge.is_remote().then(|| "style=bold".to_owned()));
+            attributes.extend((self.is_measured() && edge.measured.is_none()).then(|| "style=dotted".to_owned()));
+            let attributes =
+                if attributes.is_empty() { String::new() } else { format!(" [{}]", attributes.join(", ")) };
+            format!("    \"{}\" -> \"{}\"{attributes}\n", edge.from, edge.to)
         }));
         text + "}\n"
     }

@@ -1,23 +1,23 @@
-//! Gives the examples of the documentation real services, and compiles the examples of the pages in `docs/`.
+//! Provides real services for doctests and compiles the examples in `docs/`.
 //!
-//! The modules `counter` and `site` are links to the project that `outpost new` writes.
+//! The `counter` and `site` modules are symlinks into the `outpost new` project template.
 
 #[rustfmt::skip]
 pub mod counter;
 #[rustfmt::skip]
 pub mod site;
 
-/// The service `Counter`.
+/// Generated code for the `Counter` service.
 pub mod v1 {
     tonic::include_proto!("app.v1");
 }
 
-/// The service `Greeter`.
+/// Generated code for the `Greeter` service.
 pub mod hello {
     tonic::include_proto!("hello");
 }
 
-/// Returns a program with the module `counter`.
+/// Returns an application containing the `counter` module.
 pub fn app() -> outpost::App {
     let counter = outpost::Module::new("counter", counter::new);
     outpost::App::new("app", "1.0.0").add(counter.sharded(outpost::Shards::new(4)).durable())

@@ -1,4 +1,4 @@
-// The cases of Connect's clients for JavaScript. They run in Node and in a browser.
+// Test cases for the JavaScript Connect clients, shared between Node.js and the browser.
 import { createFileRegistry, fromBinary } from "@bufbuild/protobuf";
 import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
 import { Code, createClient } from "@connectrpc/connect";
@@ -6,14 +6,14 @@ import descriptors from "./descriptors.bin";
 
 const registry = createFileRegistry(fromBinary(FileDescriptorSetSchema, descriptors));
 const deed = (name) => registry.getEnum("kinds.v1.Deed").values.find((value) => value.localName === name).number;
-const failure = (call) => call.then(() => Promise.reject(new Error("the call did not fail")), (error) => error);
+const failure = (call) => call.then(() => Promise.reject(new Error("expected the call to fail")), (error) => error);
 
 function same(found, expected) {
-  if (String(found) !== String(expected)) throw new Error(`${found} is not ${expected}`);
+  if (String(found) !== String(expected)) throw new Error(`expected ${expected}, got ${found}`);
 }
 
 async function all(stream, texts = []) {
-  for await (const answer of stream) texts.push(answer.text);
+  for await (const response of stream) texts.push(response.text);
   return texts;
 }
 
@@ -48,5 +48,5 @@ export async function run(transport, streamsRequests) {
   }
 }
 
-// The defaults come first.
+// Transport options to test, starting with the defaults.
 export const settings = [{}, { useBinaryFormat: false, useHttpGet: true }, { useBinaryFormat: true, useHttpGet: true }];

@@ -1,4 +1,4 @@
-"""Holds a node's JSON against other people's software. tests/e2e/connect.sh generates the code that this imports."""
+"""Checks a node's JSON support against third-party clients. Run by tests/e2e/connect.sh, which generates the stubs."""
 
 import json
 import random
@@ -25,11 +25,11 @@ def python_client():
     for client in KindsClientSync(URL), KindsClientSync(URL, codec=proto_json_codec()):
         assert client.unary(Ask(text="x" * 100_000)).text == "x" * 100_000
         assert client.unary(Ask()) == Answer()
-        assert [answer.text for answer in client.server_stream(Ask(text="a", count=2))] == ["a", "a"]
+        assert [response.text for response in client.server_stream(Ask(text="a", count=2))] == ["a", "a"]
         assert client.client_stream(iter([Ask(text="a"), Ask(text="b")])).text == "ab"
         for call in client.unary, lambda ask: list(client.server_stream(ask)):
             try:
-                sys.exit(f"no error: {call(Ask(text='lost', deed=Deed.FAIL_WITH_DETAILS))}")
+                sys.exit(f"expected an error, got: {call(Ask(text='lost', deed=Deed.FAIL_WITH_DETAILS))}")
             except ConnectError as error:
                 assert (error.code, error.details[0].value(Answer).text) == (Code.NOT_FOUND, "lost")
 
@@ -37,7 +37,7 @@ def python_client():
 def browser_client():
     with sync_playwright() as playwright:
         page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
-        # The page has another origin than the node.
+        # Use a different origin from the node's so that the calls go through CORS.
         page.goto(URL.replace("127.0.0.1", "localhost") + "/v1/books/1")
         page.add_script_tag(path="web.bundle.js")
         page.evaluate("url => cases(url)", URL)
@@ -59,7 +59,7 @@ def scalar(field):
 
 
 def fill(message, depth):
-    """Gives a message random values."""
+    """Fills a message with random values."""
     message.SetInParent()
     nanoseconds = random.randrange(-(10**10), 10**10) * 10 ** random.randrange(10)
     match message.DESCRIPTOR.name:
@@ -96,7 +96,7 @@ def new(name):
 
 
 def random_messages():
-    """The node reads what protobuf writes, protobuf reads what the node writes, and the OpenAPI document describes it."""
+    """Round-trips random messages through the node, and validates the responses against the OpenAPI schema."""
     document = json.loads(Path("library.json").read_text())
     described = Draft202012Validator(document | {"$ref": "#/components/schemas/library.v1.Book"})
     as_json = lambda message, **options: json_format.MessageToJson(message, descriptor_pool=POOL, sort_keys=True, **options)
@@ -104,10 +104,10 @@ def random_messages():
         random.seed(seed)
         book = fill(new("library.v1.Book"), 0)
         text = as_json(book, preserving_proto_field_name=seed % 2, use_integers_for_enums=seed % 3)
-        answer = urlopen(Request(f"{URL}/library.v1.Library/Get", text.encode(), {"content-type": "application/json"})).read()
-        read = json_format.Parse(answer, new("library.v1.Book"), descriptor_pool=POOL)
-        assert as_json(read) == as_json(book), f"seed {seed}: {text} came back as {answer}"
-        described.validate(json.loads(answer))
+        response = urlopen(Request(f"{URL}/library.v1.Library/Get", text.encode(), {"content-type": "application/json"})).read()
+        read = json_format.Parse(response, new("library.v1.Book"), descriptor_pool=POOL)
+        assert as_json(read) == as_json(book), f"seed {seed}: {text} came back as {response}"
+        described.validate(json.loads(response))
 
 
 POOL = descriptor_pool.DescriptorPool()

@@ -1,12 +1,12 @@
-//! Compiles the services of each publisher into `generated/PUBLISHER`.
+//! Compiles each publisher's services into `generated/PUBLISHER`.
 
 use std::{error::Error, fs, path::Path};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for line in fs::read_to_string("publishers")?.lines() {
         let [publisher, imports, files] = line.split(' ').collect::<Vec<_>>()[..] else {
-            return Err(format!("not a publisher: {line}").into());
+            return Err(format!("invalid publisher line: {line}").into());
         };
         let dir = Path::new("packages").join(publisher);
         let generated = Path::new("generated").join(publisher);
@@ -18,7 +18,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             .out_dir(generated)
             .tonic(|tonic| tonic.include_file("mod.rs"))
             .compile(&files);
-        faults.extend(compiled.err().map(|error| format!("{publisher}: {error}")));
+        errors.extend(compiled.err().map(|error| format!("{publisher}: {error}")));
     }
-    if faults.is_empty() { Ok(()) } else { Err(faults.join("\n").into()) }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
 }

@@ -1,1 +1,1 @@
-//! This crate has no code. Its manifest says what it is for.
+//! This crate is intentionally empty. See its `Cargo.toml` for details.

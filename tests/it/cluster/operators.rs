@@ -1,9 +1,9 @@
-//! Changes that operators ask for.
+//! Tests for changes made through the admin API.
 
 use super::*;
 
 #[tokio::test]
-async fn invalid_placement_changes_nothing_and_names_its_faults() {
+async fn invalid_placement_is_rejected_with_locations() {
     let (cluster, _) = witnessed(nodes(2)).await;
     let before = cluster.view_at("n1").await.placement;
     let wrong = "[module.kinds]\nkind = \"exclusive\"\n[module.kind]\nreplicas = 0\n";
@@ -36,11 +36,11 @@ async fn placement_change_with_a_stale_index_is_refused() {
     assert_eq!((first.placement, first.changed), (1, true));
     assert_eq!(apply(Some(0), "exclusive").await.unwrap_err().code(), Code::Aborted);
     let again = apply(Some(1), "replicated").await.unwrap();
-    assert_eq!((again.placement, again.changed), (1, false), "it was so already");
+    assert_eq!((again.placement, again.changed), (1, false), "applying the same placement should be a no-op");
     apply(Some(1), "exclusive").await.unwrap();
 
     let index = cluster.wait_until("kinds to serve", |view| {
-        settled(view, "kinds")?;
+        exclusive_host(view, "kinds")?;
         Ok(module(view, "kinds")?.index)
     });
     let check_index = Some(index.await + 1);
@@ -74,8 +74,8 @@ async fn module_is_scaled_out_and_in_and_rolled_back() {
     let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner().versions;
     let told: Vec<_> = history.iter().map(|version| (version.version, version.reason.as_str())).collect();
     let scaled = [(3, "scale kinds to 1"), (2, "scale kinds to every"), (1, "scale kinds to 2")];
-    assert_eq!(told[2..], scaled, "the newest first");
-    assert_eq!((history[2].author.as_str(), told[1].1), ("tester", "back to version 2"));
+    assert_eq!(told[2..], scaled, "history should be sorted newest first");
+    assert_eq!((history[2].author.as_str(), told[1].1), ("tester", "roll back to version 2"));
     let unknown = RollbackRequest { version: 99, ..RollbackRequest::default() };
     assert_eq!(cluster.any_admin().rollback(unknown).await.unwrap_err().code(), Code::NotFound);
 }
@@ -88,12 +88,12 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
     assert_eq!(without_reason.code(), Code::InvalidArgument);
     cluster.any_admin().pin(PinRequest { reason: "a test".into(), ttl_seconds: 2, ..pin.clone() }).await.unwrap();
     let on = |node: &'static str| {
-        move |view: &admin::Cluster| match settled(view, "kinds")? {
+        move |view: &admin::Cluster| match exclusive_host(view, "kinds")? {
             (host, _) if host == node => Ok(()),
             other => Err(format!("{other:?}")),
         }
     };
-    cluster.wait_until("the pin to hold", on("n2")).await;
+    cluster.wait_until("the pin to take effect", on("n2")).await;
     let moved = outpost_testkit::until("the pin to expire", async || match cluster.start_move("kinds", "n3").await {
         Err(status) if status.message().contains("unpin") => Err(status.message().to_owned()),
         moved => Ok(moved),
@@ -101,7 +101,7 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
     moved.await.unwrap();
     cluster.wait_until("the move", on("n3")).await;
     cluster.any_admin().pin(PinRequest { reason: "a test".into(), ..pin }).await.unwrap();
-    cluster.wait_until("the pin to hold", on("n2")).await;
+    cluster.wait_until("the pin to take effect", on("n2")).await;
     let status = cluster.start_move("kinds", "n1").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     cluster.any_admin().unpin(UnpinRequest { module: "kinds".into(), ..UnpinRequest::default() }).await.unwrap();
@@ -109,14 +109,14 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
 }
 
 #[tokio::test]
-async fn a_cordoned_node_gets_nothing_new() {
+async fn cordoned_node_receives_no_new_modules() {
     let (cluster, _) = witnessed(nodes(3)).await;
     let cordon = async |cordoned| {
         let request = CordonRequest { node: "n3".into(), cordoned, author: String::new() };
         cluster.any_admin().cordon(request).await.unwrap().into_inner().changed
     };
     assert!(cordon(true).await);
-    assert!(!cordon(true).await, "it was so already");
+    assert!(!cordon(true).await, "cordoning twice should be a no-op");
     let status = cluster.start_move("kinds", "n3").await.unwrap_err();
     assert!(status.message().contains("cordoned"), "{status:?}");
     cluster.try_apply("[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();

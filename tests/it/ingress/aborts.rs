@@ -1,4 +1,4 @@
-//! Only a body that has really ended is whole.
+//! Tests that an aborted body is never mistaken for a complete one.
 
 use outpost_testkit::TestCluster;
 use outpost_tests::frames::headers_of;
@@ -9,13 +9,13 @@ use crate::external::verdict;
 const UPLOAD: &str = "/kinds.v1.Kinds/ClientStream";
 const NO_ERROR: [u8; 4] = [0; 4];
 const CANCEL: [u8; 4] = [0, 0, 0, 8];
-/// An empty message in its envelope, as gRPC, gRPC-Web and Connect have it.
+/// An empty length-prefixed message, which is the same in gRPC, gRPC-Web and Connect.
 const MESSAGE: [u8; 5] = [0; 5];
 const PROTOCOLS: [&str; 3] = ["application/grpc", "application/grpc-web", "application/connect+proto"];
 
-/// Starts two nodes, of which one hosts the module.
+/// Starts two nodes, one of which hosts the module.
 async fn two_nodes() -> (TestCluster, Arc<CallCounters>) {
-    let kinds = Obedient::default();
+    let kinds = ScriptedService::default();
     let seen = Arc::clone(&kinds.seen);
     let cluster = nodes(2).set("ingress.grpc_web", "true").start(move || app(kinds.clone())).await;
     cluster.host_of("kinds").await;
@@ -23,14 +23,15 @@ async fn two_nodes() -> (TestCluster, Arc<CallCounters>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn upload_that_is_reset_is_not_whole_by_any_protocol_at_any_node() {
+async fn reset_upload_is_incomplete() {
     let (cluster, seen) = two_nodes().await;
     let mut sent = 0;
     let mut whole = 0;
     for node in cluster.node_names() {
         for content_type in PROTOCOLS {
-            let (mut raw, _) = Raw::connect(cluster.node(&node).ingress_address()).await.unwrap();
-            // The reset races with the end of the call, so each kind is tried several times. The last upload is whole.
+            let (mut raw, _) = RawConnection::connect(cluster.node(&node).ingress_address()).await.unwrap();
+            // The reset races with call completion, so each error code is tried several times. The last upload is
+            // complete.
             let resets = [NO_ERROR, CANCEL].repeat(5).into_iter().map(Some).chain([None]);
             for (stream, reset) in (1..).step_by(2).zip(resets) {
                 raw.send(&frame(kind::HEADERS, END_HEADERS, stream, &headers_of(UPLOAD, content_type))).await.unwrap();
@@ -51,7 +52,7 @@ async fn upload_that_is_reset_is_not_whole_by_any_protocol_at_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn upload_by_http1_that_ends_early_is_not_whole() {
+async fn truncated_http1_upload_is_incomplete() {
     let (cluster, seen) = two_nodes().await;
     let mut sent = 0;
     for node in cluster.node_names() {
@@ -73,7 +74,8 @@ async fn upload_by_http1_that_ends_early_is_not_whole() {
     }
 }
 
-/// Answers each stream of `Kinds` with one message, and then resets it with NO_ERROR. It has no other service.
+/// Responds to each `ServerStream` call with one message, then resets the stream with `NO_ERROR`. All other methods are
+/// unimplemented.
 async fn serve_halves(socket: TcpStream) -> Result<(), h2::Error> {
     let mut connection = h2::server::handshake(socket).await?;
     let mut open = None;
@@ -84,7 +86,7 @@ async fn serve_halves(socket: TcpStream) -> Result<(), h2::Error> {
             stream.send_data(Bytes::from_static(&MESSAGE), false)?;
             continue;
         }
-        // A reset discards what has not left yet. So a second call asks for it, once the message has arrived.
+        // A reset discards unsent data, so the test triggers it with a second call after the message has arrived.
         if let Some(mut stream) = open.take_if(|_| request.uri().path() == "/kinds.v1.Kinds/Unary") {
             stream.send_reset(h2::Reason::NO_ERROR);
         }
@@ -94,7 +96,7 @@ async fn serve_halves(socket: TcpStream) -> Result<(), h2::Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn response_that_an_external_server_resets_is_broken() {
+async fn external_server_reset_fails_response() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let mut server = JoinSet::new();

@@ -1,13 +1,13 @@
-//! INV-14: one client can't keep the others from a module's budget or pool.
+//! INV-14: a single client cannot monopolize a module's budget or pool.
 
 use outpost::Budget;
 use outpost_testkit::TestCluster;
 
 use super::*;
 
-/// Starts two nodes, of which one hosts `kinds` with a budget. Returns the addresses of the host and of the other node.
-async fn budgeted(budget: Budget, settings: &[(&str, &str)]) -> (TestCluster, Obedient, [SocketAddr; 2]) {
-    let kinds = Obedient::default();
+/// Starts two nodes, one of which hosts `kinds` with a budget. Returns the addresses of the host and the other node.
+async fn budgeted(budget: Budget, settings: &[(&str, &str)]) -> (TestCluster, ScriptedService, [SocketAddr; 2]) {
+    let kinds = ScriptedService::default();
     let service = kinds.clone();
     let program = move || {
         let service = service.clone();
@@ -26,7 +26,7 @@ async fn assert_served(address: SocketAddr) {
 }
 
 #[tokio::test]
-async fn a_call_takes_no_permit_and_no_seat_before_its_request_has_ended() {
+async fn incomplete_request_holds_no_permit() {
     let (cluster, _, addresses) = budgeted(Budget::new().concurrency(1).queue(0), &[]).await;
     for placement in ["", "kind = 'pool'\nmin = 1\nmax = 1"] {
         if !placement.is_empty() {
@@ -34,7 +34,7 @@ async fn a_call_takes_no_permit_and_no_seat_before_its_request_has_ended() {
             cluster.hosts_of("kinds", 1).await;
         }
         for address in addresses {
-            let stranger = Stranger::connect(address).await;
+            let stranger = H2Client::connect(address).await;
             let mut started = Vec::new();
             for line in [UNARY, "POST /kinds.v1.Kinds/ServerStream"] {
                 for content_type in ["application/grpc", "application/grpc-web"] {
@@ -45,7 +45,7 @@ async fn a_call_takes_no_permit_and_no_seat_before_its_request_has_ended() {
                     }
                 }
             }
-            // This call comes after the others, on the same connection.
+            // This call shares the connection, so it arrives after the incomplete ones.
             assert_eq!(stranger.call(UNARY, &[GRPC], framed(&sized(100_000))).await.verdict(), "0", "{placement}");
             assert_served(address).await;
         }
@@ -53,23 +53,23 @@ async fn a_call_takes_no_permit_and_no_seat_before_its_request_has_ended() {
 }
 
 #[tokio::test]
-async fn a_unary_answer_that_nobody_reads_holds_no_permit() {
+async fn unread_unary_response_holds_no_permit() {
     let (_cluster, _, addresses) = budgeted(Budget::new().concurrency(1).queue(0), &[]).await;
     for address in addresses {
-        let stranger = Stranger::deaf(address).await;
+        let stranger = H2Client::deaf(address).await;
         let mut unread = stranger.send(UNARY, &[GRPC], framed(&sized(2 << 20))).await;
-        let head = within("the head of the answer", &mut unread.response).await.unwrap();
+        let head = within("the response headers", &mut unread.response).await.unwrap();
         assert!(!head.headers().contains_key("grpc-status"), "{head:?}");
         assert_served(address).await;
     }
 }
 
 #[tokio::test]
-async fn a_flood_on_one_connection_yields_its_place_in_the_queue() {
+async fn flooding_client_is_displaced_from_queue() {
     let budget = Budget::new().concurrency(1).queue(3).queue_timeout(std::time::Duration::from_secs(60));
     let (_cluster, kinds, addresses) = budgeted(budget, &[]).await;
     for address in addresses {
-        let stranger = Stranger::connect(address).await;
+        let stranger = H2Client::connect(address).await;
         let running = stranger.send(UNARY, &[GRPC], framed(&ask(Deed::Hang))).await;
         kinds.seen.running(1).await;
         let mut flood = JoinSet::new();
@@ -79,7 +79,7 @@ async fn a_flood_on_one_connection_yields_its_place_in_the_queue() {
         assert_eq!(flood.join_next().await.unwrap().unwrap().verdict(), "8 over-budget", "the queue is full");
         let displacement = async {
             let displaced = flood.join_next().await.unwrap().unwrap();
-            assert!(displaced.field("grpc-message").contains("more%20calls"), "{displaced:?}");
+            assert!(displaced.field("grpc-message").contains("fair%20share"), "{displaced:?}");
             drop(running);
         };
         tokio::join!(assert_served(address), displacement);
@@ -88,19 +88,19 @@ async fn a_flood_on_one_connection_yields_its_place_in_the_queue() {
 }
 
 #[tokio::test]
-async fn the_streams_of_one_client_leave_a_permit_for_others() {
+async fn one_client_cannot_hold_all_permits() {
     const BIDI: &str = "POST /kinds.v1.Kinds/Bidi";
     let settings = [("ingress.client_address_header", "x-forwarded-for")];
     let (_cluster, kinds, addresses) = budgeted(Budget::new().concurrency(3).queue(0), &settings).await;
-    let [host, other] = [Stranger::connect(addresses[0]).await, Stranger::connect(addresses[1]).await];
+    let [host, other] = [H2Client::connect(addresses[0]).await, H2Client::connect(addresses[1]).await];
     let _open = [host.begin(BIDI, &[GRPC]).await, other.begin(BIDI, &[GRPC]).await];
     kinds.seen.running(2).await;
     for address in addresses {
-        let stranger = Stranger::connect(address).await;
-        // Only the proxy's own entry counts.
+        let stranger = H2Client::connect(address).await;
+        // Only the last entry, which the proxy appended, is trusted.
         let refused = stranger.call(BIDI, &[GRPC, ("x-forwarded-for", "192.0.2.1, 127.0.0.1")], "").await;
         assert_eq!(refused.verdict(), "8 over-budget");
-        assert!(refused.field("grpc-message").contains("2%20streams"), "{refused:?}");
+        assert!(refused.field("grpc-message").contains("2%20open%20streams"), "{refused:?}");
         assert_eq!(stranger.call(BIDI, &[GRPC, ("x-forwarded-for", "192.0.2.1")], "").await.verdict(), "0");
         kinds.seen.running(2).await;
         assert_served(address).await;
@@ -108,13 +108,13 @@ async fn the_streams_of_one_client_leave_a_permit_for_others() {
 }
 
 #[tokio::test]
-async fn a_client_that_fills_its_stream_and_hangs_up_leaves_no_call_behind() {
+async fn disconnect_cancels_backpressured_call() {
     let (cluster, kinds, [_, other]) = budgeted(Budget::new().concurrency(1), &[]).await;
-    let stranger = Stranger::connect(other).await;
+    let stranger = H2Client::connect(other).await;
     let mut exchange = stranger.begin("POST /kinds.v1.Kinds/Bidi", &[GRPC]).await;
-    let _head = within("the head of the answer", &mut exchange.response).await.unwrap();
+    let _head = within("the response headers", &mut exchange.response).await.unwrap();
     exchange.write(framed(&ask(Deed::Hang)));
-    // The first message is more than the host's window, so the node that forwards holds the second one back.
+    // The first message exceeds the host's flow-control window, so the forwarding node buffers the second.
     for bytes in [2 << 20, 3 << 20] {
         exchange.write(framed(&sized(bytes)));
     }
@@ -126,9 +126,9 @@ async fn a_client_that_fills_its_stream_and_hangs_up_leaves_no_call_behind() {
 }
 
 #[tokio::test]
-async fn a_stream_that_its_module_does_not_read_stalls_no_other_call_of_its_connection() {
+async fn unread_stream_does_not_stall_connection() {
     let fixture = Fixture::new(&[]).await;
-    let stranger = Stranger::connect(fixture.address()).await;
+    let stranger = H2Client::connect(fixture.address()).await;
     let mut stalled = Vec::new();
     for _ in 0..8 {
         let mut exchange = stranger.begin("POST /kinds.v1.Kinds/ClientStream", &[GRPC]).await;

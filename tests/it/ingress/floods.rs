@@ -1,15 +1,15 @@
-//! Clients that send too much.
+//! Tests HTTP/2 frame floods.
 
 use super::*;
 
-/// An honest client, who must not notice what others do.
-struct Honest {
+/// A well-behaved client that must be unaffected by a flood.
+struct GoodClient {
     client: KindsClient<Channel>,
     sender: mpsc::Sender<Ask>,
     responses: Streaming<Answer>,
 }
 
-impl Honest {
+impl GoodClient {
     async fn new(fixture: &Fixture) -> Self {
         let mut client = fixture.client();
         let (sender, responses) = open_call(&mut client).await;
@@ -24,15 +24,16 @@ impl Honest {
     }
 }
 
-/// Sends frames without end, and reads none of the answers if `deaf`; the node must end the connection, and no other.
+/// Sends frames in a loop, and checks that the node closes this connection and no other. If `deaf` is set, responses
+/// are never read.
 async fn flood(fixture: &Fixture, name: &str, deaf: bool, begin: &[u8], next: impl Fn(u32) -> Vec<u8>) {
-    let mut honest = Honest::new(fixture).await;
-    let (mut raw, _) = Raw::connect(fixture.address()).await.unwrap();
+    let mut good_client = GoodClient::new(fixture).await;
+    let (mut raw, _) = RawConnection::connect(fixture.address()).await.unwrap();
     raw.send(begin).await.unwrap();
     let (mut read, mut write) = raw.into_inner().into_split();
     let sending = async {
         for turn in 0.. {
-            // Many frames at a time: a flood.
+            // Batch the frames to send them as fast as possible.
             let frames: Vec<u8> = (turn * 64..(turn + 1) * 64).flat_map(&next).collect();
             if write.write_all(&frames).await.is_err() {
                 return;
@@ -52,22 +53,22 @@ async fn flood(fixture: &Fixture, name: &str, deaf: bool, begin: &[u8], next: im
             () = reading => {}
         }
     };
-    within(&format!("the node to end a flood of {name}"), ended).await;
+    within(&format!("the node to stop a flood of {name}"), ended).await;
     drop((read, write));
-    honest.assert_unharmed(name).await;
-    until("the connection to be gone", async || match fixture.node.describe().node.unwrap() {
+    good_client.assert_unharmed(name).await;
+    until("the connection to close", async || match fixture.node.describe().node.unwrap() {
         node if (node.calls_in_flight, node.connections) == (1, 1) => Ok(()),
         node => Err(format!("after {name}: {node:?}")),
     })
     .await;
-    drop(honest);
+    drop(good_client);
     fixture.seen.running(0).await;
 }
 
 #[tokio::test]
 async fn http2_flood_ends_only_its_own_connection() {
     const CANCEL: u32 = 8;
-    // An honest client answers by then, on a machine that has much else to do.
+    // The timeout is long enough for a well-behaved client to respond on a loaded machine.
     let settings = [("ingress.keepalive_interval", "200ms"), ("ingress.keepalive_timeout", "1s")];
     let fixture = Fixture::new(&settings).await;
     let call = grpc_headers("/kinds.v1.Kinds/Unary");
@@ -88,7 +89,8 @@ async fn http2_flood_ends_only_its_own_connection() {
     let open = frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/ClientStream"));
     flood(&fixture, "empty DATA", false, &open, |_| frame(kind::DATA, 0, 1, &[])).await;
 
-    // A client that reads the answers pays as much as the node. A deaf client fills its socket, and misses the pings.
+    // A client that reads the responses does as much work as the node. One that does not read fills its socket buffer
+    // and misses the keepalive pings.
     flood(&fixture, "SETTINGS", true, &[], |_| frame(kind::SETTINGS, 0, 0, &[])).await;
     flood(&fixture, "PING", true, &[], |_| frame(kind::PING, 0, 0, b"are you?")).await;
 }

@@ -1,9 +1,9 @@
-//! Calls from browsers.
+//! Tests gRPC-Web and CORS.
 
 use super::*;
 
 #[tokio::test]
-async fn a_browser_calls_by_grpc_web() {
+async fn grpc_web_call_succeeds() {
     let fixture = Fixture::new(&[]).await;
     for version in [http::Version::HTTP_11, http::Version::HTTP_2] {
         let request = post("application/grpc-web+proto").header("x-grpc-web", "1");
@@ -17,16 +17,16 @@ async fn a_browser_calls_by_grpc_web() {
         let (status, headers, body) = http(fixture.address(), version, request, sent).await;
         assert_eq!(status, StatusCode::OK);
         assert_eq!(headers[header::CONTENT_TYPE], "application/grpc-web-text+proto");
-        // Padded pieces, one after another.
+        // The body is a sequence of separately padded base64 chunks.
         let body: Vec<u8> = body.chunks(4).flat_map(|four| BASE64_STANDARD.decode(four).unwrap()).collect();
         assert_web_response(&body);
     }
 }
 
-/// Its trailers are a part of the body: whoever passes on or keeps an answer must not say how long that is.
+/// gRPC-Web trailers are part of the body, so a forwarded or cached response must not set `content-length`.
 #[tokio::test]
 async fn grpc_web_reaches_remote_and_deduplicating_modules() {
-    let cluster = nodes(2).start(|| app(Obedient::default())).await;
+    let cluster = nodes(2).start(|| app(ScriptedService::default())).await;
     cluster.host_of("kinds").await;
     let versions = [http::Version::HTTP_11, http::Version::HTTP_2];
     for (node, version) in cluster.node_names().iter().flat_map(|node| versions.map(|version| (node, version))) {
@@ -51,7 +51,7 @@ async fn grpc_web_reaches_remote_and_deduplicating_modules() {
 }
 
 #[tokio::test]
-async fn a_browser_gets_a_status_by_grpc_web() {
+async fn grpc_web_returns_error_status() {
     let fixture = Fixture::new(&[]).await;
     for (deed, wanted) in [(Deed::Fail, Code::Aborted), (Deed::Panic, Code::Internal)] {
         let request = post("application/grpc-web+proto");
@@ -72,7 +72,7 @@ fn preflight(origin: &str) -> http::request::Builder {
 }
 
 #[tokio::test]
-async fn a_page_may_call_if_its_origin_is_allowed() {
+async fn cors_allows_only_listed_origins() {
     use http::Version;
 
     let fixture = Fixture::new(&[("ingress.allowed_origins", "[\"https://shop.example\"]")]).await;

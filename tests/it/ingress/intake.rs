@@ -1,4 +1,4 @@
-//! INV-14: the memory and the time of requests are bounded, and a request is understood whole or refused.
+//! INV-14: requests are bounded in memory and time, and are either parsed completely or rejected.
 
 use super::*;
 
@@ -8,7 +8,7 @@ const MEMORY: [(&str, &str); 4] = [
     ("ingress.message_timeout", "1h"),
     ("metrics.listen", "127.0.0.1:0"),
 ];
-/// A message of which four fit into the memory, with room left for a fifth that is smaller.
+/// Message size chosen so that four messages fit in the request buffer, with space left for a smaller fifth.
 const LARGE: usize = 182 << 10;
 const PROTO: (&str, &str) = ("content-type", "application/proto");
 const WEB: (&str, &str) = ("content-type", "application/grpc-web");
@@ -20,9 +20,9 @@ fn hanging(bytes: usize) -> Ask {
 }
 
 #[tokio::test]
-async fn compressed_requests_of_all_doors_share_one_bound() {
+async fn all_protocols_share_one_request_buffer() {
     let fixture = Fixture::new(&MEMORY).await;
-    let stranger = Stranger::connect(fixture.address()).await;
+    let stranger = H2Client::connect(fixture.address()).await;
     let binary = compressed(&hanging(LARGE).encode_to_vec());
     let json = compressed(format!(r#"{{"deed":"DEED_HANG","text":"{}"}}"#, "a".repeat(LARGE)).as_bytes());
     let protocols = [
@@ -39,22 +39,22 @@ async fn compressed_requests_of_all_doors_share_one_bound() {
     for (headers, body, verdict) in protocols {
         assert_eq!(stranger.call(UNARY, &headers, body).await.verdict(), verdict, "{headers:?}");
     }
-    fixture.client().unary(ask(Deed::Unspecified)).await.expect("a small call has room");
+    fixture.client().unary(ask(Deed::Unspecified)).await.expect("a small call should still fit");
     drop(running);
     scrape::until(&fixture.node, "outpost_request_bytes", &[], |bytes| bytes == 0.0).await;
 }
 
 #[tokio::test]
-async fn calls_of_other_nodes_count_against_the_bound_of_their_host() {
-    let kinds = Obedient::default();
+async fn forwarded_calls_use_host_request_buffer() {
+    let kinds = ScriptedService::default();
     let service = kinds.clone();
     let setup = MEMORY.iter().fold(nodes(2), |setup, (key, value)| setup.set(key, value));
     let cluster = setup.start(move || app(service.clone())).await;
     let handle: KindsHandle = cluster.handle(&cluster.node_without("kinds").await);
-    // Small calls take the shared stream, and large ones have their own.
+    // Small calls use the multiplexed stream, while large calls each open their own.
     for (bytes, calls) in [(30 << 10, 40), (LARGE, 6)] {
         let hanging = (0..calls).map(|_| handle.unary(hanging(bytes)).boxed());
-        let (first, ..) = within("a refusal", futures_util::future::select_all(hanging)).await;
+        let (first, ..) = within("a rejection", futures_util::future::select_all(hanging)).await;
         assert_eq!(
             crate::external::verdict(&first.unwrap_err()),
             (Code::ResourceExhausted, "request-buffer-full", "not-executed")
@@ -66,7 +66,7 @@ async fn calls_of_other_nodes_count_against_the_bound_of_their_host() {
 #[tokio::test]
 async fn unfinished_requests_yield_their_memory() {
     let fixture = Fixture::new(&MEMORY).await;
-    let stranger = Stranger::connect(fixture.address()).await;
+    let stranger = H2Client::connect(fixture.address()).await;
     let mut unfinished = JoinSet::new();
     for _ in 0..4 {
         let mut exchange = stranger.begin(UNARY, &[GRPC]).await;
@@ -75,28 +75,28 @@ async fn unfinished_requests_yield_their_memory() {
     }
     scrape::until(&fixture.node, "outpost_request_bytes", &[], |bytes| bytes >= 4.0 * LARGE as f64).await;
     let call = async || fixture.client().unary(sized(LARGE)).await.map_err(|status| status.to_string());
-    until("a large call to have room", call).await;
+    until("a large call to be admitted", call).await;
     assert_eq!(unfinished.join_next().await.unwrap().unwrap().verdict(), "8 request-buffer-full");
 }
 
 #[tokio::test]
-async fn a_client_that_reads_no_answers_loses_its_connection_to_others() {
+async fn client_that_never_reads_is_disconnected() {
     let fixture = Fixture::new(&[("ingress.max_response_bytes", "1MiB")]).await;
-    let stranger = Stranger::deaf(fixture.address()).await;
+    let stranger = H2Client::deaf(fixture.address()).await;
     let mut unread = stranger.send(UNARY, &[GRPC], framed(&sized(1 << 20))).await;
-    let _head = within("the head of the answer", &mut unread.response).await.unwrap();
+    let _head = within("the response headers", &mut unread.response).await.unwrap();
     let mut client = fixture.client();
     until("the node to close the connection", async || {
-        client.unary(sized(10_000)).await.expect("others are served meanwhile");
-        if stranger.connection.is_finished() { Ok(()) } else { Err("it is open".to_owned()) }
+        client.unary(sized(10_000)).await.expect("other clients should still be served");
+        if stranger.connection.is_finished() { Ok(()) } else { Err("still open".to_owned()) }
     })
     .await;
 }
 
 #[tokio::test]
-async fn the_deadline_and_the_time_limit_run_while_a_message_comes() {
+async fn timeouts_apply_while_receiving_a_message() {
     let patient = Fixture::new(&MEMORY).await;
-    let stranger = Stranger::connect(patient.address()).await;
+    let stranger = H2Client::connect(patient.address()).await;
     for (headers, verdict) in [
         ([GRPC, ("grpc-timeout", "50m")], "4 deadline-exceeded"),
         ([JSON, ("connect-timeout-ms", "50")], "504 deadline-exceeded"),
@@ -106,7 +106,7 @@ async fn the_deadline_and_the_time_limit_run_while_a_message_comes() {
 
     let fixture = Fixture::new(&[("ingress.message_timeout", "500ms")]).await;
     let (sender, mut responses) = open_call(&mut fixture.client()).await;
-    let stranger = Stranger::connect(fixture.address()).await;
+    let stranger = H2Client::connect(fixture.address()).await;
     let slow = async |line, header| {
         let mut exchange = stranger.begin(line, &[header]).await;
         exchange.write(vec![0]);
@@ -119,13 +119,13 @@ async fn the_deadline_and_the_time_limit_run_while_a_message_comes() {
 }
 
 #[tokio::test]
-async fn a_fault_of_a_request_has_the_same_answer_at_each_node() {
-    let cluster = nodes(2).set("ingress.max_message_size", "64KiB").start(|| app(Obedient::default())).await;
+async fn invalid_request_fails_identically_on_each_node() {
+    let cluster = nodes(2).set("ingress.max_message_size", "64KiB").start(|| app(ScriptedService::default())).await;
     let good = framed(&ask(Deed::Unspecified));
     let too_large = framed(&sized(64 << 10));
     let zstd = ("grpc-encoding", "zstd");
     for node in cluster.node_names() {
-        let stranger = Stranger::connect(cluster.node(&node).ingress_address()).await;
+        let stranger = H2Client::connect(cluster.node(&node).ingress_address()).await;
         for line in [UNARY, UPLOAD, "POST /kinds.v1.Kinds/Bidi"] {
             for (headers, body, verdict) in [
                 (&[GRPC][..], too_large.clone(), "8 request-too-large"),
@@ -142,11 +142,13 @@ async fn a_fault_of_a_request_has_the_same_answer_at_each_node() {
             }
         }
         let late = stranger.call(UPLOAD, &[GRPC], [&good[..], b"x"].concat()).await;
-        assert_eq!(late.field("outpost-outcome"), "unknown", "the module may have had the first message");
+        assert_eq!(late.field("outpost-outcome"), "unknown", "the module may have received the first message");
         for body in [Vec::new(), good.repeat(2)] {
             assert_eq!(stranger.call(UNARY, &[GRPC], body).await.verdict(), "12 invalid-message-count");
         }
-        for (body, text) in [(envelope(0, b"x"), "expected value"), (b"{\"text\":1}".to_vec(), "needs an envelope")] {
+        for (body, text) in
+            [(envelope(0, b"x"), "expected value"), (b"{\"text\":1}".to_vec(), "must be length-prefixed")]
+        {
             let end = stranger.call(UPLOAD, &[STREAM], body).await.text();
             assert!(end.contains("invalid_argument") && end.contains(text), "at {node}: {end}");
         }
@@ -154,9 +156,9 @@ async fn a_fault_of_a_request_has_the_same_answer_at_each_node() {
 }
 
 #[tokio::test]
-async fn grpc_takes_only_posts_of_protobuf_to_plain_paths() {
+async fn grpc_requires_protobuf_post_without_query() {
     let fixture = Fixture::new(&[]).await;
-    let stranger = Stranger::connect(fixture.address()).await;
+    let stranger = H2Client::connect(fixture.address()).await;
     for (line, content_type, verdict) in [
         (UNARY, "application/grpc+proto", "0"),
         ("GET /kinds.v1.Kinds/Unary", "application/grpc", "405"),
@@ -172,10 +174,10 @@ async fn grpc_takes_only_posts_of_protobuf_to_plain_paths() {
 }
 
 #[tokio::test]
-async fn an_idle_stream_yields_the_room_of_its_large_message() {
+async fn idle_stream_releases_its_buffer() {
     let fixture = Fixture::new(&MEMORY).await;
-    let stranger = Stranger::connect(fixture.address()).await;
-    // The module reads on in the first stream, and not in the second.
+    let stranger = H2Client::connect(fixture.address()).await;
+    // The module keeps reading the first stream, but stops reading the second.
     let mut idle = Vec::new();
     for (count, message) in [(1, sized(LARGE)), (2, hanging(LARGE))] {
         let mut exchange = stranger.begin(UPLOAD, &[GRPC]).await;
@@ -190,16 +192,16 @@ async fn an_idle_stream_yields_the_room_of_its_large_message() {
             let mut responses = fixture.client().bidi(asks).await.map_err(|status| status.to_string())?.into_inner();
             responses.message().await.map(|_| responses).map_err(|status| status.to_string())
         };
-        open.push(until("another stream to have room", call).await);
+        open.push(until("another stream to be admitted", call).await);
     }
     within("the reset", idle.remove(1).response).await.expect_err("a stream without a reader is reset");
     assert_eq!(idle.remove(0).reply().await.verdict(), "8 request-buffer-full");
 }
 
 #[tokio::test]
-async fn unread_streams_from_another_node_cost_their_connection() {
-    let cluster = nodes(2).set("ingress.max_response_bytes", "2MiB").start(|| app(Obedient::default())).await;
-    let stranger = Stranger::deaf(cluster.node(&cluster.node_without("kinds").await).ingress_address()).await;
+async fn unread_forwarded_streams_close_connection() {
+    let cluster = nodes(2).set("ingress.max_response_bytes", "2MiB").start(|| app(ScriptedService::default())).await;
+    let stranger = H2Client::deaf(cluster.node(&cluster.node_without("kinds").await).ingress_address()).await;
     let mut unread = Vec::new();
     for _ in 0..3 {
         let ask = Ask { count: 1000, ..sized(1000) };

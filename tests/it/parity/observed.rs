@@ -1,4 +1,4 @@
-//! Layers, interceptors, spans and figures see each call once, over every way that a call can take.
+//! Tests that layers, interceptors, spans and traffic stats see each call exactly once, on every call path.
 
 use std::{
     sync::{Arc, Mutex},
@@ -15,7 +15,8 @@ use tonic::{Code, IntoRequest as _, Request, Status, transport::Server};
 use super::{Fixture, Kinds, Layout, ask, asks};
 use crate::traces::{PARENT, TRACE, exporting, stop, traced};
 
-/// An interceptor that marks requests with its name, obeys the metadata of that name, and notes outcomes.
+/// An interceptor that tags requests with its name and records their outcomes. It rejects the request or panics if
+/// there is a metadata key with that name.
 #[derive(Clone)]
 struct Witness(&'static str, Arc<Mutex<Vec<String>>>);
 
@@ -37,7 +38,7 @@ impl Interceptor for Witness {
     }
 }
 
-/// The outcomes of [`call_in_each_way`], sorted.
+/// The expected outcomes of [`call_in_each_way`], in sorted order.
 const OUTCOMES: [&str; 9] = [
     "Bidi Ok",
     "ClientStream Ok",
@@ -56,7 +57,10 @@ async fn call_in_each_way(fixture @ Fixture { kinds, layout, .. }: &Fixture, wit
         response.metadata().get_all("echo-seen").iter().eq(witnesses.iter().map(|it| it.0)),
         "{layout:?}: {response:?}"
     );
-    assert!(response.get_ref().text.ends_with("extension"), "{layout:?}: a layer's extension reaches the module");
+    assert!(
+        response.get_ref().text.ends_with("extension"),
+        "{layout:?}: extensions added by a layer should reach the module"
+    );
     for (order, code) in [("refuse", Code::PermissionDenied), ("panic", Code::Internal)] {
         let mut request = ask(Deed::Hang).into_request();
         request.metadata_mut().insert("layer", order.parse().unwrap());
@@ -74,8 +78,8 @@ async fn call_in_each_way(fixture @ Fixture { kinds, layout, .. }: &Fixture, wit
 }
 
 #[tokio::test]
-async fn interceptors_spans_and_figures_see_each_call_once() {
-    // An external module has its layers and its figures in another cluster.
+async fn interceptors_spans_and_stats_see_each_call_once() {
+    // An external module's layers and stats belong to the other cluster.
     for layout in Layout::ALL.into_iter().filter(|layout| *layout != Layout::HandleToExternal) {
         let collector = Collector::start(Server::builder()).await;
         let layer = Witness("layer", Arc::default());
@@ -86,7 +90,7 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
             let mut seen = witnesses[0].1.lock().unwrap();
             (seen.len() == fixture.trials).then(|| seen.clear()).ok_or(format!("{seen:?}"))
         };
-        until("the outcomes of the trials", trials).await;
+        until("the warm-up calls to be recorded", trials).await;
         if let Kinds::Handle(handle) | Kinds::Padded(handle) = &mut fixture.kinds {
             witnesses.insert(0, Witness("handle", Arc::default()));
             *handle = handle.with_interceptor(witnesses[0].clone());
@@ -123,6 +127,10 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
             _ => "relay local\n  kinds direct\n",
         };
         assert_eq!(collector.tree(PARENT, &["outpost.module", "outpost.route"]), expected, "{layout:?}");
-        assert_eq!(collector.spans().len(), expected.lines().count(), "{layout:?}: only the sampled call has spans");
+        assert_eq!(
+            collector.spans().len(),
+            expected.lines().count(),
+            "{layout:?}: only the sampled call should have spans"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! A router that was written for `axum::serve` gives the same answers as a module, over every way that a request can take.
+//! Tests that an axum router behaves the same in a web module as it does with `axum::serve`, on every request path.
 
 use std::{convert::Infallible, net::SocketAddr};
 
@@ -47,7 +47,7 @@ fn by(version: Version, mut request: Request) -> Request {
     request
 }
 
-/// Goes through what has more than one request, or no end. This holds for `axum::serve` too.
+/// Exercises sessions, server-sent events and WebSockets, which cannot be checked by comparing a single response.
 async fn converse(at: SocketAddr, version: Version) {
     let mut tasks = JoinSet::new();
     let first = send(at, by(version, plain("/visits")), &mut tasks).await;
@@ -74,7 +74,7 @@ async fn compare(register: fn(Module) -> Module) {
             converse(at, version).await;
             for (request, same) in requests().into_iter().zip(requests()) {
                 let asked = format!("{} {} by {version:?}", request.method(), request.uri());
-                // By HTTP/2, only a node gives the router the form of HTTP/1.1.
+                // A node normalizes HTTP/2 requests to their HTTP/1.1 form, whereas `axum::serve` does not.
                 let sees_form = ["/show", "/echo"].contains(&request.uri().path());
                 let same = by(if sees_form { Version::HTTP_11 } else { version }, same);
                 assert_eq!(fetch_text(at, by(version, request)).await, fetch_text(bare, same).await, "{asked}");
@@ -89,11 +89,11 @@ async fn compare(register: fn(Module) -> Module) {
 }
 
 #[tokio::test]
-async fn router_answers_as_it_does_behind_axum_serve_by_each_protocol_and_node() {
+async fn router_matches_axum_serve_on_every_protocol_and_node() {
     compare(|site| site).await;
 }
 
 #[tokio::test]
-async fn router_on_threads_of_its_own_answers_the_same() {
+async fn router_on_dedicated_threads_matches_axum_serve() {
     compare(|site| site.budget(Budget::new().concurrency(4).threads(1))).await;
 }

@@ -1,4 +1,4 @@
-//! A program whose releases differ in one thing each, and a cluster that rolls them out.
+//! A test program with configurable releases, and helpers for rolling them out.
 
 use std::{
     collections::BTreeSet,
@@ -23,10 +23,10 @@ use outpost_tests::rollout::{
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
-/// The label that makes an account set a periodic reminder for `Peek`, each firing of which counts one more.
+/// Label that makes an account schedule a periodic `Peek` reminder, which increments its count on each firing.
 pub(super) const REMIND: &str = "remind";
 
-/// The form of a method in a release.
+/// How a release declares a method.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Method {
     #[default]
@@ -40,7 +40,7 @@ pub(super) enum Method {
 pub(super) struct Release {
     /// The major version.
     pub(super) number: u32,
-    /// Whether the accounts are in memory, and so move with their shards.
+    /// Whether accounts are kept in memory, in which case they are transferred with their shards.
     pub(super) is_in_memory: bool,
     pub(super) has_label: bool,
     pub(super) peek: Method,
@@ -50,12 +50,12 @@ pub(super) struct Release {
     pub(super) lacks_audit: bool,
 }
 
-/// The facts that a test shares with all nodes.
+/// State shared between the test and all nodes.
 #[derive(Default)]
 pub(super) struct Shared {
-    /// The release with which nodes start.
+    /// The release that newly started nodes run.
     pub(super) release: Mutex<Release>,
-    /// The key and the count of each event that the subscriber has taken.
+    /// The key and count of each event that the subscriber has processed.
     pub(super) audited: Mutex<BTreeSet<(String, u64)>>,
     pub(super) is_audit_failing: AtomicBool,
     pub(super) job_runs: AtomicU64,
@@ -135,7 +135,8 @@ impl<T: Balance> KeyedAccount for Accounts<T> {
     }
 }
 
-/// All releases share one generated server, so a method has to play absent. tonic gives that status no message.
+/// Simulates an absent method, since all releases share one generated server. Like tonic, it leaves the status message
+/// empty.
 fn check_presence(method: Method) -> Result<(), Status> {
     if method == Method::Absent { Err(Status::unimplemented("")) } else { Ok(()) }
 }
@@ -169,7 +170,7 @@ impl Audit for Auditor {
     async fn on_added(&self, request: Request<Added>) -> Result<Response<Total>, Status> {
         check_presence(self.on_added)?;
         if self.shared.is_audit_failing.load(SeqCst) {
-            return Err(Status::internal("the test has asked for this"));
+            return Err(Status::internal("failure injected by test"));
         }
         let Added { key, count } = request.into_inner();
         self.shared.audited.lock().unwrap().insert((key, count));
@@ -203,7 +204,7 @@ impl Extra for Counter {
     }
 }
 
-/// Compiles the services as a release declares them.
+/// Compiles the service descriptors for a release.
 fn descriptors(release: Release) -> &'static [u8] {
     let mut text = String::new();
     for line in include_str!("../../proto/rollout/v1/rollout.proto").lines() {
@@ -251,7 +252,7 @@ pub(super) async fn start(setup: Setup, release: Release) -> (TestCluster, Arc<S
     (setup.start(move || app(&of_nodes)).await, shared)
 }
 
-/// Waits until no saved call waits.
+/// Waits until there are no pending deliveries.
 pub(super) async fn backlog_drains(cluster: &TestCluster) {
     until("the backlog to drain", async || {
         let tree = cluster.any_admin().tree(TreeRequest::default()).await.unwrap().into_inner();

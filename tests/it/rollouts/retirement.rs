@@ -1,4 +1,4 @@
-//! Removes subscribers, methods and modules. No event or reminder is lost.
+//! Tests that removing a subscriber, method or module does not lose events or reminders.
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
@@ -18,13 +18,15 @@ fn release(number: u32, on_added: Method) -> Release {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retired_subscriber_gets_the_waiting_events_and_may_go_afterwards() {
+async fn retired_subscriber_drains_backlog_before_removal() {
     let (mut cluster, shared) = start(nodes(1), release(1, Method::Subscribed)).await;
     shared.is_audit_failing.store(true, SeqCst);
     for _ in 0..20 {
         cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
     }
-    for (skipped, reason) in [(Method::Absent, "the method is gone"), (Method::Plain, "clients could call it")] {
+    for (skipped, reason) in
+        [(Method::Absent, "method was removed"), (Method::Plain, "clients would be able to call it")]
+    {
         *shared.release.lock().unwrap() = release(2, skipped);
         let refusal = refusal_of(&mut cluster, "hasty").await;
         assert!(refusal.contains(reason) && refusal.contains("(outpost.v1.retired)"), "{refusal}");
@@ -40,7 +42,10 @@ async fn retired_subscriber_gets_the_waiting_events_and_may_go_afterwards() {
 
     *shared.release.lock().unwrap() = release(3, Method::Absent);
     let refusal = refusal_of(&mut cluster, "n2").await;
-    assert!(refusal.contains("20 saved calls of `accounts` wait for /rollout.v1.Audit/OnAdded"), "{refusal}");
+    assert!(
+        refusal.contains("/rollout.v1.Audit/OnAdded, which has 20 pending deliveries from `accounts`"),
+        "{refusal}"
+    );
 
     shared.is_audit_failing.store(false, SeqCst);
     until("the events", async || {
@@ -49,12 +54,12 @@ async fn retired_subscriber_gets_the_waiting_events_and_may_go_afterwards() {
     })
     .await;
     backlog_drains(&cluster).await;
-    assert_eq!(shared.audited.lock().unwrap().len(), 20, "a retired subscriber gets no new event");
+    assert_eq!(shared.audited.lock().unwrap().len(), 20, "a retired subscriber should not receive new events");
     cluster.restart("n2").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lone_node_gives_up_waiting_events_only_with_an_override() {
+async fn abandoning_pending_events_requires_override() {
     let (mut cluster, shared) = start(nodes(1), release(1, Method::Subscribed)).await;
     shared.is_audit_failing.store(true, SeqCst);
     cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
@@ -72,14 +77,15 @@ async fn subscriber_cannot_skip_its_retirement_by_leaving_with_its_module() {
     let (mut cluster, shared) = start(nodes(1), release(1, Method::Subscribed)).await;
     *shared.release.lock().unwrap() = Release { lacks_audit: true, ..release(2, Method::Absent) };
     let refusal = refusal_of(&mut cluster, "n2").await;
-    assert!(refusal.contains("removes /rollout.v1.Audit/OnAdded, which still gets events"), "{refusal}");
+    assert!(refusal.contains("removes /rollout.v1.Audit/OnAdded, which still receives events"), "{refusal}");
 
-    // Once no old node runs, only a backlog stands in the way.
+    // Once no old node is running, only a backlog can block the removal.
     shared.is_audit_failing.store(true, SeqCst);
     cluster.handle::<AccountHandle>("n1").add(step("ada")).await.unwrap();
     cluster.stop("n1").await;
     let refusal = refusal_of(&mut cluster, "n1").await;
-    assert!(refusal.contains("saved calls of `accounts` wait for /rollout.v1.Audit/OnAdded"), "{refusal}");
+    assert!(refusal.contains("removes /rollout.v1.Audit/OnAdded, which has"), "{refusal}");
+    assert!(refusal.contains("pending deliveries from `accounts`"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +95,7 @@ async fn last_node_with_a_module_does_not_wait_to_hand_it_over() {
     cluster.handle::<ExtraHandle>("n1").count(step("")).await.unwrap();
     *shared.release.lock().unwrap() = release(2, Method::Absent);
     cluster.add("n2").await;
-    timeout(Duration::from_secs(30), cluster.stop("n1")).await.expect("no other node could take `extra`");
+    timeout(Duration::from_secs(30), cluster.stop("n1")).await.expect("shutdown should not wait to move `extra`");
     cluster.handle::<AccountHandle>("n2").add(step("ada")).await.unwrap();
 }
 
@@ -106,7 +112,7 @@ async fn reminder_of_a_removed_method_is_reported_and_fires_after_a_rollback() {
         let before = accounts.get(step("ada")).await.unwrap().get_ref().count;
         let is_reported = |view: &Cluster| {
             let troubles = module(view, "accounts")?.runtime_problems.join("\n");
-            let has_problem = troubles.contains("this version of the program has no method /rollout.v1.Account/Peek");
+            let has_problem = troubles.contains("does not implement method `/rollout.v1.Account/Peek`");
             if has_problem == (peek == Method::Absent) { Ok(()) } else { Err(troubles) }
         };
         if peek == Method::Retired {
@@ -126,5 +132,8 @@ async fn unreachable_store_stops_the_removal_of_a_method_and_offers_no_override(
     let (mut cluster, shared) = start(setup, release(2, Method::Retired)).await;
     *shared.release.lock().unwrap() = release(3, Method::Absent);
     let refusal = refusal_of(&mut cluster, "n2").await;
-    assert!(refusal.contains("can't check that no saved call") && !refusal.contains("allow_incompatible"), "{refusal}");
+    assert!(
+        refusal.contains("failed to check for pending deliveries") && !refusal.contains("allow_incompatible"),
+        "{refusal}"
+    );
 }

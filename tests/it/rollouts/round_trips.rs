@@ -1,4 +1,4 @@
-//! INV-18: each common change is rolled forward and back under load, with no failed call and no override.
+//! INV-18: common changes can be rolled out and rolled back under load, without failed calls or overrides.
 
 use std::sync::{
     Arc,
@@ -18,13 +18,13 @@ use super::{
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const KEYS: usize = 8;
 
-/// A cluster of three nodes with callers that never pause.
+/// A three-node cluster under continuous load.
 struct Rollout {
     cluster: TestCluster,
     shared: Arc<Shared>,
-    /// The handles of a node that is up, as a load balancer would choose one.
+    /// Handles on a running node, standing in for a load balancer.
     entry: Arc<RwLock<(AccountHandle, AuditHandle)>>,
-    /// The number of acknowledged changes of each key.
+    /// The number of acknowledged updates per key.
     counts: Arc<[AtomicU64; KEYS]>,
     callers: JoinSet<()>,
 }
@@ -36,13 +36,13 @@ impl Rollout {
         let counts = Arc::new([const { AtomicU64::new(0) }; KEYS]);
         let mut rollout = Self { cluster, shared, entry, counts, callers: JoinSet::new() };
         for key in 0..KEYS {
-            rollout.callers.spawn(call_for_ever(key, Arc::clone(&rollout.entry), Arc::clone(&rollout.counts)));
+            rollout.callers.spawn(call_forever(key, Arc::clone(&rollout.entry), Arc::clone(&rollout.counts)));
         }
         rollout.each_key_changes().await;
         rollout
     }
 
-    /// Replaces one node after the other, each once the one before is ready.
+    /// Replaces the nodes one at a time, waiting for each to become ready.
     async fn roll_to(&mut self, release: Release) {
         *self.shared.release.lock().unwrap() = release;
         for (node, other) in NODES.into_iter().zip(NODES.into_iter().cycle().skip(1)) {
@@ -58,12 +58,12 @@ impl Rollout {
         self.counts.each_ref().map(|count| count.load(SeqCst))
     }
 
-    /// Waits until each key has had a whole call. Panics if a caller has failed.
+    /// Waits for a new call to start and complete for every key. Panics if a caller has failed.
     async fn each_key_changes(&mut self) {
         let before = self.counts();
-        until("a call of each key", async || {
+        until("a call for each key", async || {
             if let Some(ended) = self.callers.try_join_next() {
-                panic!("a call has failed: {ended:?}");
+                panic!("a call failed: {ended:?}");
             }
             let now = self.counts();
             if now.iter().zip(before).all(|(now, before)| *now > before + 1) { Ok(()) } else { Err(format!("{now:?}")) }
@@ -75,7 +75,7 @@ impl Rollout {
         self.cluster.handle("n1")
     }
 
-    /// Waits until the subscriber has each event after `from` and up to `to`, for each key.
+    /// Waits until the subscriber has received the events in `(from, to]` for every key.
     async fn audited(&self, from: [u64; KEYS], to: [u64; KEYS]) {
         until("the events", async || {
             let audited = self.shared.audited.lock().unwrap();
@@ -95,14 +95,14 @@ impl Rollout {
     }
 }
 
-async fn call_for_ever(key: usize, entry: Arc<RwLock<(AccountHandle, AuditHandle)>>, counts: Arc<[AtomicU64; KEYS]>) {
+async fn call_forever(key: usize, entry: Arc<RwLock<(AccountHandle, AuditHandle)>>, counts: Arc<[AtomicU64; KEYS]>) {
     loop {
         let handles = entry.read().await;
         let total = handles.0.add(step(&key.to_string())).await.unwrap().into_inner();
-        assert_eq!(total.count, counts[key].fetch_add(1, SeqCst) + 1, "a change of key {key} was lost or repeated");
+        assert_eq!(total.count, counts[key].fetch_add(1, SeqCst) + 1, "an update to key {key} was lost or duplicated");
         handles.1.ping(step("")).await.unwrap();
         drop(handles);
-        // Calls within a node never wait, and would keep a thread for themselves.
+        // Local calls never yield, so the loop would otherwise monopolize a worker thread.
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 }
@@ -119,7 +119,8 @@ const FIRST: Release = Release {
 };
 
 async fn field_survives_a_rollback(old: Release) {
-    // The version number stays, so the cluster can't tell the rollback from a release that removes the field.
+    // The version number is unchanged, so the cluster cannot distinguish the rollback from a release that removes the
+    // field.
     let new = Release { has_label: true, ..old };
     let mut rollout = Rollout::start(old).await;
     rollout.roll_to(new).await;
@@ -216,7 +217,7 @@ async fn module_is_added_and_removed() {
     for expected in [1, 2] {
         rollout.roll_to(with_extra).await;
         let total = rollout.cluster.handle::<ExtraHandle>("n1").count(step("")).await.unwrap();
-        assert_eq!(total.get_ref().count, expected, "its state waits in the store");
+        assert_eq!(total.get_ref().count, expected, "the state should be retained in the store");
         rollout.roll_to(FIRST).await;
     }
 }

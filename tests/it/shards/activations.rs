@@ -1,4 +1,4 @@
-//! Shards take turns to be activated.
+//! Tests the limit on concurrent shard activations.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -8,26 +8,26 @@ use outpost_tests::keyed::v1::counter_server::CounterServer;
 use super::*;
 use crate::rollouts::Unserved;
 
-/// The hooks that run now, and the most that have run at once.
+/// The current and peak number of concurrently running hooks.
 #[derive(Default)]
-struct Crowd {
+struct HookCounts {
     now: AtomicUsize,
     max: AtomicUsize,
 }
 
 /// The last shards wait for longer than `node.start_timeout`.
 #[tokio::test(flavor = "multi_thread")]
-async fn few_shards_run_their_hooks_at_once_and_waiting_is_no_timeout() {
-    let crowd = Arc::new(Crowd::default());
-    let shared = Arc::clone(&crowd);
+async fn activations_are_limited_without_timing_out() {
+    let counts = Arc::new(HookCounts::default());
+    let shared = Arc::clone(&counts);
     let factory = move |ctx: Context, _: Entities<i64>| {
-        let crowd = Arc::clone(&shared);
+        let counts = Arc::clone(&shared);
         ctx.on_activate(move |_| {
-            let crowd = Arc::clone(&crowd);
+            let counts = Arc::clone(&counts);
             async move {
-                crowd.max.fetch_max(crowd.now.fetch_add(1, SeqCst) + 1, SeqCst);
+                counts.max.fetch_max(counts.now.fetch_add(1, SeqCst) + 1, SeqCst);
                 tokio::time::sleep(Duration::from_millis(50)).await;
-                crowd.now.fetch_sub(1, SeqCst);
+                counts.now.fetch_sub(1, SeqCst);
                 Ok::<_, BoxError>(())
             }
         });
@@ -35,8 +35,8 @@ async fn few_shards_run_their_hooks_at_once_and_waiting_is_no_timeout() {
     };
     let setup = nodes(1).set("node.start_timeout", "1s");
     let cluster = setup.start(move || app(Module::new("counter", factory.clone()).sharded(Shards::default()))).await;
-    at_rest(&cluster, "counter", |it| it.shards.len() == 256).await;
-    assert_eq!(crowd.max.load(SeqCst), 8);
+    wait_serving(&cluster, "counter", |it| it.shards.len() == 256).await;
+    assert_eq!(counts.max.load(SeqCst), 8);
     let events = cluster.events("counter").await;
     assert!(events.iter().all(|(kind, _)| kind != "module-failed"), "{events:#?}");
 }

@@ -1,4 +1,4 @@
-//! Only a success ends a reminder. One that keeps failing, or takes its node down, becomes a dead letter.
+//! Tests that a reminder is retried until it succeeds, and is dead-lettered if it keeps failing or crashes its node.
 
 use outpost::StateClass;
 use outpost_proto::admin::v1::Delivery;
@@ -6,7 +6,7 @@ use outpost_tests::scrape;
 
 use super::*;
 
-/// Asks a counter to take a step at once, by a reminder.
+/// Wraps a step in a reminder that is due immediately.
 fn reminded(step: Step) -> Step {
     let key = step.key.clone();
     Step { later: Some(Box::new(Later { step: Some(Box::new(step)), ..Later::default() })), ..add(&key, 0) }
@@ -14,18 +14,20 @@ fn reminded(step: Step) -> Step {
 
 /// Waits until all `count` reminders are dead letters.
 async fn dead(cluster: &TestCluster, count: u64) -> Vec<Delivery> {
-    listed(cluster, "counter", |list| list.total == count && list.deliveries.iter().all(|it| it.is_dead_letter))
-        .await
-        .deliveries
+    wait_for_deliveries(cluster, "counter", |list| {
+        list.total == count && list.deliveries.iter().all(|it| it.is_dead_letter)
+    })
+    .await
+    .deliveries
 }
 
 #[tokio::test]
-async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_attempt() {
+async fn failing_reminder_is_retried_then_dead_lettered() {
     let setup = with_store(2).set("delivery.max_attempts", "2").set("metrics.listen", "127.0.0.1:0");
     let (mut cluster, counters, rig) = start(setup, PLAIN, Module::durable).await;
     rig.refusals.store(1, SeqCst);
     counters.add(reminded(add("eve", 1))).await.unwrap();
-    listed(&cluster, "counter", |list| list.total == 0).await;
+    wait_for_deliveries(&cluster, "counter", |list| list.total == 0).await;
     assert_eq!(stored(&cluster, "eve"), Some(1));
 
     rig.refusals.store(4, SeqCst);
@@ -38,52 +40,52 @@ async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_at
     cluster.move_module("counter", "n2").await;
     let reminder = &dead(&cluster, 2).await[0];
     assert_eq!((reminder.attempts, &*reminder.error), (2, "Unavailable: the provider is down"));
-    shown(&cluster, "reminders have dead letters").await;
+    wait_for_problem(&cluster, "reminders were dead-lettered").await;
     let labels = [("module", "counter"), ("kind", "reminder")];
     scrape::until(cluster.node("n2"), "outpost_deliveries_dead_letters", &labels, |it| it == 2.0).await;
 
     let bob = DeliveryFilter { key: "bob".to_owned(), ..DeliveryFilter::default() };
     assert_eq!(change_deliveries(&cluster, "counter", Action::Discard, bob).await, 1);
     assert_eq!(change_deliveries(&cluster, "counter", Action::Retry, DeliveryFilter::default()).await, 1);
-    listed(&cluster, "counter", |list| list.total == 0).await;
+    wait_for_deliveries(&cluster, "counter", |list| list.total == 0).await;
     assert_eq!([stored(&cluster, "ada"), stored(&cluster, "bob")], [Some(1), Some(0)]);
     healthy(&cluster).await;
 }
 
 #[tokio::test]
-async fn reminders_that_panic_restart_nothing_and_fire_on_no_half_change() {
+async fn panicking_reminder_rolls_back_without_restart() {
     let cases: [Register; 2] = [Module::durable, |it| it];
     for register in cases {
         let (cluster, counters, _) = start(nodes(1).set("delivery.max_attempts", "3"), PLAIN, register).await;
-        let epoch = at_rest(&cluster, "counter", |_| true).await.epoch;
+        let epoch = wait_serving(&cluster, "counter", |_| true).await.epoch;
         let panics = |key| Step { panics: true, ..add(key, 1) };
         join_all(["ada", "bob"].map(|key| counters.add(reminded(panics(key))))).await;
         join_all((0..20).map(|_| counters.add(panics("eve")))).await;
         assert_eq!(dead(&cluster, 2).await[0].attempts, 3);
-        shown(&cluster, "reminders have dead letters").await;
+        wait_for_problem(&cluster, "reminders were dead-lettered").await;
         assert_eq!(value(&counters, "ada").await, 0);
         assert_eq!(module(&cluster.view_at("n1").await, "counter").unwrap().epoch, epoch);
     }
 }
 
 #[tokio::test]
-async fn reminder_that_was_under_way_at_two_crashes_is_a_dead_letter_and_takes_no_other_with_it() {
+async fn reminder_interrupted_by_two_crashes_is_dead_lettered() {
     let cases: [Register; 2] =
         [Module::durable, |it| it.state(StateClass::Checkpointed { every: Duration::from_secs(3600) })];
     join_all(cases.map(async |register| {
         let (mut cluster, counters, rig) = start(nodes(1), PLAIN, register).await;
         rig.calls.shut(true);
-        // The stop writes a checkpoint with the reminders, and they fire after the start.
+        // Shutdown writes a checkpoint that includes the reminders, so they fire after the restart.
         rig.refusals.store(usize::MAX, SeqCst);
         join_all(["ada", "bob"].map(|key| counters.add(reminded(waiting(add(key, 1)))))).await;
         cluster.stop("n1").await;
         rig.refusals.store(0, SeqCst);
         cluster.restart("n1").await;
-        // Both are under way at the first crash. After it, they run one at a time.
+        // Both reminders are in flight during the first crash. After that, they run one at a time.
         for arrivals in [2, 3] {
             rig.calls.reached(arrivals).await;
             cluster.kill("n1");
-            rig.calls.deserted().await;
+            rig.calls.wait_until_empty().await;
             rig.calls.shut(arrivals == 2);
             cluster.restart("n1").await;
         }
@@ -96,14 +98,14 @@ async fn reminder_that_was_under_way_at_two_crashes_is_a_dead_letter_and_takes_n
 }
 
 #[tokio::test]
-async fn client_that_knows_the_id_of_a_firing_cannot_end_it() {
+async fn client_cannot_forge_reminder_firing() {
     let (cluster, counters, rig) = start(nodes(1), PLAIN, |it| it).await;
     rig.refusals.store(usize::MAX, SeqCst);
     counters.add(reminded(add("ada", 1))).await.unwrap();
-    listed(&cluster, "counter", |list| list.deliveries.iter().any(|it| !it.error.is_empty())).await;
+    wait_for_deliveries(&cluster, "counter", |list| list.deliveries.iter().any(|it| !it.error.is_empty())).await;
     let firing = rig.last_firing.lock().unwrap().clone();
     let mut forged = with_id(add("ada", 0), &firing);
     forged.metadata_mut().insert("idempotency-key", firing.parse().unwrap());
     counters.add(forged).await.unwrap();
-    assert_eq!(listed(&cluster, "counter", |_| true).await.total, 1);
+    assert_eq!(wait_for_deliveries(&cluster, "counter", |_| true).await.total, 1);
 }

@@ -1,8 +1,8 @@
-//! The attempts and the order of events, one-way calls and reminders.
+//! Tests retries and ordering of events, one-way calls and reminders.
 
 use outpost::{ConfigSources, StateClass};
 use outpost_tests::script::{
-    self, Stage, append, send,
+    self, ActorControls, append, send,
     v1::{ActorHandle, Ending, Script, Via},
 };
 
@@ -10,8 +10,8 @@ use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn start(setup: Setup) -> (TestCluster, ActorHandle, Arc<Stage>) {
-    let stage = Arc::new(Stage::default());
+async fn start(setup: Setup) -> (TestCluster, ActorHandle, Arc<ActorControls>) {
+    let stage = Arc::new(ActorControls::default());
     let shared = Arc::clone(&stage);
     let cluster = setup.start(move || app(script::durable(&shared))).await;
     cluster.wait_idle().await;
@@ -28,7 +28,7 @@ fn ending(ending: Ending, script: Script) -> Script {
     Script { ending: ending.into(), ..script }
 }
 
-async fn has_run(stage: &Stage, script: &Script, count: usize) {
+async fn has_run(stage: &ActorControls, script: &Script, count: usize) {
     until("the runs of a script", async || match stage.runs(script) {
         runs if runs >= count => Ok(()),
         runs => Err(format!("{runs} of {count} runs of {script:?}")),
@@ -50,7 +50,7 @@ async fn missing_method_costs_no_attempt() {
     assert_eq!([log_of(&cluster, "bob").await, log_of(&cluster, "ada").await], [["event"], ["reminder"]]);
 }
 
-/// Sends an event and a reminder that end like this, and checks that each is a dead letter after two runs.
+/// Sends an event and a reminder with the given ending, and checks that both are dead-lettered after two attempts.
 async fn uses_up_its_attempts(end: Ending) {
     let (cluster, actors, stage) =
         start(nodes(1).set("delivery.max_attempts", "2").set("delivery.timeout", "500ms")).await;
@@ -58,10 +58,11 @@ async fn uses_up_its_attempts(end: Ending) {
     let event = ending(end, append("bob", "event", Via::Event));
     let reminder = ending(end, append("ada", "reminder", Via::Reminder));
     actors.run(send("ada", vec![event.clone(), reminder.clone()])).await.unwrap();
-    listed(&cluster, "actor", |list| list.deliveries.iter().filter(|it| it.is_dead_letter).count() == 2).await;
+    wait_for_deliveries(&cluster, "actor", |list| list.deliveries.iter().filter(|it| it.is_dead_letter).count() == 2)
+        .await;
     assert_eq!([stage.runs(&event), stage.runs(&reminder)], [2, 2]);
 
-    // A method that was still running would commit now, and before these reads.
+    // A method that was still running would now commit before these reads.
     stage.latch.shut(false);
     assert_eq!([log_of(&cluster, "bob").await.len(), log_of(&cluster, "ada").await.len()], [0, 0]);
 }
@@ -127,7 +128,7 @@ async fn retry_by_an_operator_runs_a_dedupe_receiver_again() {
     let (cluster, actors, stage) = start(nodes(1).set("delivery.max_attempts", "2")).await;
     let call = ending(Ending::Error, append("bob", "call", Via::DedupeCall));
     actors.run(send("ada", vec![call.clone()])).await.unwrap();
-    listed(&cluster, "actor", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
+    wait_for_deliveries(&cluster, "actor", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
     assert_eq!(stage.runs(&call), 2);
     stage.is_healed.store(true, SeqCst);
     assert_eq!(change_deliveries(&cluster, "actor", Action::Retry, DeliveryFilter::default()).await, 1);
@@ -192,13 +193,13 @@ async fn periodic_reminder_continues_with_its_next_period_after_its_last_attempt
         cluster.advance(HOUR).await;
         assert_eq!(stage.runs(&hourly), runs);
     }
-    shown_for(&cluster, "actor", "are late").await;
+    shown_for(&cluster, "actor", "are delayed").await;
     shown_for(&cluster, "actor", "the provider is down").await;
 
     stage.is_healed.store(true, SeqCst);
     cluster.advance(HOUR).await;
     assert_eq!(log_of(&cluster, "ada").await, ["tick"]);
-    at_rest(&cluster, "actor", |it| it.runtime_problems.is_empty()).await;
+    wait_serving(&cluster, "actor", |it| it.runtime_problems.is_empty()).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Durable modules in the node's store. Each test here runs on both engines.
+//! Tests durable modules on both SQLite and PostgreSQL.
 
 mod events;
 mod histories;
@@ -14,7 +14,7 @@ use super::*;
 
 const DURABLE: Register = |it| it.durable().sharded(Shards::new(4));
 
-/// The database of one test.
+/// A database dedicated to one test.
 enum Engine {
     Sqlite(TempDir),
     Postgres(Postgres),
@@ -39,7 +39,7 @@ impl Engine {
             .set("metrics.listen", "127.0.0.1:0")
     }
 
-    /// Runs statements as one transaction. Returns the rows of a single query, with `|` between their columns.
+    /// Runs statements in one transaction. For a single query, returns the rows with columns separated by `|`.
     async fn sql(&self, statements: &str) -> Vec<String> {
         let dir = match self {
             Self::Sqlite(dir) => dir,
@@ -75,7 +75,7 @@ impl Engine {
     const TABLES: [&str; 3] = ["outpost_writers", "outpost_fence", "outpost_entities"];
 }
 
-/// Defines each test twice.
+/// Defines each test once for SQLite and once for PostgreSQL.
 macro_rules! on_both_engines {
     ($($(#[$attribute:meta])* $name:ident),* $(,)?) => {
         mod sqlite {
@@ -100,15 +100,15 @@ use on_both_engines;
 
 on_both_engines!(
     crash_loses_no_change_and_no_response,
-    changes_share_batches_and_a_refused_one_fails_alone,
-    restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts,
+    rejected_write_does_not_fail_its_batch,
+    restore_is_detected_at_runtime_and_startup,
     sleeping_reminders_wait_in_the_store_and_fire_once,
     older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older,
     export_of_the_default_store_is_imported_after_an_adoption,
 );
 
 async fn eventually(counters: &CounterHandle, step: Step) -> i64 {
-    until("an answer", async || counters.add(step.clone()).await.map_err(|it| it.to_string())).await.get_ref().value
+    until("a response", async || counters.add(step.clone()).await.map_err(|it| it.to_string())).await.get_ref().value
 }
 
 async fn page(cluster: &TestCluster) -> Vec<StoredEntity> {
@@ -128,27 +128,28 @@ async fn crash_loses_no_change_and_no_response(engine: Engine) {
     once(Step { deletes: true, ..add("bob", 0) }, "deletion").await;
     cluster.kill("n2");
     cluster.host_of("counter").await;
-    assert_eq!(once(add("ada", 1), "call-3").await, 3, "the first answer");
+    assert_eq!(once(add("ada", 1), "call-3").await, 3, "expected the cached response");
     once(add("bob", 5), "first").await;
     assert_eq!([value(&counters, "ada").await, value(&counters, "bob").await], [100, 0]);
     split(&cluster, "counter/0", 2).await.unwrap();
     assert_eq!(page(&cluster).await.len(), 1);
 }
 
-async fn changes_share_batches_and_a_refused_one_fails_alone(engine: Engine) {
+async fn rejected_write_does_not_fail_its_batch(engine: Engine) {
     let (cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     let refusal = match engine {
         Engine::Sqlite(_) => {
-            "CREATE TRIGGER unlucky BEFORE INSERT ON outpost_entities WHEN NEW.state = '13' BEGIN SELECT RAISE(ABORT, 'unlucky'); END"
+            "CREATE TRIGGER unlucky BEFORE INSERT ON outpost_entities WHEN NEW.state = '13' BEGIN SELECT RAISE(ABORT, \
+             'unlucky'); END"
         }
         Engine::Postgres(_) => "ALTER TABLE outpost_entities ADD CONSTRAINT unlucky CHECK (state <> '13')",
     };
     engine.sql(refusal).await;
     let added = join_all((0..64).map(|amount| counters.add(add(&format!("key-{amount}"), amount)))).await;
     let failed: Vec<_> =
-        (0..).zip(&added).filter_map(|(amount, it)| Some((amount, told(it.as_ref().err()?)))).collect();
+        (0..).zip(&added).filter_map(|(amount, it)| Some((amount, outcome_and_reason(it.as_ref().err()?)))).collect();
     assert_eq!(failed, [(13, "unknown commit-unconfirmed".to_owned())]);
-    shown(&cluster, "unlucky").await;
+    wait_for_problem(&cluster, "unlucky").await;
     assert_eq!([value(&counters, "key-13").await, value(&counters, "key-14").await], [0, 14]);
     let metrics = scrape(cluster.node("n1")).await;
     assert_eq!(metrics.get("outpost_store_batch_size_sum", &[]), Some(63.0));
@@ -156,14 +157,14 @@ async fn changes_share_batches_and_a_refused_one_fails_alone(engine: Engine) {
 }
 
 /// INV-11.
-async fn restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts(engine: Engine) {
+async fn restore_is_detected_at_runtime_and_startup(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     let loss_after = async |cluster: &TestCluster, at_ms: u64| {
         let loss = |view: &_| {
             module(view, "counter")?.state_loss.clone().filter(|it| it.at_ms > at_ms).ok_or_else(String::new)
         };
         let loss = cluster.wait_until("the loss", loss).await;
-        assert!(loss.text.contains("has lost commits that it had confirmed"), "{loss:?}");
+        assert!(loss.text.contains("lost acknowledged commits"), "{loss:?}");
         loss.at_ms
     };
     counters.add(add("ada", 1)).await.unwrap();
@@ -171,7 +172,7 @@ async fn restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts(engine: E
     counters.add(add("ada", 10)).await.unwrap();
     engine.restore().await;
     let first = loss_after(&cluster, 0).await;
-    let follows = async || if value(&counters, "ada").await == 1 { Ok(()) } else { Err("it is ahead".to_owned()) };
+    let follows = async || if value(&counters, "ada").await == 1 { Ok(()) } else { Err("stale value".to_owned()) };
     until("memory to follow the store", follows).await;
     eventually(&counters, add("ada", 100)).await;
 
@@ -183,7 +184,7 @@ async fn restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts(engine: E
 }
 
 async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
-    // More are overdue than several pages have.
+    // Enough overdue reminders to fill several pages.
     const SOON: usize = 200;
     let (mut cluster, counters, rig) = start(engine.nodes(1), PLAIN, Module::durable).await;
     let remind = |key: String, after_ms| {
@@ -195,7 +196,7 @@ async fn sleeping_reminders_wait_in_the_store_and_fire_once(engine: Engine) {
     assert!(join_all(reminders).await.iter().all(Result::is_ok));
     cluster.kill("n1");
     cluster.restart("n1").await;
-    listed(&cluster, "counter", |list| list.total == SOON as u64 + 1).await;
+    wait_for_deliveries(&cluster, "counter", |list| list.total == SOON as u64 + 1).await;
 
     cluster.kill("n1");
     let shared = Arc::clone(&rig);
@@ -237,9 +238,9 @@ async fn older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older(e
     join_all(["ada", "bob"].map(|key| old.add(add(key, 5)))).await;
     assert_eq!(restart(true).await.add(add("ada", 1)).await.unwrap().get_ref().value, 500);
     let old = restart(false).await;
-    assert_eq!(told(&old.add(add("ada", 1)).await.unwrap_err()), "not-executed load-failed");
+    assert_eq!(outcome_and_reason(&old.add(add("ada", 1)).await.unwrap_err()), "not-executed load-failed");
     assert_eq!(value(&old, "bob").await, 5);
-    shown(&cluster, "its state has version 2, and this program knows only up to 1").await;
+    wait_for_problem(&cluster, "state version 2 is newer than the latest supported version (1)").await;
     assert_eq!(engine.sql("SELECT version, state FROM outpost_entities ORDER BY version").await, ["1|5", "2|501"]);
 }
 
@@ -254,9 +255,10 @@ async fn export_of_the_default_store_is_imported_after_an_adoption(engine: Engin
     let verdict = cluster.any_admin().explain(explain).await.unwrap().into_inner().nodes.pop().unwrap();
     let refusal = cluster.start_move("counter/0", "n2").await.unwrap_err();
     assert!(!verdict.eligible && refusal.message().contains(&verdict.reason), "{verdict:?} {refusal}");
-    let id = verdict.reason.split("`outpost cluster adopt-store ").nth(1).unwrap().trim_end_matches('`').to_owned();
+    let id =
+        verdict.reason.split("`outpost cluster adopt-store ").nth(1).unwrap().split('`').next().unwrap().to_owned();
     cluster.any_admin().adopt_store(AdoptStoreRequest { id, author: String::new() }).await.unwrap();
-    at_rest(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
+    wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
     cluster.stop("n1").await;
 
     let counters = cluster.handle("n2");
@@ -271,16 +273,16 @@ async fn export_of_the_default_store_is_imported_after_an_adoption(engine: Engin
 }
 
 #[tokio::test]
-async fn store_that_is_away_fails_calls_clearly_and_comes_back_by_itself() {
+async fn store_outage_fails_calls_and_recovers() {
     let (cluster, counters, _) = start(nodes(1).set("store.timeout", "500ms"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
     counters.add(add("bob", 1)).await.unwrap();
     cluster.store().fail();
-    assert_eq!(told(&counters.add(add("ada", 10)).await.unwrap_err()), "unknown commit-unconfirmed");
-    assert_eq!(told(&counters.add(add("bob", 10)).await.unwrap_err()), "not-executed load-failed");
-    assert_eq!(told(&counters.get(add("new", 0)).await.unwrap_err()), "not-executed load-failed");
-    assert_eq!(value(&counters, "bob").await, 1, "what is in memory is committed");
-    shown(&cluster, "is unreachable: the test has taken it down").await;
+    assert_eq!(outcome_and_reason(&counters.add(add("ada", 10)).await.unwrap_err()), "unknown commit-unconfirmed");
+    assert_eq!(outcome_and_reason(&counters.add(add("bob", 10)).await.unwrap_err()), "not-executed load-failed");
+    assert_eq!(outcome_and_reason(&counters.get(add("new", 0)).await.unwrap_err()), "not-executed load-failed");
+    assert_eq!(value(&counters, "bob").await, 1, "only committed state should be in memory");
+    wait_for_problem(&cluster, "is unreachable: outage injected by test").await;
     cluster.store().heal();
     healthy(&cluster).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
@@ -303,7 +305,7 @@ async fn no_read_shows_a_change_before_its_commit() {
 }
 
 #[tokio::test]
-async fn deleted_file_is_no_empty_store() {
+async fn deleted_file_is_not_treated_as_empty_store() {
     let engine = Engine::sqlite();
     let (cluster, counters, _) = start(engine.nodes(1).set("cluster.max_call_wait", "200ms"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
@@ -327,7 +329,7 @@ async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued(
     let Engine::Sqlite(dir) = &engine else { return };
     std::fs::remove_file(dir.path().join("store.db-wal")).unwrap();
     counters.add(add("ada", 10)).await.unwrap_err();
-    shown(&cluster, "store.db-wal was deleted or replaced; stop all nodes").await;
+    wait_for_problem(&cluster, "store.db-wal was deleted or replaced; stop all nodes").await;
     cluster.kill("n1");
     cluster.restart("n1").await;
     assert_eq!(eventually(&cluster.handle("n1"), add("ada", 0)).await, 1);
@@ -350,23 +352,23 @@ async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
 }
 
 #[tokio::test]
-async fn factory_that_uses_a_durable_value_is_told_where_to_do_that() {
-    let new = |limit: outpost::Durable<i64>| async move { limit.read(|_| outpost::testing::Nothing).await };
+async fn durable_access_in_factory_suggests_on_activate() {
+    let new = |limit: outpost::Durable<i64>| async move { limit.read(|_| outpost::testing::NoServices).await };
     let sources = outpost::ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
     let error = app(Module::new("counter", new)).start(&sources).await.unwrap_err().to_string();
-    assert!(error.contains("use it in `Context::on_activate`"), "{error}");
+    assert!(error.contains("access it from `Context::on_activate`"), "{error}");
 }
 
 #[tokio::test]
 async fn registration_that_does_not_fit_its_state_fails_the_start() {
-    let server = || std::future::ready(Ok::<_, outpost::BoxError>(outpost::testing::Nothing));
+    let server = || std::future::ready(Ok::<_, outpost::BoxError>(outpost::testing::NoServices));
     let entities = || Module::new("counter", move |_: Entities<i64>| server());
     let value = || Module::new("counter", move |_: outpost::Durable<i64>| server());
     for (module, part) in [
-        (entities().durable(), "so is `node.data_dir`"),
-        (entities().versions(Versions::<u8>::since(1)), "they end with `u8`"),
-        (value().state(StateClass::Ephemeral), "so the module is durable"),
-        (value().sharded(Shards::new(2)), "take a `DurableMap`"),
+        (entities().durable(), "neither `store.url` nor `node.data_dir` is set"),
+        (entities().versions(Versions::<u8>::since(1)), "the latest version is `u8`"),
+        (value().state(StateClass::Ephemeral), "is always durable"),
+        (value().sharded(Shards::new(2)), "use a `DurableMap`"),
     ] {
         let error = app(module).start(&outpost::ConfigSources::on_free_ports()).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");

@@ -1,4 +1,4 @@
-//! The life of an entity: turns, circles, its store, and its end.
+//! Tests entity locking, deadlock detection, persistence and eviction.
 
 use std::pin::pin;
 
@@ -28,17 +28,17 @@ async fn reads_run_together_and_a_write_runs_alone() {
 }
 
 #[tokio::test]
-async fn circle_is_refused_at_once_over_nodes_and_threads() {
+async fn deadlock_is_detected_across_nodes_and_threads() {
     let patient: Tune = |it| it.max_wait(Duration::from_secs(3600));
     let (cluster, counters, _) = start(balanced(2), patient, |it| it.sharded(Shards::new(2))).await;
-    at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
+    wait_serving(&cluster, "counter", |it| shares(it) == [1, 1]).await;
     for budget in ["", "[module.counter]\nthreads = 1"] {
         cluster.try_apply(budget).await.unwrap();
         for other in ["bob", "eve", "ian", "joe", "kim", "lee"] {
             let cycle = format!(r#"keyed.v1.Counter "ada" -> keyed.v1.Counter "{other}" -> keyed.v1.Counter "ada""#);
             let step = calling("ada", calling(other, add("ada", 1)));
-            refused(within("a refusal", counters.add(step.clone())).await, Code::FailedPrecondition, &cycle);
-            refused(within("a refusal", counters.add_once(step)).await, Code::FailedPrecondition, &cycle);
+            refused(within("a rejection", counters.add(step.clone())).await, Code::FailedPrecondition, &cycle);
+            refused(within("a rejection", counters.add_once(step)).await, Code::FailedPrecondition, &cycle);
             counters.add(calling("ada", calling(other, add("zoe", 1)))).await.unwrap();
         }
     }
@@ -46,15 +46,15 @@ async fn circle_is_refused_at_once_over_nodes_and_threads() {
 }
 
 #[tokio::test]
-async fn calls_that_hold_what_the_other_needs_end_without_a_deadline() {
+async fn mutually_blocked_calls_time_out() {
     let (_cluster, counters, rig) = start(nodes(1), |it| it.max_wait(Duration::from_millis(50)), |it| it).await;
     rig.calls.shut(true);
     let first = counters.add(waiting(calling("ada", add("bob", 1))));
     let second = counters.add(calling("eve", waiting(calling("bob", add("ada", 1)))));
     let (first, second, ()) = tokio::join!(first, second, rig.calls.reached(2).map(|()| rig.calls.shut(false)));
     match first {
-        Ok(_) => refused(second, Code::Aborted, r#""ada" is busy: a call of Add holds it"#),
-        Err(_) => refused(first, Code::Aborted, r#""bob" is busy: a call of Add from keyed.v1.Counter "eve" holds it"#),
+        Ok(_) => refused(second, Code::Aborted, r#""ada" is busy with a call to Add: "#),
+        Err(_) => refused(first, Code::Aborted, r#""bob" is busy with a call to Add from keyed.v1.Counter "eve":"#),
     }
 }
 
@@ -71,7 +71,7 @@ async fn least_recently_used_leave_memory_and_one_in_use_stays() {
         rig.calls.shut(false);
     });
     busy.unwrap();
-    // Only an entity that has left memory sees this.
+    // Only evicted entities are reloaded and observe this update.
     database(&cluster).execute_batch("UPDATE outpost_entities SET state = '-1'").unwrap();
     for (key, expected) in [("busy", 1), ("hot", 100), ("99", 99), ("70", -1), ("1", -1)] {
         assert_eq!(value(&counters, key).await, expected, "{key}");
@@ -83,7 +83,7 @@ async fn least_recently_used_leave_memory_and_one_in_use_stays() {
 async fn full_shard_refuses_new_keys_and_drops_nothing() {
     let (_cluster, counters, _) = start(nodes(1), |it| it.memory_limit(4000), |it| it).await;
     for stranger in 100..200 {
-        assert_eq!(value(&counters, &stranger.to_string()).await, 0, "a read leaves nothing behind");
+        assert_eq!(value(&counters, &stranger.to_string()).await, 0, "a read should not create an entity");
     }
     let mut kept = 0;
     while kept < 30 && counters.add(add(&kept.to_string(), 1)).await.is_ok() {
@@ -97,7 +97,7 @@ async fn full_shard_refuses_new_keys_and_drops_nothing() {
 }
 
 #[tokio::test]
-async fn idle_entity_ends() {
+async fn idle_entity_is_evicted() {
     let cases: [(Register, i64); 2] = [(Module::durable, 3), (|it| it, 0)];
     for (register, left) in cases {
         let (cluster, counters, _) = start(nodes(1), |it| it.idle_timeout(Duration::from_millis(40)), register).await;
@@ -128,7 +128,7 @@ async fn entities_load_lazily_after_a_crash_and_few_at_once() {
     join_all(keys.iter().map(|key| counters.add(add(key, 1)))).await;
     cluster.kill("n1");
     cluster.restart("n1").await;
-    at_rest(&cluster, "counter", |_| true).await;
+    wait_serving(&cluster, "counter", |_| true).await;
     assert_eq!(in_memory(&cluster).await, 0);
     cluster.store().slow(LOAD);
     let counters = cluster.handle("n1");
@@ -141,7 +141,7 @@ async fn entities_load_lazily_after_a_crash_and_few_at_once() {
 async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
     let (mut cluster, counters, _) =
         start(nodes(1), |it| it.memory_limit(4000), |it| it.sharded(Shards::new(16))).await;
-    // An entity takes more than 100 bytes.
+    // Each entity uses more than 100 bytes.
     let fill = async |prefix: &str| {
         let mut kept = 0;
         while kept <= 40 && counters.add(add(&format!("{prefix}{kept}"), 1)).await.is_ok() {
@@ -157,8 +157,8 @@ async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
     cluster.add("n2").await;
     let shard = counters.add(add("a0", 0)).await.unwrap().into_inner().shard;
     cluster.move_module(&shard, "n2").await;
-    // The keys of the shards that have stayed are refused until their node has freed the one that has left.
-    until("room on n1", async || {
+    // New keys on the remaining shards are rejected until the node has freed the shard that moved.
+    until("free memory on n1", async || {
         for key in 0..50 {
             match counters.add(add(&format!("b{key}"), 1)).await {
                 Ok(count) if count.get_ref().shard != shard => return Ok(()),
@@ -177,12 +177,12 @@ async fn shards_of_a_full_node_evict_durable_entities() {
     for key in 0..160 {
         counters.add(add(&key.to_string(), 1)).await.unwrap();
     }
-    // An entity takes more than 100 bytes.
+    // Each entity uses more than 100 bytes.
     evicted_to(&cluster, 80).await;
 }
 
 #[tokio::test]
-async fn dedupe_keeps_a_busy_error_only_if_the_method_has_begun() {
+async fn busy_error_is_cached_only_if_method_started() {
     let (_cluster, counters, rig) = start(nodes(1), |it| it.max_wait(Duration::from_millis(10)), |it| it).await;
     let calls = async || {
         let steps = [add("ada", 1), Step { then: Some(Box::new(add("ada", 1))), ..add("bob", 1) }];

@@ -1,14 +1,14 @@
-//! A factory that hangs on one node takes no shard or module down for long.
+//! Tests that a factory that hangs on one node does not keep a shard or module unavailable for long.
 
 use std::sync::atomic::AtomicUsize;
 
-use outpost::{BoxError, Entities, testing::Nothing};
+use outpost::{BoxError, Entities, testing::NoServices};
 use outpost_tests::keyed::v1::counter_server::CounterServer;
 
 use super::*;
 use crate::rollouts::Unserved;
 
-/// Starts `n1`, `n2` and `n3`. The factory of `counter` hangs on `n3`.
+/// Starts a cluster in which the `counter` factory hangs on `n3`.
 async fn start(setup: Setup) -> TestCluster {
     let program = |node: &str| {
         let module = if node == "n3" {
@@ -29,7 +29,7 @@ async fn shards_of_a_crashed_node_leave_the_node_where_their_start_hangs() {
     let mut cluster = start(nodes(3).set("cluster.lease_duration", "2s")).await;
     cluster.move_module("counter", "n2").await;
     cluster.kill("n2");
-    at_rest(&cluster, "counter", |it| it.shards_on("n1").count() == 6).await;
+    wait_serving(&cluster, "counter", |it| it.shards_on("n1").count() == 6).await;
 }
 
 #[tokio::test]
@@ -41,15 +41,15 @@ async fn stopping_node_hands_its_shards_to_the_node_that_starts_them() {
         counters.add(add(&key.to_string(), 1)).await.unwrap();
     }
     cluster.stop("n2").await;
-    let counter = at_rest(&cluster, "counter", |it| it.shards_on("n1").count() == 6).await;
+    let counter = wait_serving(&cluster, "counter", |it| it.shards_on("n1").count() == 6).await;
     assert_eq!(counter.state_loss, None);
     for key in 0..20 {
         assert_eq!(value(&counters, &key.to_string()).await, 1);
     }
 }
 
-/// Crashes the owner of an unsharded module, and waits until another node serves it. `delay` returns how long each later
-/// run of the factory takes, by its number. Returns the number of these runs.
+/// Crashes the owner of an unsharded module and waits for the failover. `delay` returns the duration of the nth factory
+/// run after the crash. Returns the number of those runs.
 async fn fail_over(delay: fn(usize) -> Duration) -> usize {
     let runs = Arc::new(AtomicUsize::new(0));
     let shared = Arc::clone(&runs);
@@ -58,7 +58,7 @@ async fn fail_over(delay: fn(usize) -> Duration) -> usize {
         let delay = if *has_crashed.borrow() { delay(shared.fetch_add(1, SeqCst)) } else { Duration::ZERO };
         async move {
             tokio::time::sleep(delay).await;
-            Ok::<_, BoxError>(Nothing)
+            Ok::<_, BoxError>(NoServices)
         }
     };
     let setup = nodes(5).voters(1).set("cluster.lease_duration", "2s");
@@ -66,7 +66,7 @@ async fn fail_over(delay: fn(usize) -> Duration) -> usize {
     cluster.move_module("model", "n2").await;
     crashed.send_replace(true);
     cluster.kill("n2");
-    at_rest(&cluster, "model", |it| it.state == "serving" && it.hosts[0].node != "n2").await;
+    wait_serving(&cluster, "model", |it| it.state == "serving" && it.hosts[0].node != "n2").await;
     runs.load(SeqCst)
 }
 

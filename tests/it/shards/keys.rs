@@ -1,4 +1,4 @@
-//! How a call finds its shard.
+//! Tests routing calls to shards by key.
 
 use futures_util::{TryStreamExt as _, stream};
 use outpost::Shards;
@@ -22,7 +22,7 @@ fn guest(id: i64, luggage: usize) -> Guest {
 
 async fn two_nodes() -> (TestCluster, ClusterModule) {
     let cluster = balanced(2).start(|| app(visits().sharded(Shards::new(4)))).await;
-    let placed = at_rest(&cluster, "visits", |it| shares(it) == [2, 2]).await;
+    let placed = wait_serving(&cluster, "visits", |it| shares(it) == [2, 2]).await;
     (cluster, placed)
 }
 
@@ -56,7 +56,7 @@ async fn every_path_finds_the_same_shard() {
 }
 
 #[tokio::test]
-async fn any_stays_on_the_node_and_each_hears_all_shards_once() {
+async fn any_is_local_and_each_visits_all_shards_once() {
     let (cluster, placed) = two_nodes().await;
     let handle: VisitsHandle = cluster.handle("n2");
     for id in 1..=40 {
@@ -75,7 +75,7 @@ async fn any_stays_on_the_node_and_each_hears_all_shards_once() {
         assert_eq!(owners, (1..=40).collect::<Vec<_>>());
         refused(list(3).await, Code::DataLoss, "a page is missing");
     }
-    at_rest(&cluster, "visits", |it| shares(it).iter().sum::<usize>() == 6).await;
+    wait_serving(&cluster, "visits", |it| shares(it).iter().sum::<usize>() == 6).await;
     cluster.move_module("visits", "n1").await;
     handle.ping(Owner::default()).await.unwrap();
 }
@@ -89,9 +89,13 @@ async fn bad_key_is_refused_with_its_field() {
     let invalid = Code::InvalidArgument;
     refused(cluster.handle::<VisitsHandle>("n1").visit(Guest::default()).await, invalid, "`owner.id` is missing");
     refused(client.visit(Guest::default()).await, invalid, "`owner.id` is missing");
-    refused(client.upload(stream::empty()).await, invalid, "`owner.id` is missing: the call has no message");
+    refused(
+        client.upload(stream::empty()).await,
+        invalid,
+        "`owner.id` is missing because the request contains no message",
+    );
     refused(client.send_compressed(Gzip).visit(guest(1, 70_000)).await, Code::ResourceExhausted, "max_message_size");
-    for (key, problem) in [(String::new(), "`key` is empty"), ("k".repeat(1025), "`key` is longer")] {
+    for (key, problem) in [(String::new(), "`key` is empty"), ("k".repeat(1025), "`key` exceeds the limit")] {
         refused(cluster.handle::<CounterHandle>("n1").add(add(&key, 1)).await, invalid, problem);
         refused(CounterClient::new(cluster.client("n1")).add(add(&key, 1)).await, invalid, problem);
     }
@@ -121,18 +125,18 @@ async fn registration_shards_a_service_and_other_keys_are_refused() {
     };
     let mut cluster = balanced(1).start_each(program).await;
     cluster.add("n2").await;
-    at_rest(&cluster, "store", |it| shares(it) == [2, 2]).await;
+    wait_serving(&cluster, "store", |it| shares(it) == [2, 2]).await;
     for (before, node) in (0..).zip(["n1", "n2"]) {
         let added = cluster.handle::<StoreHandle>(node).add(AddRequest { key: "ada".into(), by: 1 }).await;
         assert_eq!(added.unwrap().get_ref().value, before);
     }
     for (node, problem) in [
-        ("other-key", "the key of /store.v1.Store/Put is `key` (field 1, string), and this version has `value`"),
-        ("no-shards", "this version does not register it so"),
-        ("no-key", "/store.v1.Store/Append has no key; write `option (outpost.v1.key)"),
-        ("no-field", "has the fields [id, take_ms]"),
-        ("no-method", "no method `list`"),
-        ("no-stream", "must take one request, and return a stream"),
+        ("other-key", "/store.v1.Store/Put is sharded by `key` (field 1, string), but this version uses `value`"),
+        ("no-shards", "this version does not register it as sharded"),
+        ("no-key", "/store.v1.Store/Append has no shard key; add `option (outpost.v1.key)"),
+        ("no-field", "available fields: [id, take_ms]"),
+        ("no-method", "method `list` not found"),
+        ("no-stream", "must take a single request and return a stream"),
     ] {
         let error = cluster.try_add(node).await.unwrap_err().to_string();
         assert!(error.contains(problem), "{error}");

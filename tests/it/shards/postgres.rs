@@ -1,4 +1,4 @@
-//! The fence on a real PostgreSQL, with `psql` as the driver.
+//! Tests fencing against a real PostgreSQL server, using `psql` as the driver.
 
 use std::process::Stdio;
 
@@ -7,7 +7,7 @@ use outpost::{
     fence::{Dialect, Fence, FenceError},
 };
 use outpost_proto::admin::v1::AdoptRequest;
-use outpost_tests::{Obedient, postgres::Postgres, v1::kinds_server::KindsServer};
+use outpost_tests::{ScriptedService, postgres::Postgres, v1::kinds_server::KindsServer};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     process::{Child, Command},
@@ -15,7 +15,7 @@ use tokio::{
 
 use super::{stores::advised, *};
 
-/// A server of one test's own, and the options of its sessions.
+/// A dedicated PostgreSQL server and its session options.
 #[derive(Clone)]
 struct Database(Arc<Postgres>, &'static str);
 
@@ -55,7 +55,7 @@ impl Database {
         self.check(fence, &fence.read(Dialect::Postgres)).await
     }
 
-    /// Checks the fence and writes, in the one statement of docs/state.md.
+    /// Checks the fence and writes a row in a single statement, as described in docs/state.md.
     async fn write(&self, fence: &Fence, epoch: u64) -> Result<(), BoxError> {
         let read = fence.read(Dialect::Postgres);
         let token = fence.token();
@@ -63,7 +63,7 @@ impl Database {
         self.check(fence, &format!("WITH fence AS ({read}), written AS ({write}) SELECT token FROM fence")).await
     }
 
-    /// Begins a transaction that locks the fence and writes, and that never ends.
+    /// Starts a transaction that locks the fence and writes a row, but never commits.
     async fn freeze(&self, fence: &Fence) -> Child {
         let mut session =
             self.psql().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -81,7 +81,7 @@ fn at(shard: &str, epoch: u64) -> Fence {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn frozen_owner_holds_up_no_successor_and_is_ended_by_nobody_else() {
+async fn only_successor_terminates_frozen_owner() {
     let Some(database) = Database::new("").await else { return };
     database.raise(&at("cart", 4)).await.unwrap();
     let _frozen = database.freeze(&at("cart", 4)).await;
@@ -90,7 +90,7 @@ async fn frozen_owner_holds_up_no_successor_and_is_ended_by_nobody_else() {
         database.run(&stranger.raise(Dialect::Postgres)).await.unwrap();
         assert_eq!(database.run(sessions).await.unwrap(), "1");
     }
-    within("the raise of a new shard", database.raise(&at("cart/1", 5))).await.unwrap();
+    within("the new shard to raise its fence", database.raise(&at("cart/1", 5))).await.unwrap();
     assert!(database.write(&at("cart", 4), 4).await.is_err());
     assert_eq!(database.run("SELECT count(*) FROM rows").await.unwrap(), "0");
 }
@@ -102,7 +102,7 @@ async fn racing_owners_write_in_the_order_of_their_epochs_at_any_isolation() {
         let Some(database) = Database::new(options).await else { return };
         let owner = async |epoch: u64| {
             if let Err(error) = database.raise(&at("cart", epoch)).await {
-                // A later owner was first, or has ended this one's read.
+                // A newer owner either raised the fence first or terminated this owner's read.
                 assert!(epoch < 8 && !error.to_string().contains("duplicate key"), "{error}");
                 return 0;
             }
@@ -137,7 +137,7 @@ async fn adoption_takes_all_shards_of_the_other_cluster_even_from_a_frozen_owner
             let fence = ctx.fence();
             async move { database.raise(&fence).await }
         });
-        async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) }
+        async { Ok::<_, BoxError>(KindsServer::new(ScriptedService::default())) }
     };
     let cluster = nodes(1).start(move || app(Module::new("counter", factory.clone()).state(StateClass::Durable))).await;
     let advice = |view: &_| advised(&module(view, "counter")?.runtime_problems).ok_or_else(String::new);

@@ -1,4 +1,4 @@
-//! Shards in real processes: a frozen owner, and a version of the program that has the module whole.
+//! Tests shards in real processes, with a frozen owner and with an unsharded version of the program.
 
 use outpost_tests::{
     processes::{Fleet, START},
@@ -11,7 +11,7 @@ use super::*;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
 const KEYS: usize = 40;
 
-/// Starts three nodes with a store that the program registers as sharded, or whole.
+/// Starts three nodes that register the `store` module as either sharded or unsharded.
 async fn fleet(is_sharded: bool) -> Fleet {
     let mut fleet = Fleet::of(PROGRAM, 3, &["cluster.lease_duration=2s"]);
     for index in 0..3 {
@@ -26,7 +26,7 @@ fn set_program(fleet: &mut Fleet, index: usize, is_sharded: bool) {
     fleet.node_mut(index).wrapper = words.map(str::to_owned).collect();
 }
 
-/// Adds to all keys at a node while `change` runs. Each answer must show all `rounds` before it.
+/// Increments every key through node `at` while `change` runs. Each response must reflect all previous `rounds`.
 async fn under_load(fleet: &mut Fleet, at: usize, rounds: &mut i64, change: impl AsyncFnOnce(&mut Fleet)) {
     let client = StoreClient::new(fleet.node(at).channel());
     let done = CancellationToken::new();
@@ -48,7 +48,7 @@ async fn under_load(fleet: &mut Fleet, at: usize, rounds: &mut i64, change: impl
 /// INV-1 and INV-11 for shards.
 #[tokio::test]
 #[ignore = "slow"]
-async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
+async fn frozen_owner_loses_its_shards_and_serves_no_stale_reads() {
     let mut fleet = fleet(true).await;
     let mut rounds = 0;
     under_load(&mut fleet, 0, &mut rounds, async |fleet| drop(fleet.settled(0, 3, START).await)).await;
@@ -57,7 +57,7 @@ async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
     fleet.freeze(2);
     let is_taken =
         |it: &ClusterModule| it.state == "serving" && it.shards_on(&frozen).count() == 0 && it.state_loss.is_some();
-    fleet.until(0, "the take-over", START, |view| is_taken(&view.modules[0])).await;
+    fleet.until(0, "the failover", START, |view| is_taken(&view.modules[0])).await;
     let client = StoreClient::new(fleet.node(2).channel());
     let read = async |key: usize| {
         let key = key.to_string();
@@ -86,7 +86,7 @@ mod upgrade {
 
     #[tokio::test]
     #[ignore = "tests/e2e/upgrade.sh runs it"]
-    #[expect(clippy::print_stdout, reason = "the figure is for people")]
+    #[expect(clippy::print_stdout, reason = "the test prints its results")]
     async fn module_stays_whole_through_upgrade_and_rollback_and_splits_afterwards() {
         let mut fleet = fleet(false).await;
         let mut rounds = 0;
@@ -97,7 +97,7 @@ mod upgrade {
                 })
                 .await;
                 if is_sharded && index < 2 {
-                    refused(split(&fleet).await, Code::FailedPrecondition, "does not register it with");
+                    refused(split(&fleet).await, Code::FailedPrecondition, "does not register the module with");
                 }
             }
         }

@@ -1,17 +1,17 @@
-//! Reminders fire, whatever happens to their entity meanwhile.
+//! Tests that reminders survive moves, splits, evictions and crashes.
 
 use outpost_tests::scrape;
 
 use super::*;
 
-/// Asks a counter to add 1 later.
+/// Returns a step that schedules a reminder to increment the counter.
 fn later(key: &str, after_ms: u64, every_ms: u64) -> Step {
     Step { later: Some(Box::new(Later { step: Some(Box::new(add(key, 1))), after_ms, every_ms })), ..add(key, 0) }
 }
 
 #[tokio::test]
 async fn reminders_follow_moves_and_splits_and_take_effect_once() {
-    // Most durable entities are only in the store when their reminder is due.
+    // With this memory limit, most durable entities are evicted before their reminder is due.
     tokio::join!(
         follow_moves_and_splits(|it| it.memory_limit(8000), |it| it.sharded(Shards::new(1)).durable()),
         follow_moves_and_splits(PLAIN, |it| it.sharded(Shards::new(1))),
@@ -26,9 +26,9 @@ async fn follow_moves_and_splits(tune: Tune, register: Register) {
     }
     cluster.move_module("counter", "n2").await;
     split(&cluster, "counter", 3).await.unwrap();
-    at_rest(&cluster, "counter", |it| it.shards.len() == 3).await;
+    wait_serving(&cluster, "counter", |it| it.shards.len() == 3).await;
     cluster.move_module("counter", "n1").await;
-    let left = &listed(&cluster, "counter", |list| list.total == 1).await.deliveries[0];
+    let left = &wait_for_deliveries(&cluster, "counter", |list| list.total == 1).await.deliveries[0];
     assert_eq!([&left.key, &left.name, &left.method], ["ada", "later", "/keyed.v1.Counter/AddOnce"]);
     for key in 0..60 {
         assert_eq!(value(&counters, &key.to_string()).await, 1);
@@ -41,7 +41,7 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
     refused(counters.add(Step { key: "bob".into(), ..later("ada", 0, 0) }).await, Code::Internal, "the entity's key");
     counters.add(later("ada", 0, 1)).await.unwrap();
     until("three firings", async || (rig.firings.load(SeqCst) >= 3).then_some(()).ok_or_else(String::new)).await;
-    // A firing queues up behind the call that cancels it.
+    // Make a firing queue up behind the call that cancels the reminder.
     rig.calls.shut(true);
     let cancel = counters.add(Step { later: Some(Box::default()), waits: true, ..add("ada", 0) });
     let (last, ()) = tokio::join!(cancel, async {
@@ -51,7 +51,7 @@ async fn periodic_reminder_repeats_until_it_is_cancelled() {
         .await;
         rig.calls.shut(false);
     });
-    listed(&cluster, "counter", |list| list.total == 0).await;
+    wait_for_deliveries(&cluster, "counter", |list| list.total == 0).await;
     assert_eq!(value(&counters, "ada").await, last.unwrap().get_ref().value);
 }
 
@@ -68,7 +68,10 @@ async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_ra
     rig.calls.reached(25).await;
     refuse_saves(&cluster, "NEW.state = '1'");
     rig.calls.shut(false);
-    listed(&cluster, "counter", |list| list.total == 25 && list.deliveries[0].error.contains("failed to save")).await;
+    wait_for_deliveries(&cluster, "counter", |list| {
+        list.total == 25 && list.deliveries[0].error.contains("could not confirm")
+    })
+    .await;
     cluster.kill("n1");
     accept_saves(&cluster);
     let began = Instant::now();
@@ -78,5 +81,5 @@ async fn durable_reminders_outlive_failures_and_a_crash_and_catch_up_at_their_ra
     })
     .await;
     assert!(began.elapsed() >= Duration::from_millis(400), "25 firings at 50 a second took {:?}", began.elapsed());
-    listed(&cluster, "counter", |list| list.total == 0).await;
+    wait_for_deliveries(&cluster, "counter", |list| list.total == 0).await;
 }

@@ -1,4 +1,4 @@
-//! Entities and a store that fails, is damaged, or belongs to another cluster.
+//! Tests entities with a store that fails, is corrupt or belongs to another cluster.
 
 use outpost_proto::admin::v1::AdoptRequest;
 use outpost_tests::{
@@ -9,14 +9,14 @@ use wallets::v1::{DepositRequest, wallet_client::WalletClient};
 
 use super::*;
 
-/// Returns the cluster that a problem in `status` tells the operator to adopt from.
+/// Extracts the cluster ID from a status problem that suggests `outpost module adopt`.
 pub(crate) fn advised(troubles: &[String]) -> Option<String> {
     let (_, advice) = troubles.iter().find_map(|trouble| trouble.split_once(" --from "))?;
     Some(advice.split('`').next()?.to_owned())
 }
 
 #[tokio::test]
-async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_restart() {
+async fn second_process_in_same_directory_is_rejected() {
     let alone = ["cluster.seeds=[]", "cluster.initial_voters=[]", "node.name=node-1", "cluster.max_call_wait=200ms"];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 2, &[&alone[..], &["store.url=sqlite:wallets.db"]].concat());
     for index in 0..2 {
@@ -28,12 +28,12 @@ async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_r
         WalletClient::new(fleet.node(at).channel()).deposit(request).await.map(|balance| balance.get_ref().free)
     };
     fleet.start(0);
-    let first = fleet.until(0, "the first", START, processes::all_served).await.id;
+    let first = fleet.until(0, "the first node", START, processes::all_served).await.id;
     assert_eq!(deposit(&fleet, 0, 100).await.unwrap(), 100);
     fleet.start(1);
     let from = |view: &_| advised(&processes::module(view, "wallets")?.runtime_problems);
     fleet.until(1, "the advice", START, |view| from(view).as_ref() == Some(&first)).await;
-    assert_eq!(told(&deposit(&fleet, 1, 10).await.unwrap_err()), "not-executed no-host");
+    assert_eq!(outcome_and_reason(&deposit(&fleet, 1, 10).await.unwrap_err()), "not-executed no-host");
     fleet.kill(1).await;
     fleet.terminate(0);
     assert!(fleet.ended(0, START).await.success());
@@ -43,7 +43,7 @@ async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_r
 }
 
 #[tokio::test]
-async fn second_process_on_the_default_store_is_told_that_the_first_runs() {
+async fn second_process_on_default_store_exits() {
     let alone = ["cluster.seeds=[]", "cluster.initial_voters=[]", "node.name=node-1", "store.url="];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 2, &alone);
     for index in 0..2 {
@@ -51,10 +51,10 @@ async fn second_process_on_the_default_store_is_told_that_the_first_runs() {
         fleet.node_mut(index).data_dir = "".into();
     }
     fleet.start(0);
-    fleet.until(0, "the first", START, processes::all_served).await;
+    fleet.until(0, "the first node", START, processes::all_served).await;
     fleet.start(1);
     assert_eq!(fleet.ended(1, START).await.code(), Some(3), "{}", fleet.node(1).log());
-    fleet.logs(1, "is in use by another process; stop that one", START).await;
+    fleet.logs(1, "is in use by another process; stop that process", START).await;
 }
 
 #[tokio::test]
@@ -73,18 +73,18 @@ async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
     second.any_admin().adopt(request).await.unwrap();
     healthy(&second).await;
     second.handle::<CounterHandle>("n1").add(add("ada", 10)).await.unwrap();
-    assert_eq!(told(&counters.add(add("ada", 1000)).await.unwrap_err()), "unknown commit-unconfirmed");
+    assert_eq!(outcome_and_reason(&counters.add(add("ada", 1000)).await.unwrap_err()), "unknown commit-unconfirmed");
     first.wait_until("the advice", advice).await;
     assert_eq!(stored(&first, "ada"), Some(111));
 }
 
 #[tokio::test]
-async fn failure_of_the_store_shows_until_it_ends_without_a_call() {
+async fn store_problem_clears_without_a_call() {
     let (cluster, counters, _) = start(with_store(1), PLAIN, |it| it.sharded(Shards::new(4)).durable()).await;
     counters.add(add("ada", 1)).await.unwrap();
     refuse_saves(&cluster, "true");
     counters.add(add("ada", 10)).await.unwrap_err();
-    shown(&cluster, r#"can't save entity "ada""#).await;
+    wait_for_problem(&cluster, r#"failed to save entity "ada""#).await;
     accept_saves(&cluster);
     healthy(&cluster).await;
     assert_eq!(stored(&cluster, "ada"), Some(1));
@@ -100,14 +100,14 @@ async fn damaged_row_harms_only_its_key() {
     cluster.restart("n1").await;
     let counters = cluster.handle("n1");
     assert_eq!(value(&counters, "bob").await, 1);
-    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed load-failed");
-    shown(&cluster, r#"entity "ada" are damaged"#).await;
+    assert_eq!(outcome_and_reason(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed load-failed");
+    wait_for_problem(&cluster, r#"entity "ada" are corrupt"#).await;
     database(&cluster).execute(set_reminders, ["".as_bytes()]).unwrap();
     assert_eq!(value(&counters, "ada").await, 1);
     healthy(&cluster).await;
 }
 
-/// A method in memory may have had an effect elsewhere, so the node must not repeat it.
+/// An in-memory method may have had external side effects, so the node must not retry it.
 #[tokio::test]
 async fn dedupe_doubles_no_effect_through_a_crash() {
     let setup = nodes(2).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
@@ -118,23 +118,23 @@ async fn dedupe_doubles_no_effect_through_a_crash() {
     let (lost, ()) = tokio::join!(client.add_once(with_id(waiting(add("ada", 100)), "once")), async {
         rig.calls.reached(1).await;
         cluster.kill("n2");
-        rig.calls.deserted().await;
+        rig.calls.wait_until_empty().await;
         rig.calls.shut(false);
     });
-    assert_eq!(told(&lost.unwrap_err()), "unknown connection-lost");
-    assert_eq!(rig.calls.arrivals(), 1, "the node has run the call again");
+    assert_eq!(outcome_and_reason(&lost.unwrap_err()), "unknown connection-lost");
+    assert_eq!(rig.calls.arrivals(), 1, "the call was executed twice");
 }
 
 #[tokio::test]
-async fn error_of_a_save_is_not_the_response_of_a_call_id() {
+async fn commit_error_is_not_cached() {
     let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
     let step = waiting(add("ada", 100));
     refuse_saves(&cluster, "true");
     assert_eq!(
-        told(&counters.add_once(with_id(step.clone(), "once")).await.unwrap_err()),
+        outcome_and_reason(&counters.add_once(with_id(step.clone(), "once")).await.unwrap_err()),
         "unknown commit-unconfirmed"
     );
-    assert_eq!(rig.calls.arrivals(), 1, "the node has run the call again");
+    assert_eq!(rig.calls.arrivals(), 1, "the call was executed twice");
     accept_saves(&cluster);
     assert_eq!(counters.add_once(with_id(step, "once")).await.unwrap().get_ref().value, 0);
     assert_eq!(stored(&cluster, "ada"), Some(100));

@@ -1,11 +1,11 @@
-//! INV-15: a method is a transaction, whoever calls it and however it ends.
+//! INV-15: an entity method is a transaction, regardless of its caller and its outcome.
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Broadcast, DurableMap, Outbox, StateClass, Subscription, testing::Nothing};
+use outpost::{BoxError, Broadcast, DurableMap, Outbox, StateClass, Subscription, testing::NoServices};
 use outpost_tests::{
     keyed::v1::counter_server::CounterCall,
     script::{
-        self, Stage, append, send,
+        self, ActorControls, append, send,
         v1::{ActorHandle, Ending, Script, Via, actor_client::ActorClient},
     },
 };
@@ -19,7 +19,7 @@ enum Caller {
     Delivery(Via),
 }
 
-/// Entities in memory have only the first three.
+/// Only the first three callers apply to in-memory entities.
 const CALLERS: [Caller; 5] = [
     Caller::Client,
     Caller::Handle,
@@ -35,7 +35,7 @@ enum End {
     CommitAnyway,
     Panic,
     FailedCommit,
-    ForcedCut,
+    ForcedCancel,
 }
 
 impl End {
@@ -46,13 +46,13 @@ impl End {
 
 struct Table {
     cluster: TestCluster,
-    stage: Arc<Stage>,
+    stage: Arc<ActorControls>,
     is_durable: bool,
 }
 
 impl Table {
     async fn start(setup: Setup, is_durable: bool) -> Self {
-        let stage = Arc::new(Stage::default());
+        let stage = Arc::new(ActorControls::default());
         let shared = Arc::clone(&stage);
         let actor = if is_durable { script::durable } else { script::in_memory };
         let cluster = setup.start(move || app(actor(&shared))).await;
@@ -63,7 +63,7 @@ impl Table {
         Self { cluster, stage, is_durable }
     }
 
-    /// Returns a script that has each kind of effect before its end.
+    /// Returns a script that produces every kind of side effect before it finishes.
     fn script(&self, caller: Caller, end: End) -> Script {
         let key = format!("{caller:?}-{end:?}");
         let mut sends = vec![append(&key, "reminder", Via::Reminder)];
@@ -76,7 +76,7 @@ impl Table {
             End::Err => Ending::Error,
             End::CommitAnyway => Ending::CommitAnyway,
             End::Panic => Ending::Panic,
-            End::ForcedCut => Ending::Wait,
+            End::ForcedCancel => Ending::Wait,
         };
         let label = if end == End::FailedCommit { "unsavable" } else { "change" };
         Script { sends, ending: ending.into(), is_retry_empty: true, ..append(&key, label, Via::Call) }
@@ -100,12 +100,12 @@ impl Table {
             End::Err => refused(response, Code::FailedPrecondition, "the provider is down"),
             End::CommitAnyway => refused(response, Code::Unauthenticated, "wrong password"),
             End::Panic => assert_eq!(response.unwrap_err().code(), Code::Internal),
-            End::FailedCommit => assert_eq!(told(&response.unwrap_err()), "unknown commit-unconfirmed"),
-            End::ForcedCut => assert_eq!(told(&response.unwrap_err()), "unknown moved"),
+            End::FailedCommit => assert_eq!(outcome_and_reason(&response.unwrap_err()), "unknown commit-unconfirmed"),
+            End::ForcedCancel => assert_eq!(outcome_and_reason(&response.unwrap_err()), "unknown moved"),
         }
     }
 
-    /// Lets each caller run a script with this end, and checks all that is left of it.
+    /// Runs a script with the given outcome through every caller, and checks which effects were committed.
     async fn check(&self, end: End) {
         let callers = if self.is_durable { &CALLERS[..] } else { &CALLERS[..3] };
         let changes: Broadcast<String> = self.cluster.node("n1").broadcast();
@@ -115,7 +115,7 @@ impl Table {
         }
         self.stage.latch.shut(true);
         tokio::join!(join_all(callers.iter().map(|caller| self.call(*caller, end))), async {
-            if end == End::ForcedCut {
+            if end == End::ForcedCancel {
                 self.stage.latch.reached(callers.len()).await;
                 self.cluster.move_module("actor", "n2").await;
             }
@@ -124,7 +124,7 @@ impl Table {
         for (caller, subscription) in callers.iter().zip(subscriptions) {
             self.check_row(*caller, end, subscription).await;
         }
-        listed(&self.cluster, "actor", |list| list.total == 0).await;
+        wait_for_deliveries(&self.cluster, "actor", |list| list.total == 0).await;
     }
 
     async fn check_row(&self, caller: Caller, end: End, mut subscription: Subscription<String>) {
@@ -147,14 +147,14 @@ impl Table {
             }
         }
         assert_eq!(messages, changes, "the broadcasts of {row}");
-        // A new connection between two nodes is a gap of its own.
-        if end != End::ForcedCut {
+        // Opening a new connection between two nodes also causes a gap.
+        if end != End::ForcedCancel {
             assert_eq!(has_gap, end == End::FailedCommit, "the gap of {row}");
         }
     }
 }
 
-/// Returns the key that gets the event and the one-way call of a key.
+/// Returns the key that receives the event and the one-way call sent by `key`.
 fn witness(key: &str) -> String {
     format!("{key}-witness")
 }
@@ -176,10 +176,10 @@ async fn method_in_memory_commits_everything_or_nothing() {
 }
 
 #[tokio::test]
-async fn forced_cut_commits_nothing() {
+async fn forced_cancellation_commits_nothing() {
     for is_durable in [true, false] {
         let table = Table::start(with_store(2).set("cluster.seal_timeout", "200ms"), is_durable).await;
-        table.check(End::ForcedCut).await;
+        table.check(End::ForcedCancel).await;
     }
 }
 
@@ -191,19 +191,19 @@ async fn rejected_request_causes_no_database_read() {
     for ending in [Ending::Error, Ending::Panic] {
         actors.run(Script { ending: ending.into(), ..append("ada", "second", Via::Call) }).await.unwrap_err();
     }
-    // Only a new read of the row would see this.
+    // This update is only visible if the entity is reloaded from the store.
     database(&table.cluster).execute_batch("UPDATE outpost_entities SET state = '[]'").unwrap();
     table.cluster.store().fail();
     assert_eq!(log_of(&table.cluster, "ada").await, ["first"]);
 }
 
-/// Starts a module with a map beside module `counter`, and returns its parameters.
+/// Starts a module with a `DurableMap` alongside `counter`, and returns its factory parameters.
 async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64>, Outbox) {
     let parameters = watch::Sender::new(None);
     let mut taken = parameters.subscribe();
     let new = move |map: DurableMap<i64>, outbox: Outbox, _: CounterHandle| {
         parameters.send_replace(Some((map, outbox)));
-        std::future::ready(Ok::<_, BoxError>(Nothing))
+        std::future::ready(Ok::<_, BoxError>(NoServices))
     };
     let program = move || app(Module::new("map", new.clone())).add(register(counter(&Arc::default(), PLAIN)));
     let cluster = with_store(1).set("store.timeout", "500ms").start(program).await;
@@ -213,7 +213,7 @@ async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64
 }
 
 #[tokio::test]
-async fn change_of_a_map_commits_everything_or_nothing_and_a_rejection_reads_nothing() {
+async fn map_update_is_atomic_and_rolls_back_without_reload() {
     let (cluster, map, outbox) = map_beside_counters(Module::durable).await;
     let rows = [
         (1, Ok(())),
@@ -241,7 +241,7 @@ async fn change_of_a_map_commits_everything_or_nothing_and_a_rejection_reads_not
     assert_eq!(map.read("ada", |sum| *sum).await.unwrap(), 101);
 }
 
-/// The receiver would acknowledge a call that a crash can still lose.
+/// Otherwise the receiver would acknowledge a call that could still be lost in a crash.
 #[tokio::test]
 async fn one_way_call_to_a_checkpointed_module_is_refused() {
     let (_cluster, map, outbox) =

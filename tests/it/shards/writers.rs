@@ -1,17 +1,17 @@
-//! A method that may change its entity runs to its end, and each error of an entity says whether the method has run.
+//! Tests that mutating entity methods run to completion, and that entity errors report whether the method ran.
 
 use futures_util::FutureExt as _;
 use outpost_tests::keyed::v1::counter_client::CounterClient;
 
 use super::*;
 
-/// Returns a step that takes 30, waits, and gives them back.
+/// Returns a step that subtracts 30, waits, and then adds 30 back.
 fn in_halves(key: &str) -> Step {
     Step { first: -30, ..waiting(add(key, 30)) }
 }
 
 #[tokio::test]
-async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
+async fn caller_disconnect_leaves_no_partial_update() {
     let (cluster, _, rig) = start(nodes(2), PLAIN, |it| it).await;
     for budget in ["", "[module.counter]\nthreads = 1"] {
         cluster.try_apply(budget).await.unwrap();
@@ -25,7 +25,7 @@ async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
                     () = rig.calls.reached(rig.calls.arrivals() + 1) => {}
                     response = call => unreachable!("{response:?}"),
                 }
-                // This call takes the same way, so the host has heard of the first one's end by its answer.
+                // These calls take the same path, so the host has seen the cancellation by the time they return.
                 counters.add(add("bob", 0)).await.unwrap();
                 CounterClient::new(cluster.client(node)).add(add("bob", 0)).await.unwrap();
                 rig.calls.shut(false);
@@ -36,15 +36,15 @@ async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
 }
 
 #[tokio::test]
-async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() {
+async fn deadline_does_not_cancel_nested_calls() {
     let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
-    // The entity is in memory from now on, so the method begins before the deadline.
+    // Load the entity first, so that the method starts before the deadline.
     counters.add(add("ada", 0)).await.unwrap();
     rig.calls.shut(true);
     let mut request = tonic::Request::new(Step { then: Some(Box::new(add("bob", 1))), ..in_halves("ada") });
     request.set_timeout(Duration::from_millis(50));
-    assert_eq!(told(&counters.add(request).await.unwrap_err()), "unknown deadline-exceeded");
-    // A call that still waits for its turn ends with its caller.
+    assert_eq!(outcome_and_reason(&counters.add(request).await.unwrap_err()), "unknown deadline-exceeded");
+    // A call that is still queued is cancelled when its caller goes away.
     assert!(counters.add(add("ada", 1000)).now_or_never().is_none());
     rig.calls.shut(false);
     assert_eq!(value(&counters, "ada").await, 0);
@@ -52,11 +52,11 @@ async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() 
 }
 
 #[tokio::test]
-async fn move_for_balance_is_given_up_for_a_slow_call() {
+async fn slow_call_aborts_rebalancing_move() {
     let setup = balanced(2).set("cluster.seal_timeout", "50ms");
     let (cluster, counters, rig) = start(setup, PLAIN, |it| it.sharded(Shards::new(2))).await;
     cluster.apply("[module.counter]\npin = { node = \"n1\", reason = \"a test\" }").await;
-    let shards = at_rest(&cluster, "counter", |it| shares(it) == [2]).await;
+    let shards = wait_serving(&cluster, "counter", |it| shares(it) == [2]).await;
     let key_of =
         |index: usize| (0..).map(|key| key.to_string()).find(|key| *shards.shard_of(key) == shards.shards[index]);
     let keys = [key_of(0).unwrap(), key_of(1).unwrap()];
@@ -64,10 +64,10 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
     let (responses, ()) = tokio::join!(join_all(keys.iter().map(|key| counters.add(in_halves(key)))), async {
         rig.calls.reached(2).await;
         cluster.try_apply("").await.unwrap();
-        until("the end of a move", async || {
+        until("the move to be aborted", async || {
             let events =
                 [cluster.events("counter").await, cluster.events("counter/0").await, cluster.events("counter/1").await];
-            let is_given_up = events.iter().flatten().any(|(_, text)| text.contains("cuts none off"));
+            let is_given_up = events.iter().flatten().any(|(_, text)| text.contains("never cancel calls"));
             is_given_up.then_some(()).ok_or_else(|| format!("{events:?}"))
         })
         .await;
@@ -76,13 +76,13 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
     for response in responses {
         response.unwrap();
     }
-    at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
+    wait_serving(&cluster, "counter", |it| shares(it) == [1, 1]).await;
     assert_eq!(join_all(keys.iter().map(|key| value(&counters, key))).await, [0, 0]);
 }
 
 /// INV-2 and INV-5.
 #[tokio::test]
-async fn errors_of_entities_tell_their_outcome_on_each_path() {
+async fn entity_errors_report_outcome_on_every_path() {
     let tune: Tune = |it| it.max_wait(Duration::from_millis(20)).idle_timeout(Duration::from_millis(20));
     let (cluster, counters, rig) = start(with_store(2), tune, Module::durable).await;
     counters.add(add("damaged", 1)).await.unwrap();
@@ -96,7 +96,7 @@ async fn errors_of_entities_tell_their_outcome_on_each_path() {
         (add("damaged", 1), "not-executed load-failed"),
         (add("huge", 1), "unknown commit-unconfirmed"),
         (add("", 1), "not-executed invalid-key"),
-        // The method has run, and only hands the error on.
+        // This method did run, and merely propagates the error from a nested call.
         (Step { then: Some(Box::new(add("busy", 1))), ..add("ada", 1) }, "- -"),
     ];
     for (step, expected) in cases {
@@ -104,11 +104,11 @@ async fn errors_of_entities_tell_their_outcome_on_each_path() {
             let by_handle = cluster.handle::<CounterHandle>(node).add(step.clone()).await;
             let by_client = CounterClient::new(cluster.client(node)).add(step.clone()).await;
             assert_eq!(
-                [told(&by_handle.unwrap_err()), told(&by_client.unwrap_err())],
+                [outcome_and_reason(&by_handle.unwrap_err()), outcome_and_reason(&by_client.unwrap_err())],
                 [expected; 2],
                 "{step:?} at {node}"
             );
         }
     }
-    shown(&cluster, r#""busy" is busy: a call of Add holds it"#).await;
+    wait_for_problem(&cluster, r#""busy" is busy with a call to Add:"#).await;
 }

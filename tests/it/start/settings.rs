@@ -1,49 +1,52 @@
-//! Settings from files, variables and flags, and their errors.
+//! Tests for loading settings from files, environment variables and flags.
 
 use super::*;
 
 #[test]
-fn unknown_setting_is_named_with_place_and_suggestion() {
+fn unknown_setting_error_has_location_and_suggestion() {
     let meant = "did you mean `modules.front-desk.greeting`?";
     let text = config_error(&flag("modules.front-desk.greting", "\"hi\""));
-    assert_says(&text, &["flag --set modules.front-desk.greting", "`modules.front-desk.greting`", meant]);
+    assert_contains_all(&text, &["flag --set modules.front-desk.greting", "`modules.front-desk.greting`", meant]);
     let text = config_error(&variable("OUTPOST_MODULES__FRONT_DESK__GRETING", "hi"));
-    assert_says(&text, &["variable OUTPOST_MODULES__FRONT_DESK__GRETING", "`modules.front-desk.greting`", meant]);
+    assert_contains_all(
+        &text,
+        &["variable OUTPOST_MODULES__FRONT_DESK__GRETING", "`modules.front-desk.greting`", meant],
+    );
     let file = File::new("[log]\nfilter = \"warn\"\n\n[modules.front-desk]\nseats = 2\ngreting = \"hi\"\n");
     let text = config_error(&file.sources());
-    assert_says(&text, &[&file.line(6), "`modules.front-desk.greting`", meant]);
+    assert_contains_all(&text, &[&file.line(6), "`modules.front-desk.greting`", meant]);
 
     let text = config_error(&variable("OUTPOST_INGRESS__LISTN", "127.0.0.1:0"));
-    assert_says(&text, &["OUTPOST_INGRESS__LISTN", "`ingress.listn`", "did you mean `ingress.listen`?"]);
+    assert_contains_all(&text, &["OUTPOST_INGRESS__LISTN", "`ingress.listn`", "did you mean `ingress.listen`?"]);
     let text = config_error(&variable("OUTPOST_NONSENSE", "1"));
-    assert_says(&text, &["OUTPOST_NONSENSE", "`nonsense`"]);
+    assert_contains_all(&text, &["OUTPOST_NONSENSE", "`nonsense`"]);
 }
 
 #[test]
 fn an_unknown_table_is_named_with_its_own_line() {
     let file = File::new("[ingres]\nlisten = \"127.0.0.1:0\"\nreflection = false\n");
-    assert_says(&config_error(&file.sources()), &[&file.line(1), "`ingres`", "did you mean `ingress`?"]);
+    assert_contains_all(&config_error(&file.sources()), &[&file.line(1), "`ingres`", "did you mean `ingress`?"]);
 }
 
 #[test]
-fn invalid_setting_value_is_named_with_its_place() {
+fn invalid_value_error_has_location() {
     let text = config_error(&flag("modules.front-desk.seats", "many"));
-    assert_says(&text, &["flag --set modules.front-desk.seats", "`modules.front-desk.seats`", "u8"]);
+    assert_contains_all(&text, &["flag --set modules.front-desk.seats", "`modules.front-desk.seats`", "u8"]);
     let text = config_error(&flag("modules.front-desk.seats", "300"));
-    assert_says(&text, &["`modules.front-desk.seats`", "u8"]);
+    assert_contains_all(&text, &["`modules.front-desk.seats`", "u8"]);
     let text = config_error(&variable("OUTPOST_MODULES__FRONT_DESK__PATIENCE", "soon"));
-    assert_says(&text, &["OUTPOST_MODULES__FRONT_DESK__PATIENCE", "`modules.front-desk.patience`", "\"10s\""]);
+    assert_contains_all(&text, &["OUTPOST_MODULES__FRONT_DESK__PATIENCE", "`modules.front-desk.patience`", "\"10s\""]);
     let file = File::new("[node]\nstart_timeout = 5\n");
-    assert_says(&config_error(&file.sources()), &[&file.line(2), "`node.start_timeout = 5`", "\"10s\""]);
+    assert_contains_all(&config_error(&file.sources()), &[&file.line(2), "`node.start_timeout = 5`", "\"10s\""]);
     let file = File::new("[ingress]\n\nmax_connections = -1\n");
-    assert_says(&config_error(&file.sources()), &[&file.line(3), "`ingress.max_connections"]);
+    assert_contains_all(&config_error(&file.sources()), &[&file.line(3), "`ingress.max_connections"]);
     let file = File::new("[node]\nstart_timeout = \"1s\n");
-    assert_says(&config_error(&file.sources()), &[&file.line(2)]);
+    assert_contains_all(&config_error(&file.sources()), &[&file.line(2)]);
     let absent = ConfigSources { file: Some("/nowhere/absent.toml".into()), ..ConfigSources::on_free_ports() };
-    assert_says(&config_error(&absent), &["/nowhere/absent.toml"]);
+    assert_contains_all(&config_error(&absent), &["/nowhere/absent.toml"]);
 }
 
-/// `outpost dev` names its store in this way.
+/// `outpost dev` relies on this to provide a default store.
 #[test]
 fn default_applies_only_if_no_other_source_sets_the_key() {
     let file = File::new("[store]\nurl = \"sqlite:own.db\"\n");
@@ -78,7 +81,7 @@ fn out_of_range_settings_are_refused() {
         ("log.format", "xml"),
     ] {
         let text = config_error(&flag(key, value));
-        assert_says(&text, &[&format!("flag --set {key}"), &format!("`{key}")]);
+        assert_contains_all(&text, &[&format!("flag --set {key}"), &format!("`{key}")]);
     }
 }
 
@@ -96,11 +99,11 @@ fn all_configuration_errors_are_reported_at_once() {
 #[test]
 fn settings_for_module_without_configuration_are_refused() {
     let text = config_error(&flag("modules.kinds.greeting", "\"hi\""));
-    assert_says(&text, &["--set modules.kinds.greeting", "`kinds` takes no configuration"]);
+    assert_contains_all(&text, &["--set modules.kinds.greeting", "`kinds` does not take any configuration"]);
     let text = config_error(&flag("modules.front-dsk.greeting", "\"hi\""));
-    assert_says(&text, &["--set modules.front-dsk.greeting", "did you mean `modules.front-desk`?"]);
+    assert_contains_all(&text, &["--set modules.front-dsk.greeting", "did you mean `modules.front-desk`?"]);
     let text = config_error(&flag("modules", "5"));
-    assert_says(&text, &["--set modules", "[modules.NAME]"]);
+    assert_contains_all(&text, &["--set modules", "[modules.NAME]"]);
 }
 
 #[tokio::test]
@@ -115,11 +118,11 @@ async fn flag_overrides_environment_which_overrides_file() {
         let entry = settings.iter().find(|entry| entry.key == format!("modules.front-desk.{key}")).unwrap();
         (entry.value.clone(), entry.origin.clone())
     };
-    let told = |value: &str, origin: &str| (value.to_owned(), origin.to_owned());
-    assert_eq!(entry("greeting"), told("\"flag\"", "flag --set modules.front-desk.greeting"));
-    assert_eq!(entry("seats"), told("2", "environment variable OUTPOST_MODULES__FRONT_DESK__SEATS"));
-    assert_eq!(entry("patience"), told("\"1s\"", file.line(4).trim_end_matches(':')));
-    assert_eq!(entry("password"), told("\"\"", "default"));
+    let pair = |value: &str, origin: &str| (value.to_owned(), origin.to_owned());
+    assert_eq!(entry("greeting"), pair("\"flag\"", "flag --set modules.front-desk.greeting"));
+    assert_eq!(entry("seats"), pair("2", "environment variable OUTPOST_MODULES__FRONT_DESK__SEATS"));
+    assert_eq!(entry("patience"), pair("\"1s\"", file.line(4).trim_end_matches(':')));
+    assert_eq!(entry("password"), pair("\"\"", "default"));
 
     let node = with_desk().start(&sources).await.unwrap();
     let relay: RelayHandle = node.handle().unwrap();
@@ -149,7 +152,7 @@ fn a_secret_is_never_shown() {
         let shown = format!("{settings:?} {}", serde_json::to_string(&settings).unwrap());
         assert!(!shown.contains("hunter2"), "{shown}");
         let entry = settings.iter().find(|entry| entry.key == "modules.front-desk.password").unwrap();
-        assert_eq!(entry.value, "\"***\"", "that there is one is shown");
+        assert_eq!(entry.value, "\"***\"", "the value should be masked");
         assert!(
             !format!("{:?}", Config::new(Desk { password: Secret::new(PASSWORD), ..Desk::default() }))
                 .contains("hunter2")
@@ -160,7 +163,7 @@ fn a_secret_is_never_shown() {
         let shown = format!("{:?}", config_errors(&file.sources()));
         assert!(!shown.contains("hunter2"), "{broken}: {shown}");
     }
-    // Every way to set it wrongly: none may put it into the error.
+    // None of these mistakes may leak the secret into the error message.
     for wrong in [
         format!("password = [\"{PASSWORD}\"]"),
         format!("password = {{ value = \"{PASSWORD}\" }}"),
@@ -177,7 +180,7 @@ fn a_secret_is_never_shown() {
         let (key, value) = wrong.split_once(" = ").unwrap();
         by_flag = by_flag.set(&format!("modules.front-desk.{key}"), value);
         for sources in [file.sources(), by_flag] {
-            // A flag's value may be taken as text where text belongs.
+            // A flag value that is not valid for the setting's type may still be accepted as a plain string.
             let Err(error) = with_desk().settings(&sources) else { continue };
             let shown = format!("{error:?} {error}");
             assert!(!shown.contains("hunter2"), "{wrong}: {shown}");
@@ -187,7 +190,7 @@ fn a_secret_is_never_shown() {
 }
 
 #[test]
-fn a_secret_in_the_place_of_its_table_is_not_shown() {
+fn secret_given_instead_of_table_is_not_shown() {
     let shown = [
         ("modules.front-desk", "hunter2-correct-horse"),
         ("modules.front-desk.vault", "hunter2-correct-horse"),

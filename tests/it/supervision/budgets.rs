@@ -1,4 +1,4 @@
-//! Limits of calls, threads of a module's own, and overload.
+//! Tests concurrency limits, dedicated threads and load shedding.
 
 use futures_util::future::join_all;
 use outpost::Budget;
@@ -17,93 +17,93 @@ fn assert_refused(status: &Status, reason: &str, text: &str) {
 }
 
 #[tokio::test]
-async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
+async fn budget_errors_identify_the_exceeded_limit() {
     for (rule, text) in
         [("queue = 0", "`queue = 0`"), ("queue_timeout = \"10ms\"", "\"10ms\"`"), ("queue_bytes = 8", "= 8`")]
     {
-        let ward = Ward::start(nodes(2), |it| it.budget(Budget::new().concurrency(1)), |_| {}).await;
-        ward.try_apply(&format!("[module.patient]\n{rule}")).await.unwrap();
-        ward.tree_shows("n1", |it| it.budget == ["concurrency = 1", rule]).await;
-        let running = JoinSet::from_iter([ward.call("n1", "wait")]);
-        ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
+        let fixture = SupervisionFixture::start(nodes(2), |it| it.budget(Budget::new().concurrency(1)), |_| {}).await;
+        fixture.try_apply(&format!("[module.patient]\n{rule}")).await.unwrap();
+        fixture.wait_for_tree("n1", |it| it.budget == ["concurrency = 1", rule]).await;
+        let running = JoinSet::from_iter([fixture.call("n1", "wait")]);
+        fixture.wait_for_script(|it| it.held.load(SeqCst) == 1).await;
         for node in ["n1", "n2"] {
-            let text = format!("{text}); change the budget in [module.patient]");
-            assert_refused(&ward.call(node, "a long request").await.unwrap_err(), "over-budget", &text);
-            let mut client = RelayClient::new(ward.client(node));
+            let text = format!("{text}); adjust the budget under `[module.patient]`");
+            assert_refused(&fixture.call(node, "a long request").await.unwrap_err(), "over-budget", &text);
+            let mut client = RelayClient::new(fixture.client(node));
             assert_refused(&client.unary(ask("a long request")).await.unwrap_err(), "over-budget", &text);
         }
-        ward.neighbor_responds().await;
-        ward.release();
+        fixture.neighbor_responds().await;
+        fixture.release();
         assert_eq!(running.join_all().await.remove(0).unwrap().number, 1);
-        ward.tree_shows("n1", |it| it.rejected == 4 && it.queued == 0).await;
+        fixture.wait_for_tree("n1", |it| it.rejected == 4 && it.queued == 0).await;
     }
 }
 
 #[tokio::test]
 async fn queued_calls_follow_a_module_that_moves() {
-    let ward = Ward::with_sum(
+    let fixture = SupervisionFixture::with_sum(
         Sum::Own,
         nodes(2),
         |it| it.stateless().budget(Budget::new().concurrency(1).queue_timeout(LONG)),
         |_| {},
     )
     .await;
-    let _running = JoinSet::from_iter([ward.call("n1", "wait")]);
-    ward.script_shows(|it| it.held.load(SeqCst) == 1).await;
-    let queued = JoinSet::from_iter(["n1", "n2", "n1", "n2"].map(|node| ward.call(node, "")));
-    ward.tree_shows("n1", |it| it.queued == 4).await;
-    ward.move_module("patient", "n2").await;
+    let _running = JoinSet::from_iter([fixture.call("n1", "wait")]);
+    fixture.wait_for_script(|it| it.held.load(SeqCst) == 1).await;
+    let queued = JoinSet::from_iter(["n1", "n2", "n1", "n2"].map(|node| fixture.call(node, "")));
+    fixture.wait_for_tree("n1", |it| it.queued == 4).await;
+    fixture.move_module("patient", "n2").await;
     let responses = within("the queued calls", queued.join_all()).await;
     assert_eq!(responses.into_iter().map(|response| response.unwrap().number).sum::<i64>(), 1 + 2 + 3 + 4);
 }
 
-/// The test has one shared thread, so it would hang if the module blocked that one.
+/// The test has a single shared thread, so it would hang if the module blocked it.
 #[tokio::test]
 async fn module_that_blocks_its_own_threads_delays_nobody_and_keeps_its_permit() {
-    let ward = Ward::start(
+    let fixture = SupervisionFixture::start(
         nodes(1),
         |it| it.budget(Budget::new().threads(2).concurrency(2).queue(0)),
         |it| it.script.note(thread()),
     )
     .await;
-    assert_eq!(ward.script.notes(), ["patient"], "the factory runs there too");
-    let mut blocked = JoinSet::from_iter([ward.call("n1", "block")]);
-    let mut client = RelayClient::new(ward.client("n1"));
+    assert_eq!(fixture.script.notes(), ["patient"], "the factory should also run on a dedicated thread");
+    let mut blocked = JoinSet::from_iter([fixture.call("n1", "block")]);
+    let mut client = RelayClient::new(fixture.client("n1"));
     blocked.spawn(async move { client.unary(ask("block")).await.map(Response::into_inner) });
-    ward.script_shows(|it| it.held.load(SeqCst) == 2).await;
+    fixture.wait_for_script(|it| it.held.load(SeqCst) == 2).await;
     blocked.shutdown().await;
-    ward.neighbor_responds().await;
-    assert_refused(&ward.call("n1", "").await.unwrap_err(), "over-budget", "queue is full");
+    fixture.neighbor_responds().await;
+    assert_refused(&fixture.call("n1", "").await.unwrap_err(), "over-budget", "queue is full");
 }
 
 #[tokio::test]
-async fn placement_gives_and_takes_threads_without_a_restart() {
-    let begin = |patient: &Patient| {
+async fn placement_changes_threads_without_restart() {
+    let begin = |patient: &FaultyModule| {
         let script = Arc::clone(&patient.script);
         patient.ctx.every("note", 5 * MS, move || {
             script.note(thread());
             async {}
         });
     };
-    let ward = Ward::start(nodes(2), |it| it, begin).await;
+    let fixture = SupervisionFixture::start(nodes(2), |it| it, begin).await;
     for (threads, name) in [(1, "patient".to_owned()), (0, thread())] {
-        ward.try_apply(&format!("[module.patient]\nthreads = {threads}")).await.unwrap();
-        ward.script_shows(|it| it.notes().last() == Some(&name)).await;
+        fixture.try_apply(&format!("[module.patient]\nthreads = {threads}")).await.unwrap();
+        fixture.wait_for_script(|it| it.notes().last() == Some(&name)).await;
         for node in ["n1", "n2"] {
-            assert_eq!(ward.call(node, "").await.unwrap().text, name);
+            assert_eq!(fixture.call(node, "").await.unwrap().text, name);
         }
-        let operator = outpost_tests::cluster::connection(ward.node("n1").admin_address().unwrap());
+        let operator = outpost_tests::cluster::connection(fixture.node("n1").admin_address().unwrap());
         assert_eq!(RelayClient::new(operator).unary(ask("")).await.unwrap().into_inner().text, name);
     }
-    assert_eq!(ward.script.starts.load(SeqCst), 1);
+    assert_eq!(fixture.script.starts.load(SeqCst), 1);
 }
 
 #[tokio::test]
 async fn overloaded_threads_refuse_calls_before_they_run() {
     for register in [(|it| it) as fn(Module) -> Module, |it| it.budget(Budget::new().threads(1))] {
-        let ward = Ward::start(nodes(1), register, |_| {}).await;
-        // The clients have a thread of their own. They bring two seconds of work, and wait for one.
-        let address = ward.node("n1").ingress_address();
+        let fixture = SupervisionFixture::start(nodes(1), register, |_| {}).await;
+        // The clients run on their own thread, and submit two seconds of work with a one-second deadline.
+        let address = fixture.node("n1").ingress_address();
         let clients = move || {
             outpost_tests::measure::runtime(1).block_on(async {
                 let call = async |mut client: RelayClient<_>| {
@@ -113,7 +113,7 @@ async fn overloaded_threads_refuse_calls_before_they_run() {
                         it.metadata().contains_key("outpost-reason") && it.code() == Code::ResourceExhausted
                     })
                 };
-                until("a refusal", async || {
+                until("a rejection", async || {
                     let clients =
                         (0..10).flat_map(|_| vec![RelayClient::new(outpost_tests::cluster::connection(address)); 10]);
                     join_all(clients.map(call)).await.into_iter().flatten().next().ok_or_else(String::new)
@@ -126,14 +126,14 @@ async fn overloaded_threads_refuse_calls_before_they_run() {
             "overloaded",
             "`supervision.load_shedding`",
         );
-        ward.tree_shows("n1", |it| it.shed > 0).await;
+        fixture.wait_for_tree("n1", |it| it.shed > 0).await;
     }
 }
 
 #[tokio::test]
 async fn invalid_budget_of_a_registration_fails_the_start() {
-    let app = outpost_tests::app(Obedient::default())
+    let app = outpost_tests::app(ScriptedService::default())
         .add(Module::new("other", outpost_tests::relay).budget(Budget::new().concurrency(0)));
     let error = app.start(&outpost::ConfigSources::on_free_ports()).await.unwrap_err().to_string();
-    assert!(error.contains("module `other` has an invalid `concurrency`: 0 is out of range"), "{error}");
+    assert!(error.contains("invalid `concurrency` for module `other`: 0 is out of range"), "{error}");
 }

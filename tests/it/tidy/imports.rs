@@ -1,6 +1,6 @@
-//! Finds the file that defines each name which a crate's files use, through imports and re-exports.
+//! Resolves the names used in a crate to the files that define them, following imports and re-exports.
 //!
-//! Tests are left out, and so are names inside the calls of macros, unless the file imports them.
+//! Test modules are skipped. Names inside macro invocations are only seen if the file imports them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,23 +10,23 @@ use std::{
 
 use syn::{Item, UseTree, Visibility, visit::Visit};
 
-/// The segments of a path. A file is named by its module's path from the root of the crate.
+/// The segments of a path. Files are identified by their module path relative to the crate root.
 pub(super) type Segments = Vec<String>;
 
-/// The most re-exports that a name is followed through. Globs may import each other.
+/// Maximum number of re-exports to follow, which prevents infinite recursion when globs import each other.
 const MAX_STEPS: usize = 8;
 
 /// The files of a crate.
 pub(super) struct Crate(BTreeMap<Segments, File>);
 
-/// The use of a name by a file.
+/// A reference from one file to an item defined in the crate.
 pub(super) struct Import<'a> {
     pub(super) from: &'a Segments,
     /// The file that defines the name.
     pub(super) to: Segments,
-    /// The name as it is written.
+    /// The path as written in the source.
     pub(super) path: &'a Segments,
-    /// Whether the file only passes the name on.
+    /// Whether the file only re-exports the item without using it.
     is_re_export: bool,
 }
 
@@ -37,12 +37,12 @@ struct File {
     globs: Vec<Segments>,
     used: BTreeSet<Segments>,
     re_exported: BTreeSet<Segments>,
-    /// The number of inline modules around the item that is being read.
+    /// Number of inline modules enclosing the item that is being visited.
     depth: usize,
 }
 
 impl Crate {
-    /// Reads a `lib.rs` or a `main.rs`, and all of its modules.
+    /// Parses a `lib.rs` or `main.rs` along with all of its modules.
     pub(super) fn read(root: &Path) -> Self {
         let mut files = Self(BTreeMap::new());
         files.add(Vec::new(), root, root.parent().unwrap());
@@ -68,7 +68,7 @@ impl Crate {
         self.0.insert(module, file);
     }
 
-    /// Returns each use of a name that this crate defines.
+    /// Returns all references to items defined in this crate.
     pub(super) fn imports(&self) -> Vec<Import<'_>> {
         let mut imports = Vec::new();
         for (from, file) in &self.0 {
@@ -80,7 +80,7 @@ impl Crate {
         imports
     }
 
-    /// Returns the groups of files in which each one reaches each other one by its imports.
+    /// Returns the strongly connected components of the import graph that contain more than one file.
     pub(super) fn cycles(&self) -> BTreeSet<BTreeSet<Segments>> {
         let mut uses: BTreeMap<&Segments, BTreeSet<Segments>> = BTreeMap::new();
         for import in self.imports().into_iter().filter(|import| !import.is_re_export) {
@@ -101,7 +101,7 @@ impl Crate {
         self.0.keys().map(cycle_of).filter(|cycle| cycle.len() > 1).collect()
     }
 
-    /// Returns the file that defines what `path` names in the file `from`. `None` if that is outside the crate.
+    /// Resolves `path` in the file `from` to the file that defines it. Returns `None` for items outside the crate.
     fn resolve(&self, from: &[String], path: &[String], steps: usize) -> Option<Segments> {
         let Some((name, rest)) = path.split_first() else { return Some(from.to_vec()) };
         let file = self.0.get(from)?;
@@ -117,7 +117,7 @@ impl Crate {
                 match file.imported.get(name) {
                     Some(import) => self.resolve(from, &[import, rest].concat(), steps),
                     None => file.globs.iter().find_map(|glob| {
-                        // A glob does not help to find its own module.
+                        // Limit the steps so that a glob is not used to resolve its own module path.
                         let module = self.resolve(from, glob, steps.min(1))?;
                         self.resolve(&module, path, steps)
                     }),
@@ -149,7 +149,7 @@ impl File {
         paths.insert(path);
     }
 
-    /// Returns a path as the top of the file would write it.
+    /// Rewrites a path from inside an inline module so that it is relative to the file.
     fn outside_inline_modules(&self, path: &[String]) -> Segments {
         let inner = path.iter().take(self.depth).take_while(|segment| *segment == "super").count();
         path[inner..].to_vec()
@@ -169,12 +169,12 @@ impl<'ast> Visit<'ast> for File {
         self.import(&[], &item.tree, !matches!(item.vis, Visibility::Inherited));
     }
 
-    /// `pub(super)` uses nothing.
+    /// Skips visibility paths such as `pub(super)`, which are not uses.
     fn visit_visibility(&mut self, _: &'ast Visibility) {}
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
         let segments: Segments = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
-        // A variable may have the name of a module.
+        // Ignore single lowercase identifiers, since a variable can have the same name as a module.
         if segments.len() > 1 || segments[0].starts_with(char::is_uppercase) {
             self.used.insert(self.outside_inline_modules(&segments));
         }

@@ -1,4 +1,4 @@
-//! Rules for lines, functions and names: one fact on a line, short functions, one meaning for a name.
+//! Style checks for dense statements, long functions and duplicate type names.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use syn::{
 
 use super::{files, read};
 
-/// The most lines of a function.
+/// Maximum number of lines in a function.
 const MAX_LINES: usize = 100;
 
-/// Finds lines that have several facts.
+/// A visitor that finds statements which do several things at once.
 #[derive(Default)]
 struct DenseLines {
     function: String,
@@ -39,39 +39,39 @@ impl<'a> Visit<'a> for DenseLines {
         for input in &signature.inputs {
             let syn::FnArg::Typed(parameter) = input else { continue };
             if is_tuple(&parameter.pat) || matches!(&*parameter.ty, Type::Tuple(tuple) if tuple.elems.len() > 1) {
-                self.report("takes a tuple: give each part a parameter, or the whole a struct");
+                self.report("takes a tuple; use separate parameters or a struct");
             }
         }
     }
 
     fn visit_local(&mut self, local: &'a syn::Local) {
-        // With `else`, the tuple is one test of several values.
+        // With `let ... else`, a tuple is a legitimate way to match several values at once.
         let value = local.init.as_ref().filter(|init| init.diverge.is_none());
         if is_tuple(&local.pat) && value.is_some_and(|init| matches!(*init.expr, Expr::Tuple(_))) {
-            self.report("has `let (a, b) = (x, y);`: write one `let` for each value");
+            self.report("uses `let (a, b) = (x, y);`; write a separate `let` for each value");
         }
         visit::visit_local(self, local);
     }
 
     fn visit_expr_assign(&mut self, assignment: &'a syn::ExprAssign) {
         if matches!(*assignment.left, Expr::Tuple(_)) && matches!(*assignment.right, Expr::Tuple(_)) {
-            self.report("has `(a, b) = (x, y);`: write one assignment for each value");
+            self.report("uses `(a, b) = (x, y);`; assign each value separately");
         }
         visit::visit_expr_assign(self, assignment);
     }
 
     fn visit_expr_await(&mut self, awaited: &'a syn::ExprAwait) {
         match &*awaited.base {
-            // A stream has no `for`.
+            // Allow an awaited `for_each`, because streams cannot be used in a `for` loop.
             Expr::MethodCall(call) => visit::visit_expr_method_call(self, call),
             other => self.visit_expr(other),
         }
     }
 
-    // The types are not known here, so this can't tell an `Option` from a collection.
+    // We have no type information, so the message covers both `Option` and collections.
     fn visit_expr_method_call(&mut self, call: &'a syn::ExprMethodCall) {
         if call.method == "for_each" {
-            self.report("calls `for_each`: write `if let` for an `Option`, and `for` for the rest");
+            self.report("calls `for_each`; use a `for` loop, or `if let` for an `Option`");
         }
         visit::visit_expr_method_call(self, call);
     }
@@ -83,7 +83,7 @@ fn dense_lines(code: &str) -> Vec<String> {
     lines.found
 }
 
-/// Returns the name and the number of lines of each function. It relies on the layout of rustfmt.
+/// Returns the name and line count of each function. The code must be formatted with rustfmt.
 fn function_lengths(code: &str) -> Vec<(&str, usize)> {
     let lines: Vec<&str> = code.lines().collect();
     let mut lengths = Vec::new();
@@ -96,7 +96,7 @@ fn function_lengths(code: &str) -> Vec<(&str, usize)> {
         let indent = &line[..line.len() - line.trim_start().len()];
         let is_end = |line: &&str| {
             let outer = line.strip_prefix(indent).filter(|rest| !rest.starts_with(' '));
-            outer.is_some_and(|rest| rest.ends_with(['}', ';']))
+            outer.is_some_and(|rest| rest.starts_with('}') || rest.ends_with(['}', ';']))
         };
         let name = after.split(['(', '<']).next().unwrap_or_default();
         lengths.extend(lines[start..].iter().position(is_end).map(|end| (name, end + 1)));
@@ -117,7 +117,7 @@ fn dense_lines_are_found() {
 }
 
 #[test]
-fn each_line_has_one_fact() {
+fn no_dense_lines() {
     let mut wrong = Vec::new();
     for file in files(&[".rs"]) {
         wrong.extend(dense_lines(&read(&file)).into_iter().map(|problem| format!("{file}: {problem}")));
@@ -128,7 +128,7 @@ fn each_line_has_one_fact() {
 #[test]
 fn only_transition_tables_are_long_functions() {
     const TABLES: [(&str, &str); 2] =
-        [("placement/src/migration.rs", "on_event"), ("placement/src/migration.rs", "look_at")];
+        [("placement/src/migration.rs", "on_event"), ("placement/src/migration.rs", "reconcile")];
     let mut wrong = Vec::new();
     let mut long_tables = 0;
     for file in files(&[".rs"]) {
@@ -136,21 +136,21 @@ fn only_transition_tables_are_long_functions() {
         for (name, lines) in function_lengths(&code).into_iter().filter(|(_, lines)| *lines > MAX_LINES) {
             match TABLES.contains(&(file.as_str(), name)) {
                 true => long_tables += 1,
-                false => wrong.push(format!("{file}: `{name}` has {lines} lines, more than {MAX_LINES}")),
+                false => wrong.push(format!("{file}: `{name}` is {lines} lines long; the limit is {MAX_LINES}")),
             }
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert_eq!(long_tables, TABLES.len(), "a transition table has moved, or is short now");
+    assert_eq!(long_tables, TABLES.len(), "TABLES lists a function that was moved or is no longer too long");
 }
 
 #[test]
-fn no_type_name_has_two_meanings_in_one_room() {
+fn type_names_are_unique_within_a_layer() {
     let mut places: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-    // A file `absent.rs` repeats the names of a feature that is turned off.
-    for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests") && !file.ends_with("/absent.rs")) {
-        let room = match file.split(['/', '.']).collect::<Vec<_>>()[..] {
-            ["node", "src", room, ..] | [room @ ("placement" | "json"), "src", ..] => room,
+    // `disabled.rs` files contain stubs that mirror the types of a disabled feature.
+    for file in files(&[".rs"]).into_iter().filter(|file| !file.contains("/tests") && !file.ends_with("/disabled.rs")) {
+        let layer = match file.split(['/', '.']).collect::<Vec<_>>()[..] {
+            ["node", "src", layer, ..] | [layer @ ("placement" | "json"), "src", ..] => layer,
             _ => continue,
         };
         for item in syn::parse_file(&read(&file)).unwrap().items {
@@ -161,9 +161,9 @@ fn no_type_name_has_two_meanings_in_one_room() {
                 syn::Item::Type(item) => (item.ident, item.attrs),
                 _ => continue,
             };
-            // One type may have a form for the simulation, or for another system.
+            // A type can have `cfg`-specific definitions for the simulation or for other platforms.
             if !attributes.iter().any(|attribute| attribute.path().is_ident("cfg")) {
-                places.entry((room.to_owned(), name.to_string())).or_default().push(file.clone());
+                places.entry((layer.to_owned(), name.to_string())).or_default().push(file.clone());
             }
         }
     }

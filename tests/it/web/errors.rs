@@ -1,4 +1,4 @@
-//! Visitors do not see the internal details of an error. The log has them.
+//! Tests that internal error details are logged but not shown to visitors.
 
 use std::{fs, future::pending, sync::Arc};
 
@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 use super::{app, fetch_text, plain};
 
-/// This test sets the log of its process.
+/// This test installs the global tracing subscriber.
 #[tokio::test]
 async fn lost_node_is_named_in_the_log_and_not_on_the_page() {
     static ARRIVED: Notify = Notify::const_new();
@@ -34,8 +34,8 @@ async fn lost_node_is_named_in_the_log_and_not_on_the_page() {
     let (page, ()) = tokio::join!(fetch_text(edge, plain("/")), crash);
     assert!(page.starts_with("503") && page.ends_with(" Service Unavailable\n"), "{page}");
     let log = fs::read_to_string(log.path()).unwrap();
-    assert!(log.lines().any(|line| line.contains("a web request failed") && line.contains("module `site`")), "{log}");
-    assert!(log.lines().any(|line| line.contains("lost the connection during a call") && line.contains("n2")), "{log}");
+    assert!(log.lines().any(|line| line.contains("web request failed") && line.contains("module `site`")), "{log}");
+    assert!(log.lines().any(|line| line.contains("connection lost during a call") && line.contains("n2")), "{log}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! An event stream either arrives whole, or breaks.
+//! Tests that an event stream either completes or fails visibly.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -17,7 +17,7 @@ use super::{ask, send, start};
 
 const EVENTS: usize = 24;
 
-/// Takes much longer than `cluster.stream_grace_period` in these tests, like the reply of a language model.
+/// Returns a finite stream, like an LLM response, that far outlasts `cluster.stream_grace_period` in these tests.
 pub(super) async fn finite() -> impl IntoResponse {
     Sse::new(stream::iter(0..EVENTS).then(async |_| {
         sleep(Duration::from_millis(60)).await;
@@ -33,7 +33,7 @@ enum Disruption {
     EdgeStops,
 }
 
-/// Opens streams by both protocols, at each node that is affected. Returns the number of events of each that ends cleanly.
+/// Opens HTTP/1.1 and HTTP/2 streams on each affected node. Returns each stream's event count, or `None` if it failed.
 async fn outcomes(verb: &str, disruption: Disruption) -> Vec<Option<usize>> {
     let (mut cluster, addresses) = start(nodes(1).set("cluster.stream_grace_period", "50ms"), |it| it).await;
     let mut affected = &addresses[..];

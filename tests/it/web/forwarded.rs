@@ -1,4 +1,4 @@
-//! A header that can't be parsed never gives a client more trust.
+//! Tests that a malformed header never grants a client additional trust.
 
 use axum::body::Body;
 use outpost_testkit::within;

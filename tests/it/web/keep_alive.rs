@@ -1,4 +1,4 @@
-//! The idle time of an HTTP/1.1 connection and the time for a request head have separate limits.
+//! Tests that HTTP/1.1 connections have separate idle and header read timeouts.
 
 use outpost::{ConfigSources, Node};
 use outpost_testkit::within;
@@ -25,7 +25,7 @@ async fn request(stream: &mut TcpStream) {
 }
 
 async fn closed(mut stream: TcpStream) {
-    // A reset is a close too.
+    // A reset also counts as a close.
     let _ = within("the close", stream.read_to_end(&mut Vec::new())).await;
 }
 
@@ -41,7 +41,7 @@ async fn idle_connection_outlasts_the_timeout_that_ends_a_slow_head() {
         }
         slow.write_all(PARTIAL_HEAD).await.unwrap();
         closed(slow).await;
-        // The other connection has been idle for longer than that.
+        // By now, the other connection has been idle for longer than the header timeout.
         request(&mut idle).await;
     }
 }

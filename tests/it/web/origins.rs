@@ -1,4 +1,4 @@
-//! Pages of other origins can't send forms to a web module, or open its WebSockets.
+//! Tests that cross-origin pages cannot submit forms or open WebSockets to a web module.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use super::{ask, send, start};
 
 const FOREIGN: (&str, &str) = ("origin", "https://other.example");
 
-/// Returns the statuses of a form, a WebSocket over HTTP/1.1, one over HTTP/2, and a GET.
+/// Returns the status codes for a form submission, an HTTP/1.1 WebSocket, an HTTP/2 WebSocket and a GET request.
 async fn statuses(at: SocketAddr, headers: &[(&str, &str)]) -> Vec<u16> {
     let upgrade = ask("GET", "/echo").header("connection", "upgrade").header("upgrade", "websocket");
     let connect = ask("CONNECT", "/echo").version(Version::HTTP_2).extension(Protocol::from_static("websocket"));

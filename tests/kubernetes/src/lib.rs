@@ -1,7 +1,8 @@
-//! Kubernetes' API server, as far as discovery and pools meet it: objects, lists, watches, and what goes wrong with them.
+//! A fake Kubernetes API server that supports what discovery and pools need: objects, lists, watches and their failure
+//! modes.
 //!
-//! Objects are kept as they are given: nothing is checked, filled in, or done about them. What it promises is the
-//! contract in `tests/kubernetes/tests/kubernetes.rs`, which a real server is held to as well.
+//! Objects are stored verbatim, without validation, defaulting or reconciliation. The expected behavior is defined by
+//! the contract test in `tests/kubernetes/tests/kubernetes.rs`, which can also be run against a real server.
 
 use std::{collections::BTreeMap, convert::Infallible, io, net::Ipv4Addr, path::PathBuf, time::Duration};
 
@@ -25,11 +26,11 @@ use tokio_rustls::TlsAcceptor;
 
 use outpost_tests::authority::Authority;
 
-/// The namespace of whoever uses [`ApiServer::kubeconfig`].
+/// Default namespace for clients that use [`ApiServer::kubeconfig`].
 pub const NAMESPACE: &str = "shop";
 const TOKEN: &str = "a-token-of-a-service-account";
 
-/// See the module. Its connections end with it.
+/// A fake Kubernetes API server. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct ApiServer {
     store: watch::Sender<Store>,
@@ -40,17 +41,17 @@ pub struct ApiServer {
 
 #[derive(Debug, Default)]
 struct Store {
-    /// Of the last change.
+    /// Resource version of the latest change.
     version: u64,
-    /// By the path of their collection, and their names.
+    /// Stored objects, keyed by collection path and name.
     objects: BTreeMap<(String, String), Value>,
     history: Vec<Change>,
-    /// What was before this version is forgotten.
+    /// Oldest version that a watch can resume from. Earlier history has been compacted.
     oldest: u64,
     forbidden: bool,
-    /// How many requests were refused for that.
+    /// Number of requests rejected while `forbidden` was set.
     refused: usize,
-    /// How often all watches were cut.
+    /// Number of times that all watches have been disconnected.
     cuts: u64,
 }
 
@@ -82,7 +83,7 @@ impl Store {
     }
 }
 
-/// Labels that an object must have.
+/// A label selector.
 #[derive(Debug, Default)]
 struct Selector(Vec<(String, String)>);
 
@@ -93,15 +94,15 @@ impl Selector {
 }
 
 impl ApiServer {
-    /// Starts one, on loopback, with TLS.
+    /// Starts a TLS server on a loopback address.
     ///
     /// # Panics
-    /// When it can't.
+    /// Panics if the server cannot be started.
     pub async fn start() -> Self {
         let authority = Authority::new();
         let acceptor = TlsAcceptor::from(authority.server_files().server());
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-        let port = listener.local_addr().expect("it listens").port();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("failed to bind");
+        let port = listener.local_addr().expect("listener is bound").port();
 
         let ca = authority.write("ca.pem", authority.pem());
         let kubeconfig = json!({
@@ -115,37 +116,37 @@ impl ApiServer {
             "current-context": "it",
         });
         let kubeconfig = authority.write("kubeconfig", &kubeconfig.to_string());
-        // Watches can begin at what a list of nothing says, too.
+        // Start at version 1 so that even an empty list returns a version that can be watched from.
         let store = watch::Sender::new(Store { version: 1, ..Store::default() });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve(listener, acceptor, store.clone()));
         Self { store, kubeconfig, _authority: authority, _tasks: tasks }
     }
 
-    /// A file that tells clients how to reach it, and who they are.
+    /// Returns the path to a kubeconfig file with the server's address and the client credentials.
     #[must_use]
     pub fn kubeconfig(&self) -> &std::path::Path {
         &self.kubeconfig
     }
 
-    /// Whether whoever asks may read nothing, for want of a Role.
+    /// Sets whether requests are rejected with 403, as if the client's Role were missing.
     pub fn forbid(&self, forbidden: bool) {
         self.store.send_modify(|store| store.forbidden = forbidden);
     }
 
-    /// Waits until so many requests were refused for that.
+    /// Waits until at least `times` requests have been rejected with 403.
     pub async fn refused(&self, times: usize) {
         let mut store = self.store.subscribe();
         let waited = tokio::time::timeout(Duration::from_secs(30), store.wait_for(|store| store.refused >= times));
-        assert!(waited.await.is_ok(), "waited for {times} refusals");
+        assert!(waited.await.is_ok(), "timed out waiting for {times} rejected requests");
     }
 
-    /// Cuts all watches in the middle.
+    /// Abruptly disconnects all watches.
     pub fn cut(&self) {
         self.store.send_modify(|store| store.cuts += 1);
     }
 
-    /// Cuts all watches, and forgets what has changed so far: those that want to go on from there have to list anew.
+    /// Disconnects all watches and discards the history, which forces clients to list again.
     pub fn cut_and_compact(&self) {
         self.store.send_modify(|store| {
             store.cuts += 1;
@@ -167,7 +168,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, store: watch::Sende
                 let store = store.clone();
                 async move { Ok::<_, Infallible>(respond(&store, request).await) }
             });
-            // Fails where a watch was cut, as it should.
+            // An error is expected here when a watch is disconnected on purpose.
             let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), response).await;
         });
         while connections.try_join_next().is_some() {}
@@ -179,7 +180,7 @@ type Body = BoxBody<Bytes, io::Error>;
 fn reply(code: StatusCode, value: &Value) -> Response<Body> {
     let body = Full::new(Bytes::from(value.to_string())).map_err(|never| match never {}).boxed();
     let response = Response::builder().status(code).header(header::CONTENT_TYPE, "application/json");
-    response.body(body).expect("good headers")
+    response.body(body).expect("headers are valid")
 }
 
 fn status(code: StatusCode, reason: &str, message: &str) -> Value {
@@ -216,8 +217,8 @@ async fn respond(store: &watch::Sender<Store>, request: Request<Incoming>) -> Re
         store.send_modify(|store| store.refused += 1);
         let verb = if query.contains_key("watch") { "watch" } else { "list" };
         let message = format!(
-            "{resource}.discovery.k8s.io is forbidden: User \"system:serviceaccount:{NAMESPACE}:default\" cannot {verb} \
-             resource \"{resource}\" in API group \"discovery.k8s.io\" in the namespace \"{NAMESPACE}\""
+            "{resource}.discovery.k8s.io is forbidden: User \"system:serviceaccount:{NAMESPACE}:default\" cannot \
+             {verb} resource \"{resource}\" in API group \"discovery.k8s.io\" in the namespace \"{NAMESPACE}\""
         );
         return failure(StatusCode::FORBIDDEN, "Forbidden", &message);
     }
@@ -259,10 +260,10 @@ async fn respond(store: &watch::Sender<Store>, request: Request<Incoming>) -> Re
         }
         (method @ (Method::POST | Method::PUT), name) => {
             let Ok(body) = body.collect().await else {
-                return failure(StatusCode::BAD_REQUEST, "BadRequest", "half a body");
+                return failure(StatusCode::BAD_REQUEST, "BadRequest", "incomplete request body");
             };
             let Ok(object) = serde_json::from_slice::<Value>(&body.to_bytes()) else {
-                return failure(StatusCode::BAD_REQUEST, "BadRequest", "no JSON");
+                return failure(StatusCode::BAD_REQUEST, "BadRequest", "invalid JSON");
             };
             let given = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
             match (name, known(&given)) {
@@ -289,14 +290,14 @@ fn list(store: &Store, collection: &str, selector: &Selector) -> Response<Body> 
     reply(StatusCode::OK, &json!({"kind": "List", "apiVersion": "v1", "metadata": metadata, "items": items}))
 }
 
-/// A watch, from its request to its end.
+/// State of an active watch request.
 #[derive(Debug)]
 struct OpenWatch {
-    news: watch::Receiver<Store>,
+    updates: watch::Receiver<Store>,
     collection: String,
     selector: Selector,
-    /// What was up to this version has been told.
-    told: u64,
+    /// Latest version that has been sent to the client.
+    sent_version: u64,
     bookmarks: bool,
     until: Instant,
     cuts: u64,
@@ -311,14 +312,14 @@ impl OpenWatch {
         query: &BTreeMap<String, String>,
     ) -> Self {
         let number = |key: &str| query.get(key).and_then(|value| value.parse::<u64>().ok());
-        let news = store.subscribe();
-        let cuts = news.borrow().cuts;
-        let oldest = news.borrow().oldest;
+        let updates = store.subscribe();
+        let cuts = updates.borrow().cuts;
+        let oldest = updates.borrow().oldest;
         Self {
-            news,
+            updates,
             collection: collection.to_owned(),
             selector,
-            told: number("resourceVersion").unwrap_or(oldest),
+            sent_version: number("resourceVersion").unwrap_or(oldest),
             bookmarks: query.get("allowWatchBookmarks").is_some_and(|wanted| wanted == "true"),
             until: Instant::now() + Duration::from_secs(number("timeoutSeconds").unwrap_or(1800)),
             cuts,
@@ -331,28 +332,29 @@ impl OpenWatch {
             if let Some(now) = self.now() {
                 return Some(now);
             }
-            if timeout_at(self.until, self.news.changed()).await.is_err() {
+            if timeout_at(self.until, self.updates.changed()).await.is_err() {
                 break;
             }
         }
         None
     }
 
-    /// What there is to tell at once.
+    /// Returns the events that are ready to be sent, if any.
     fn now(&mut self) -> Option<io::Result<Bytes>> {
-        let store = self.news.borrow_and_update();
+        let store = self.updates.borrow_and_update();
         if store.cuts != self.cuts {
             self.over = true;
             return Some(Err(io::ErrorKind::ConnectionReset.into()));
         }
         let line = |kind: &str, object: &Value| format!("{}\n", json!({"type": kind, "object": object}));
-        if self.told < store.oldest {
+        if self.sent_version < store.oldest {
             self.over = true;
-            let message = format!("too old resource version: {} ({})", self.told, store.oldest);
+            let message = format!("too old resource version: {} ({})", self.sent_version, store.oldest);
             return Some(Ok(line("ERROR", &status(StatusCode::GONE, "Expired", &message)).into()));
         }
-        let changes = store.history.iter().filter(|it| it.version > self.told && it.collection == self.collection);
-        // An object that loses the label is gone, as far as this watch is concerned.
+        let changes =
+            store.history.iter().filter(|it| it.version > self.sent_version && it.collection == self.collection);
+        // An object that no longer matches the selector is reported as deleted.
         let seen = |object: &Option<Value>| object.clone().filter(|object| self.selector.matches(object));
         let mut lines: String = changes
             .filter_map(|change| match (seen(&change.before), seen(&change.after)) {
@@ -362,12 +364,12 @@ impl OpenWatch {
                 (None, None) => None,
             })
             .collect();
-        if lines.is_empty() && self.bookmarks && self.told < store.version {
+        if lines.is_empty() && self.bookmarks && self.sent_version < store.version {
             let metadata = json!({"resourceVersion": store.version.to_string()});
             let object = json!({"kind": "EndpointSlice", "apiVersion": "discovery.k8s.io/v1", "metadata": metadata});
             lines = line("BOOKMARK", &object);
         }
-        self.told = store.version;
+        self.sent_version = store.version;
         (!lines.is_empty()).then(|| Ok(lines.into()))
     }
 
@@ -375,6 +377,6 @@ impl OpenWatch {
         let events = stream::unfold(self, async |mut watching| Some((watching.next().await?, watching)));
         let body = BodyExt::boxed(StreamBody::new(events.map(|event| event.map(Frame::data))));
         let response = Response::builder().header(header::CONTENT_TYPE, "application/json");
-        response.body(body).expect("good headers")
+        response.body(body).expect("headers are valid")
     }
 }

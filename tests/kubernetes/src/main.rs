@@ -1,4 +1,4 @@
-//! A node that knows seeds of Kubernetes.
+//! A test node built with support for `kubernetes://` seeds.
 
 use std::process::ExitCode;
 

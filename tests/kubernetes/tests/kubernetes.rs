@@ -1,7 +1,7 @@
-//! Nodes that find each other through Kubernetes' EndpointSlices; and what an API server must do for that, ours of the
-//! tests and a real one.
+//! Tests for node discovery through Kubernetes EndpointSlices, and a contract test that checks the fake API server
+//! against the behavior of a real one.
 
-#![expect(clippy::unwrap_used, reason = "the helpers are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{collections::BTreeSet, net::SocketAddr, path::Path};
 
@@ -26,8 +26,10 @@ use tokio_rustls::rustls::crypto::aws_lc_rs;
 
 const FLEET: &str = env!("CARGO_BIN_EXE_kubernetes-node");
 const SEEDS: &str = r#"cluster.seeds=["kubernetes://nodes:cluster"]"#;
+/// Enables the `resolved seeds` line, which is logged at debug level.
+const DEBUG_DISCOVERY: &str = "log.filter=info,outpost::membership::discovery=debug";
 
-/// As a pod's endpoint is while it starts, where its Service publishes pods before they are ready.
+/// Returns the endpoint conditions of a starting pod whose Service sets `publishNotReadyAddresses`.
 fn starting() -> Value {
     json!({"ready": true, "serving": false, "terminating": false})
 }
@@ -36,7 +38,7 @@ fn serving() -> Value {
     json!({"ready": true, "serving": true, "terminating": false})
 }
 
-/// A slice of Service `service` with one endpoint.
+/// Returns an EndpointSlice for `service` with a single endpoint.
 fn slice(name: &str, service: &str, address: SocketAddr, conditions: Value) -> EndpointSlice {
     let slice = json!({
         "metadata": {"name": name, "labels": {"kubernetes.io/service-name": service}},
@@ -47,7 +49,7 @@ fn slice(name: &str, service: &str, address: SocketAddr, conditions: Value) -> E
     serde_json::from_value(slice).unwrap()
 }
 
-/// Makes a slice, or puts it in the place of the one of its name.
+/// Creates a slice, replacing any existing slice with the same name.
 async fn put(slices: &Api<EndpointSlice>, mut slice: EndpointSlice) -> EndpointSlice {
     let name = slice.name_any();
     match slices.get_opt(&name).await.unwrap() {
@@ -66,28 +68,28 @@ async fn client(kubeconfig: impl AsRef<Path>) -> Client {
     Client::try_from(config).unwrap()
 }
 
-// The contract
+// API server contract
 
 #[tokio::test]
-async fn our_api_server_keeps_the_contract() {
+async fn fake_api_server_satisfies_contract() {
     let server = ApiServer::start().await;
     contract(client(server.kubeconfig()).await).await;
 }
 
 #[tokio::test]
-async fn a_real_api_server_keeps_the_contract() {
-    // A variable of its own: a run of all tests must not write into whatever cluster `KUBECONFIG` names.
+async fn real_api_server_satisfies_contract() {
+    // We use a dedicated variable so that a normal test run never writes to the cluster in `KUBECONFIG`.
     let Some(kubeconfig) = std::env::var_os("TEST_KUBECONFIG") else {
         eprintln!(
-            "SKIPPED: a_real_api_server_keeps_the_contract needs TEST_KUBECONFIG, which names the kubeconfig file of a \
-             cluster in which it may make a namespace"
+            "SKIPPED: real_api_server_satisfies_contract requires TEST_KUBECONFIG to point to the kubeconfig of a \
+             cluster where it can create a namespace"
         );
         return;
     };
     contract(client(kubeconfig).await).await;
 }
 
-/// What discovery asks of an API server, in a namespace of its own.
+/// Checks the API server behavior that discovery relies on, using a temporary namespace.
 async fn contract(client: Client) {
     let name = format!("outpost-contract-{:x}", rand::random::<u32>());
     let namespaces: Api<Namespace> = Api::all(client.clone());
@@ -100,23 +102,26 @@ async fn contract(client: Client) {
     });
     services.create(&PostParams::default(), &serde_json::from_value(service).unwrap()).await.unwrap();
 
-    // In a task, so that the namespace goes away whatever comes of it.
+    // Run the checks in a separate task so that the namespace is deleted even if they panic.
     let mut task = JoinSet::new();
     let slices = Api::namespaced(client, &name);
     task.spawn(async move {
-        objects_are_kept_as_given(&slices).await;
-        changes_are_told_in_their_order(&slices).await;
+        objects_are_stored_verbatim(&slices).await;
+        changes_are_reported_in_order(&slices).await;
     });
     let kept = task.join_next().await.unwrap();
     namespaces.delete(&name, &DeleteParams::default()).await.unwrap();
     kept.unwrap();
 }
 
-async fn objects_are_kept_as_given(slices: &Api<EndpointSlice>) {
+async fn objects_are_stored_verbatim(slices: &Api<EndpointSlice>) {
     let of_nodes = ListParams::default().labels("kubernetes.io/service-name=nodes");
     let list = slices.list(&of_nodes).await.unwrap();
     assert!(list.items.is_empty(), "{list:?}");
-    assert!(list.metadata.resource_version.is_some_and(|version| !version.is_empty()), "a watch begins there");
+    assert!(
+        list.metadata.resource_version.is_some_and(|version| !version.is_empty()),
+        "an empty list should have a version"
+    );
 
     let address = "10.1.2.3:7002".parse().unwrap();
     let conditions = [
@@ -130,9 +135,9 @@ async fn objects_are_kept_as_given(slices: &Api<EndpointSlice>) {
     put(slices, slice("of-others", "others", address, serving())).await;
     let listed = slices.list(&of_nodes).await.unwrap();
     let names: Vec<String> = listed.items.iter().map(ResourceExt::name_any).collect();
-    assert_eq!(names, ["kept-0", "kept-1", "kept-2"], "those with the label");
+    assert_eq!(names, ["kept-0", "kept-1", "kept-2"], "only matching slices should be listed");
     for (slice, given) in listed.items.iter().zip(&conditions) {
-        // Nothing is filled in: what is not said is not `false`.
+        // Omitted conditions must stay unset instead of defaulting to `false`.
         assert_eq!(&serde_json::to_value(&slice.endpoints[0].conditions).unwrap(), given);
         assert_eq!(
             (slice.address_type.as_str(), &slice.endpoints[0].addresses[..]),
@@ -151,7 +156,7 @@ async fn objects_are_kept_as_given(slices: &Api<EndpointSlice>) {
     }
 }
 
-async fn changes_are_told_in_their_order(slices: &Api<EndpointSlice>) {
+async fn changes_are_reported_in_order(slices: &Api<EndpointSlice>) {
     let selected = "kubernetes.io/service-name=nodes";
     let begin = slices.list(&ListParams::default().labels(selected)).await.unwrap().metadata.resource_version.unwrap();
     let params = WatchParams::default().labels(selected).timeout(20);
@@ -162,11 +167,11 @@ async fn changes_are_told_in_their_order(slices: &Api<EndpointSlice>) {
     put(slices, slice("unseen", "others", first, serving())).await;
     put(slices, slice("a", "nodes", second, serving())).await;
     put(slices, slice("b", "nodes", first, serving())).await;
-    // It is nobody's of this Service any more, and so gone.
+    // Moving the slice to another Service looks like a deletion to this watch.
     put(slices, slice("b", "others", first, serving())).await;
     slices.delete("a", &DeleteParams::default()).await.unwrap();
 
-    // One that was there all the time, and one that comes later and begins at the same place.
+    // A watch opened after the changes must see the same events as one that was open throughout.
     let mut late = slices.watch(&params, &begin).await.unwrap().boxed();
     for watch in [&mut early, &mut late] {
         let mut told = Vec::new();
@@ -185,20 +190,20 @@ async fn changes_are_told_in_their_order(slices: &Api<EndpointSlice>) {
         let expected =
             ["added a 10.1.2.3", "modified a 10.1.2.4", "added b 10.1.2.3", "deleted b 10.1.2.3", "deleted a 10.1.2.4"];
         assert_eq!(told, expected);
-        assert_eq!(versions.iter().collect::<BTreeSet<_>>().len(), 5, "each has a version of its own: {versions:?}");
+        assert_eq!(versions.iter().collect::<BTreeSet<_>>().len(), 5, "versions should be distinct: {versions:?}");
     }
     for name in ["b", "unseen"] {
         slices.delete(name, &DeleteParams::default()).await.unwrap();
     }
-    // A watch ends by itself, and not as an error: its client begins another where it was.
+    // A watch that times out ends without an error, so the client can resume from the last version.
     let end = slices.list(&ListParams::default().labels(selected)).await.unwrap().metadata.resource_version.unwrap();
     let brief = slices.watch(&WatchParams::default().labels(selected).timeout(1), &end).await.unwrap();
-    let rest: Vec<_> = within("the end of a watch", brief.collect::<Vec<_>>()).await;
+    let rest: Vec<_> = within("the watch to time out", brief.collect::<Vec<_>>()).await;
     assert!(rest.iter().all(|event| matches!(event, Ok(WatchEvent::Bookmark(_)))), "{rest:?}");
 }
 
 #[tokio::test]
-async fn our_api_server_imitates_refusals_and_broken_watches() {
+async fn fake_api_server_simulates_denials_and_broken_watches() {
     let server = ApiServer::start().await;
     let slices: Api<EndpointSlice> = Api::default_namespaced(client(server.kubeconfig()).await);
     let mut watch = slices.watch(&WatchParams::default(), "1").await.unwrap().boxed();
@@ -217,7 +222,7 @@ async fn our_api_server_imitates_refusals_and_broken_watches() {
 
 // Nodes
 
-/// An API server, and nodes that are told of it.
+/// A fake API server and a set of nodes configured to use it.
 struct Pods {
     server: ApiServer,
     slices: Api<EndpointSlice>,
@@ -236,27 +241,28 @@ impl Pods {
         Self { server, slices, fleet }
     }
 
-    /// Says of a pod that it is where this node is.
+    /// Publishes the address of node `index` as the endpoint of `pod`.
     async fn publish(&self, pod: &str, index: usize, conditions: Value) {
         put(&self.slices, slice(pod, "nodes", self.fleet.node(index).cluster, conditions)).await;
     }
 }
 
-/// Something that is greeted, as a node is.
-async fn somebody() -> (UdpSocket, SocketAddr) {
+/// Binds a UDP socket that stands in for a peer node.
+async fn fake_peer() -> (UdpSocket, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     (socket, address)
 }
 
-async fn greeted(socket: &UdpSocket) {
-    within("a greeting", socket.recv_from(&mut [0; 2048])).await.unwrap();
+async fn wait_for_gossip(socket: &UdpSocket) {
+    within("a gossip packet", socket.recv_from(&mut [0; 2048])).await.unwrap();
 }
 
 #[tokio::test]
-async fn nodes_meet_through_endpoint_slices_and_find_a_moved_pod() {
+async fn nodes_discover_each_other_and_a_moved_pod() {
     let mut pods = Pods::of(4).await;
-    // As Kubernetes has it while a new cluster begins: nobody is ready, for that takes company.
+    pods.fleet.node_mut(0).settings.push(DEBUG_DISCOVERY.to_owned());
+    // While a new cluster is forming, no pod is ready, because readiness requires a quorum.
     for (index, pod) in ["node-1", "node-2", "node-3"].iter().enumerate() {
         pods.publish(pod, index, starting()).await;
         pods.fleet.start(index);
@@ -266,7 +272,7 @@ async fn nodes_meet_through_endpoint_slices_and_find_a_moved_pod() {
         pods.publish(&pods.fleet.node(index).name.clone(), index, serving()).await;
     }
 
-    // It looks for nobody, so that the others have to find it; the fourth one's place is free.
+    // Restart node-2 without seeds at the unused address of the fourth node, so the others have to discover it.
     let elsewhere = pods.fleet.node(3).cluster;
     pods.fleet.kill(1).await;
     let node_2 = pods.fleet.node_mut(1);
@@ -278,45 +284,46 @@ async fn nodes_meet_through_endpoint_slices_and_find_a_moved_pod() {
         pods.fleet.settled(index, 3, START).await;
     }
     let line = pods.fleet.logs(0, &elsewhere.to_string(), START).await;
-    assert!(line.contains("seeds resolved"), "{line}");
+    assert!(line.contains("resolved seeds"), "{line}");
 }
 
 #[tokio::test]
 async fn serving_endpoints_are_contacted_even_if_not_ready() {
     let mut pods = Pods::of(1).await;
-    let [(one, at), (other, nowhere)] = [somebody().await, somebody().await];
+    let [(one, at), (other, nowhere)] = [fake_peer().await, fake_peer().await];
     put(&pods.slices, slice("a", "nodes", at, json!({"ready": false, "serving": true, "terminating": true}))).await;
     put(&pods.slices, slice("b", "nodes", nowhere, starting())).await;
     pods.fleet.start(0);
     for _ in 0..5 {
-        greeted(&one).await;
+        wait_for_gossip(&one).await;
     }
-    assert!(other.try_recv_from(&mut [0; 2048]).is_err(), "it does not serve, and others do");
-    // Until nobody else does.
+    assert!(other.try_recv_from(&mut [0; 2048]).is_err(), "serving endpoints should be preferred");
+    // Once no endpoint is serving, the remaining ones are contacted.
     pods.slices.delete("a", &DeleteParams::default()).await.unwrap();
-    greeted(&other).await;
+    wait_for_gossip(&other).await;
 }
 
 #[tokio::test]
-async fn endpoint_watch_resumes_after_cut_and_compaction() {
+async fn endpoint_watch_resumes_after_disconnect_and_compaction() {
     let mut pods = Pods::of(1).await;
-    let [(one, at), (other, later)] = [somebody().await, somebody().await];
+    pods.fleet.node_mut(0).settings.push(DEBUG_DISCOVERY.to_owned());
+    let [(one, at), (other, later)] = [fake_peer().await, fake_peer().await];
     put(&pods.slices, slice("a", "nodes", at, serving())).await;
     pods.fleet.start(0);
-    greeted(&one).await;
+    wait_for_gossip(&one).await;
     pods.server.cut_and_compact();
     put(&pods.slices, slice("b", "nodes", later, serving())).await;
-    greeted(&other).await;
+    wait_for_gossip(&other).await;
     pods.server.cut();
     pods.slices.delete("a", &DeleteParams::default()).await.unwrap();
     let line = pods.fleet.logs(0, &format!("seeds=[{later}]"), START).await;
-    assert!(line.contains("seeds resolved"), "{line}");
+    assert!(line.contains("resolved seeds"), "{line}");
 }
 
 #[tokio::test]
 async fn missing_kubernetes_role_is_logged_once_with_remedy() {
     let mut pods = Pods::of(1).await;
-    let (one, at) = somebody().await;
+    let (one, at) = fake_peer().await;
     put(&pods.slices, slice("a", "nodes", at, serving())).await;
     pods.server.forbid(true);
     pods.fleet.start(0);
@@ -326,16 +333,16 @@ async fn missing_kubernetes_role_is_logged_once_with_remedy() {
     assert_eq!(lines.len(), 1, "{log}");
     let remedy = format!("a Role in namespace `{NAMESPACE}` that allows `list` and `watch` on `endpointslices`");
     for part in ["kubernetes://nodes:cluster", "cannot list resource", &remedy, "RoleBinding"] {
-        assert!(lines[0].contains(part), "`{part}` in {}", lines[0]);
+        assert!(lines[0].contains(part), "expected `{part}` in {}", lines[0]);
     }
-    // And the node is one without company, not one that has ended.
+    // The node keeps running even though it cannot discover any peers.
     pods.fleet.settled(0, 1, START).await;
     pods.server.forbid(false);
-    greeted(&one).await;
+    wait_for_gossip(&one).await;
 }
 
 #[tokio::test]
-async fn node_without_kubernetes_access_says_what_is_missing() {
+async fn missing_kubernetes_config_is_logged_with_remedy() {
     let mut fleet = Fleet::of(FLEET, 1, &[SEEDS]);
     let nowhere = fleet.dir().join("nowhere");
     fleet.node_mut(0).wrapper = vec!["env".to_owned(), format!("HOME={}", nowhere.display())];
@@ -345,8 +352,8 @@ async fn node_without_kubernetes_access_says_what_is_missing() {
     fleet.settled(0, 1, START).await;
 }
 
-/// A pod is deleted by force while its machine can't be reached: Kubernetes makes another under its name, and then the
-/// machine is back.
+/// Simulates force-deleting a pod on an unreachable machine. Kubernetes starts a replacement with the same name, and
+/// then the original machine comes back.
 #[tokio::test]
 async fn newer_pod_of_the_same_name_replaces_the_older() {
     let mut pods = Pods::of(4).await;
@@ -364,7 +371,7 @@ async fn newer_pod_of_the_same_name_replaces_the_older() {
     pods.fleet.node_mut(3).settings.push("node.name=node-2".to_owned());
     pods.fleet.start(3);
     pods.publish("node-2", 3, serving()).await;
-    let reason = "the newer process to be node-2, and all to be served";
+    let reason = "the new process to replace node-2 and all modules to be served";
     let taken = |view: &Cluster| generation(view) > before && ready_nodes(view).len() == 3 && all_served(view);
     pods.fleet.until(0, reason, START, taken).await;
 
@@ -373,11 +380,11 @@ async fn newer_pod_of_the_same_name_replaces_the_older() {
     for index in [0, 2, 3] {
         pods.fleet.until(index, reason, START, taken).await;
     }
-    pods.fleet.one_leader_a_term();
+    pods.fleet.assert_one_leader_per_term();
 }
 
 #[tokio::test]
-async fn deployment_follows_the_hosts_that_a_pool_wants() {
+async fn deployment_scales_to_desired_pool_size() {
     let mut pods = Pods::of(1).await;
     let deployments: Api<Deployment> = Api::default_namespaced(client(pods.server.kubeconfig()).await);
     let deployment = json!({"metadata": {"name": "gpus"}, "spec": {"replicas": 1, "selector": {}, "template": {}}});
@@ -388,10 +395,10 @@ async fn deployment_follows_the_hosts_that_a_pool_wants() {
         let text = format!("[module.kinds]\nkind = 'pool'\nmin = {hosts}\nidle_timeout = '100ms'");
         let document = Some(Document { text, format: "toml".to_owned(), name: String::new() });
         pods.fleet.admin(0).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.unwrap();
-        until("the Deployment to follow", async || {
+        until("the Deployment to be scaled", async || {
             match deployments.get("gpus").await.unwrap().spec.unwrap().replicas {
                 Some(replicas) if replicas == hosts => Ok(()),
-                replicas => Err(format!("it has {replicas:?} replicas")),
+                replicas => Err(format!("found {replicas:?} replicas")),
             }
         })
         .await;

@@ -1,4 +1,4 @@
-//! Searches all states of a model, breadth first.
+//! Breadth-first search over the state space of a model.
 
 use std::{fmt, fmt::Write as _, hash::Hash};
 
@@ -7,67 +7,69 @@ use indexmap::IndexSet;
 
 use crate::world::Broken;
 
-/// A model: its states, and the steps between them.
+/// A state machine that the checker can explore.
 pub trait Model {
     /// A state of the model.
     type World: fmt::Debug + Clone + Eq + Hash;
-    /// A step from one state to the next.
+    /// A transition between two states.
     type Step: fmt::Display;
 
-    /// Returns the first state.
+    /// Returns the initial state.
     fn initial(&self) -> Self::World;
 
-    /// Returns each possible next step, with the state after it. Epochs and versions grow here, so these states never
-    /// end.
+    /// Returns every enabled step along with the resulting state.
+    ///
+    /// Epochs and versions grow without bound, so the states must be canonicalized for the search to terminate.
     fn steps(&self, world: &Self::World) -> Vec<(Self::Step, Self::World)>;
 
-    /// Returns the state that stands for all states with the same future.
+    /// Returns the canonical representative of all states that are equivalent to `world`.
     fn canonical(&self, world: Self::World) -> Self::World;
 
-    /// Returns whether the step is a fault. The cluster must recover without the help of faults.
+    /// Returns `true` if the step is a fault. Recovery must never depend on a fault occurring.
     fn is_fault(step: &Self::Step) -> bool;
 
-    /// Returns the invariant that the last step broke, if it broke one.
+    /// Returns the invariant violated by the last step, if any.
     fn broken(world: &Self::World) -> Option<Broken>;
 
-    /// Returns whether the cluster works. A state in which it works must be within reach of each state.
-    fn is_well(&self, world: &Self::World) -> bool;
+    /// Returns `true` if the cluster is healthy. A healthy state must be reachable from every state.
+    fn is_healthy(&self, world: &Self::World) -> bool;
 
-    /// Describes the state for people, a line for each part of it.
+    /// Returns a human-readable description of the state, with one line per component.
     fn describe(world: &Self::World) -> Vec<String>;
 }
 
 /// The result of a search.
 #[derive(Debug)]
-pub struct Found<World> {
-    /// The number of states that the search has seen.
+pub struct SearchResult<World> {
+    /// Number of states visited.
     pub states: usize,
-    /// The number of steps to the furthest state.
+    /// Maximum depth reached by the search.
     pub depth: usize,
-    /// The problem, if the search has found one.
-    pub wrong: Option<Wrong>,
-    /// The states on the shortest way to the problem.
+    /// The problem that was found, if any.
+    pub wrong: Option<SearchFailure>,
+    /// States along the shortest path to the problem.
     path: Vec<World>,
 }
 
-/// A problem that a search has found.
+/// A problem found by a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wrong {
-    /// A step broke an invariant.
+pub enum SearchFailure {
+    /// A step violated an invariant.
     Broken(Broken),
-    /// The cluster can't recover from this many states without the help of a fault.
+    /// The cluster cannot recover from this number of states unless a fault occurs.
     Dead(usize),
-    /// There are more states than the search may keep.
+    /// The state limit was exceeded.
     TooMany,
 }
 
-/// Searches all states that can be reached, and stops at the first broken invariant. If no invariant breaks, looks for
-/// states from which the cluster can't recover.
-pub fn explore<M: Model>(model: &M, max: usize) -> Found<M::World> {
+/// Explores all reachable states, stopping at the first invariant violation.
+///
+/// If all invariants hold, this then looks for states from which the cluster cannot recover.
+pub fn explore<M: Model>(model: &M, max: usize) -> SearchResult<M::World> {
     let mut states: IndexSet<M::World, FixedState> = IndexSet::with_hasher(FixedState::default());
     let mut parents: Vec<u32> = vec![0];
     let mut depths: Vec<u16> = vec![0];
-    // The steps that are no faults, as (from, to).
+    // Non-fault transitions, as `(from, to)` pairs.
     let mut edges: Vec<(u32, u32)> = Vec::new();
     states.insert(model.canonical(model.initial()));
     let mut at = 0;
@@ -79,7 +81,7 @@ pub fn explore<M: Model>(model: &M, max: usize) -> Found<M::World> {
                 parents.push(at as u32);
                 depths.push(depths[at] + 1);
                 if let Some(broken) = M::broken(&states[index]) {
-                    return found(&states, &parents, &depths, Some((Wrong::Broken(broken), index)));
+                    return found(&states, &parents, &depths, Some((SearchFailure::Broken(broken), index)));
                 }
             }
             if !M::is_fault(&step) {
@@ -87,23 +89,23 @@ pub fn explore<M: Model>(model: &M, max: usize) -> Found<M::World> {
             }
         }
         if states.len() > max {
-            return found(&states, &parents, &depths, Some((Wrong::TooMany, at)));
+            return found(&states, &parents, &depths, Some((SearchFailure::TooMany, at)));
         }
         at += 1;
     }
-    let alive = can_reach(&states, &edges, |world| model.is_well(world));
+    let alive = can_reach(&states, &edges, |world| model.is_healthy(world));
     let dead = alive.iter().filter(|alive| !**alive).count();
     let first = alive.iter().position(|alive| !*alive);
-    found(&states, &parents, &depths, first.map(|first| (Wrong::Dead(dead), first)))
+    found(&states, &parents, &depths, first.map(|first| (SearchFailure::Dead(dead), first)))
 }
 
-/// Returns for each state whether a good state can be reached from it.
+/// Returns, for each state, whether a `good` state is reachable from it.
 fn can_reach<World>(
     states: &IndexSet<World, FixedState>,
     edges: &[(u32, u32)],
     good: impl Fn(&World) -> bool,
 ) -> Vec<bool> {
-    // Sorts the steps by their destination. The steps to state `n` begin at `starts[n]`.
+    // Counting-sort the edges by destination, so that the edges into state `n` start at `starts[n]`.
     let mut starts = vec![0_u32; states.len() + 2];
     for (_, to) in edges.iter() {
         starts[*to as usize + 2] += 1;
@@ -133,8 +135,8 @@ fn found<World: Clone>(
     states: &IndexSet<World, FixedState>,
     parents: &[u32],
     depths: &[u16],
-    wrong: Option<(Wrong, usize)>,
-) -> Found<World> {
+    wrong: Option<(SearchFailure, usize)>,
+) -> SearchResult<World> {
     let mut path = Vec::new();
     if let Some((_, mut at)) = wrong {
         path.push(states[at].clone());
@@ -145,16 +147,16 @@ fn found<World: Clone>(
         path.reverse();
     }
     let depth = depths.iter().max().map_or(0, |depth| usize::from(*depth));
-    Found { states: states.len(), depth, wrong: wrong.map(|(wrong, _)| wrong), path }
+    SearchResult { states: states.len(), depth, wrong: wrong.map(|(wrong, _)| wrong), path }
 }
 
-impl<World: Clone + Eq> Found<World> {
+impl<World: Clone + Eq> SearchResult<World> {
     /// Returns the number of steps to the problem.
     pub fn steps(&self) -> usize {
         self.path.len().saturating_sub(1)
     }
 
-    /// Describes the way to the problem: each step, and below it the lines that the step has changed.
+    /// Formats the counterexample, listing each step followed by the lines of the state that it changed.
     pub fn trace<M: Model<World = World>>(&self, model: &M) -> String {
         let mut text = String::new();
         let mut world = model.initial();
@@ -163,8 +165,8 @@ impl<World: Clone + Eq> Found<World> {
             let _ = writeln!(text, "      {line}");
         }
         for (number, canonical) in self.path.iter().enumerate().skip(1) {
-            // The path has canonical states, with other names of hosts and smaller numbers. So look for the step that
-            // leads to an equal state.
+            // The path consists of canonical states, in which hosts and numbers have been renamed. To keep the names
+            // stable, we replay it by looking for the step that leads to an equivalent state.
             let step = model.steps(&world).into_iter().find(|(_, new)| model.canonical(new.clone()) == *canonical);
             let Some((step, new)) = step else { break };
             world = new;
@@ -179,7 +181,7 @@ impl<World: Clone + Eq> Found<World> {
     }
 }
 
-/// Returns a function that adds a step to `steps` if the step is possible. It takes the name and the change of the world.
+/// Returns a closure that takes a step, a precondition and an effect, and adds the step to `steps` if it is enabled.
 pub(crate) fn adding<'a, Step, World: Clone>(
     steps: &'a mut Vec<(Step, World)>,
     world: &'a World,

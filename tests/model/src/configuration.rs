@@ -1,7 +1,7 @@
-//! Lists the configurations to check. The quick ones fit into a test run, and the slow ones have larger bounds.
+//! The configurations to check. The quick ones run as tests, while the slow ones have larger bounds.
 
 use crate::{
-    check::{Model, Wrong, explore},
+    check::{Model, SearchFailure, explore},
     entities::Entities,
     protocol::{Class, Protocol},
     rule::{Rule, Rules},
@@ -10,13 +10,13 @@ use crate::{
     world::Budget,
 };
 
-/// The most states of a search. Each configuration has fewer.
+/// Maximum number of states in a search. Every configuration stays below this limit.
 pub const MAX_STATES: usize = 60_000_000;
 
 /// A model to check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
-    /// The model of moves and take-overs.
+    /// The model of moves and failovers.
     Part(Protocol),
     /// The model of the voters.
     Voters(Voting),
@@ -29,15 +29,15 @@ pub enum Subject {
 /// The result of a check.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The number of states that the search has seen.
+    /// Number of states visited.
     pub states: usize,
-    /// The number of steps to the furthest state.
+    /// Maximum depth reached by the search.
     pub depth: usize,
-    /// The problem, if the search has found one.
-    pub wrong: Option<Wrong>,
-    /// The number of steps to the problem.
+    /// The problem that was found, if any.
+    pub wrong: Option<SearchFailure>,
+    /// Length of the counterexample.
     pub steps: usize,
-    /// The steps to the problem, as text for people.
+    /// Human-readable counterexample.
     pub trace: String,
 }
 
@@ -52,7 +52,7 @@ impl Subject {
         }
     }
 
-    /// Returns the same model with these rules in force.
+    /// Returns a copy of the model with the given rules enabled.
     #[must_use]
     pub fn with(self, rules: Rules) -> Self {
         match self {
@@ -70,16 +70,16 @@ fn outcome<M: Model>(model: &M) -> Outcome {
     Outcome { states: found.states, depth: found.depth, wrong: found.wrong, steps: found.steps(), trace }
 }
 
-/// A model with bounds, and a name.
+/// A named model with specific bounds.
 #[derive(Debug, Clone, Copy)]
 pub struct Configuration {
-    /// The name on the command line.
+    /// Name used on the command line.
     pub name: &'static str,
-    /// The events that may happen, as text for people.
+    /// Human-readable summary of the events that can occur.
     pub about: &'static str,
-    /// Whether the check takes minutes, and gigabytes of memory.
+    /// Whether the check takes minutes and needs gigabytes of memory.
     pub slow: bool,
-    /// The model, with all rules in force.
+    /// The model, with all rules enabled.
     pub subject: Subject,
 }
 
@@ -101,7 +101,8 @@ const fn protocol(class: Class, budget: Budget, calls: usize) -> Protocol {
     Protocol { class, rules: Rules::ALL, budget, calls, reduce: true, late_drivers: false }
 }
 
-/// Returns a protocol whose search drops nothing. A reduction trusts the core, so only such a search can find all its faults.
+/// Returns a protocol with state reduction disabled. Reductions assume that the core is correct, so they can hide bugs
+/// in it.
 const fn whole(class: Class, budget: Budget, calls: usize) -> Protocol {
     Protocol { reduce: false, ..protocol(class, budget, calls) }
 }
@@ -141,48 +142,44 @@ const TIMED_STOP: voters::Budget = voters::Budget { timed_request: true, stops: 
 /// All configurations.
 pub const ALL: &[Configuration] = &[
     quick("ephemeral-moves", "any number of moves and aborts, no faults", protocol(Class::Ephemeral, ANY_MOVES, 1)),
-    quick("ephemeral-lease", "two moves, a lease ends", protocol(Class::Ephemeral, LEASE, 1)),
+    quick("ephemeral-lease", "two moves, a lease expires", protocol(Class::Ephemeral, LEASE, 1)),
     quick("ephemeral-crash", "two moves, a crash", protocol(Class::Ephemeral, CRASH, 1)),
-    quick("ephemeral-calls", "a move, a lease ends, two calls", protocol(Class::Ephemeral, ONE_MOVE, 2)),
-    quick("ephemeral-leader", "a move, a lease ends, the leader changes", protocol(Class::Ephemeral, LEADER, 1)),
-    quick("ephemeral-clock", "a move, a clock stands still, two calls", protocol(Class::Ephemeral, CLOCK, 2)),
+    quick("ephemeral-calls", "a move, a lease expires, two calls", protocol(Class::Ephemeral, ONE_MOVE, 2)),
+    quick("ephemeral-leader", "a move, a lease expires, the leader changes", protocol(Class::Ephemeral, LEADER, 1)),
+    quick("ephemeral-clock", "a move, a clock stops, two calls", protocol(Class::Ephemeral, CLOCK, 2)),
     quick("durable-moves", "any number of moves and aborts, no faults", protocol(Class::Durable, ANY_MOVES, 1)),
-    quick("durable-lease", "two moves, a lease ends", protocol(Class::Durable, LEASE, 1)),
+    quick("durable-lease", "two moves, a lease expires", protocol(Class::Durable, LEASE, 1)),
     quick("durable-crash", "two moves, a crash", protocol(Class::Durable, CRASH, 1)),
-    quick("durable-calls", "a move, a lease ends, two calls", protocol(Class::Durable, ONE_MOVE, 2)),
-    quick("durable-leader", "a move, a lease ends, the leader changes", protocol(Class::Durable, LEADER, 1)),
-    quick("durable-clock", "a move, a clock stands still, two calls", protocol(Class::Durable, CLOCK, 2)),
+    quick("durable-calls", "a move, a lease expires, two calls", protocol(Class::Durable, ONE_MOVE, 2)),
+    quick("durable-leader", "a move, a lease expires, the leader changes", protocol(Class::Durable, LEADER, 1)),
+    quick("durable-clock", "a move, a clock stops, two calls", protocol(Class::Durable, CLOCK, 2)),
     quick("none-moves", "any number of moves and aborts, no faults", protocol(Class::None, ANY_MOVES, 1)),
-    quick("none-lease", "two moves, a lease ends", protocol(Class::None, LEASE, 1)),
+    quick("none-lease", "two moves, a lease expires", protocol(Class::None, LEASE, 1)),
     quick("none-crash", "two moves, a crash", protocol(Class::None, CRASH, 1)),
-    quick("none-leader", "no move, two leases end, the leader changes", protocol(Class::None, LEADERS, 1)),
-    quick("core-moves", "two moves; nothing is dropped", whole(Class::Ephemeral, Budget { moves: 2, ..NO_FAULTS }, 1)),
-    quick("core-lease", "a move, a lease ends; nothing is dropped", whole(Class::Ephemeral, ONE_MOVE, 1)),
-    quick(
-        "core-crash",
-        "a move, a crash; nothing is dropped",
-        whole(Class::Ephemeral, Budget { moves: 1, ..CRASH }, 1),
-    ),
-    quick("core-failure", "a move, a job fails; nothing is dropped", whole(Class::Ephemeral, FAILURE, 1)),
-    quick("core-failure-lease", "a move, a job fails, a lease ends", protocol(Class::Ephemeral, FAILURE_LEASE, 1)),
-    quick("core-late", "a move, a lease ends, drivers are late", late(ONE_MOVE)),
+    quick("none-leader", "no move, two leases expire, the leader changes", protocol(Class::None, LEADERS, 1)),
+    quick("core-moves", "two moves; no reduction", whole(Class::Ephemeral, Budget { moves: 2, ..NO_FAULTS }, 1)),
+    quick("core-lease", "a move, a lease expires; no reduction", whole(Class::Ephemeral, ONE_MOVE, 1)),
+    quick("core-crash", "a move, a crash; no reduction", whole(Class::Ephemeral, Budget { moves: 1, ..CRASH }, 1)),
+    quick("core-failure", "a move, a job fails; no reduction", whole(Class::Ephemeral, FAILURE, 1)),
+    quick("core-failure-lease", "a move, a job fails, a lease expires", protocol(Class::Ephemeral, FAILURE_LEASE, 1)),
+    quick("core-late", "a move, a lease expires, drivers lag", late(ONE_MOVE)),
     voters("voters-change", "two elections, a change", false, votes(2, 1, 0)),
     voters("voters-changes", "two elections, two changes", false, votes(2, 2, 0)),
     voters("voters-lost", "two elections, a change, a loss", false, votes(2, 1, 1)),
     voters("voters-much", "three elections, two changes, a loss", false, votes(3, 2, 1)),
-    voters("voters-stop", "a node stops and comes back, a change, a loss, three elections", false, STOP),
+    voters("voters-stop", "a node restarts, a change, a loss, three elections", false, STOP),
     voters("voters-timed", "a lease is granted; two elections, two changes", true, TIMED),
     voters("voters-timed-stop", "a lease is granted; two elections, a change, a stop", false, TIMED_STOP),
     shards("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
     shards("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),
-    shards("shards-durable", "the same, with a save for each change", entity(true)),
-    slow("ephemeral-both", "a move, a crash, a lease ends", protocol(Class::Ephemeral, BOTH, 1)),
-    slow("ephemeral-much", "a move, two leases end, the leader changes", protocol(Class::Ephemeral, MUCH, 1)),
-    slow("ephemeral-any", "any number of moves, a lease ends", protocol(Class::Ephemeral, ANY_MOVES_LEASE, 1)),
-    slow("durable-both", "a move, a crash, a lease ends", protocol(Class::Durable, BOTH, 1)),
-    slow("durable-any", "any number of moves, a lease ends", protocol(Class::Durable, ANY_MOVES_LEASE, 1)),
-    slow("none-any", "any number of moves, a lease ends", protocol(Class::None, ANY_MOVES_LEASE, 1)),
-    slow("none-both", "a move, a crash, a lease ends", protocol(Class::None, BOTH, 1)),
+    shards("shards-durable", "like shards-entity, but every change is saved", entity(true)),
+    slow("ephemeral-both", "a move, a crash, a lease expires", protocol(Class::Ephemeral, BOTH, 1)),
+    slow("ephemeral-much", "a move, two leases expire, the leader changes", protocol(Class::Ephemeral, MUCH, 1)),
+    slow("ephemeral-any", "any number of moves, a lease expires", protocol(Class::Ephemeral, ANY_MOVES_LEASE, 1)),
+    slow("durable-both", "a move, a crash, a lease expires", protocol(Class::Durable, BOTH, 1)),
+    slow("durable-any", "any number of moves, a lease expires", protocol(Class::Durable, ANY_MOVES_LEASE, 1)),
+    slow("none-any", "any number of moves, a lease expires", protocol(Class::None, ANY_MOVES_LEASE, 1)),
+    slow("none-both", "a move, a crash, a lease expires", protocol(Class::None, BOTH, 1)),
 ];
 
 impl Configuration {
@@ -193,7 +190,7 @@ impl Configuration {
 }
 
 impl Rule {
-    /// Returns a model without this rule. Its bounds are just large enough to show a problem.
+    /// Returns a model with this rule disabled and bounds just large enough to produce a counterexample.
     pub fn missed_in(self) -> Subject {
         let rules = Rules::ALL.without(self);
         let subject = match self {

@@ -1,4 +1,4 @@
-//! Models one key of a shard: calls that change its entity, its eviction, and a store that takes its time.
+//! Models a single key of a shard, covering calls that modify its entity, eviction, and a slow store.
 
 use crate::{
     check::Model,
@@ -7,18 +7,18 @@ use crate::{
 };
 
 const CALLS: usize = 3;
-const CANCEL: &str = "a caller goes away";
+const CANCEL: &str = "a caller disconnects";
 
-/// The model, with the rules in force.
+/// The entity model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entities {
-    /// The rules in force.
+    /// The enabled rules.
     pub rules: Rules,
-    /// Whether each change is saved before its answer. If not, an entity is saved when it is evicted.
+    /// Whether each change is saved before responding. Otherwise, the entity is saved on eviction.
     pub is_durable: bool,
 }
 
-/// The calls that have had their effect, a bit for each.
+/// Bitmask of the calls that have taken effect.
 type Effects = u8;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -26,9 +26,9 @@ enum Phase {
     #[default]
     New,
     Waits,
-    /// The call has the lock.
+    /// The call holds the lock.
     Holds,
-    /// The call has the lock, and waits for its save.
+    /// The call holds the lock and is waiting for its save to complete.
     Saves,
     Ended,
 }
@@ -37,7 +37,7 @@ enum Phase {
 struct Call {
     phase: Phase,
     cell: usize,
-    /// The state that is on its way to the store.
+    /// State that is currently being written to the store.
     saving: Option<Effects>,
 }
 
@@ -45,9 +45,9 @@ struct Call {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct World {
     calls: [Call; CALLS],
-    /// The state in each cell, if it is loaded. A cell has the number of the call that has made it.
+    /// Loaded state of each cell, indexed by the call that created the cell.
     cells: [Option<Effects>; CALLS],
-    /// The cell that the table has for the key.
+    /// Cell that the table currently maps the key to.
     table: Option<usize>,
     store: Effects,
     responded: Effects,
@@ -81,7 +81,7 @@ impl Model for Entities {
                 it.responded |= 1 << at;
             };
             match (phase, world.cells[cell]) {
-                (Phase::New, _) => step("a call finds the cell, or makes one", true, &|it| {
+                (Phase::New, _) => step("a call looks up or creates the cell", true, &|it| {
                     it.calls[at].phase = Phase::Waits;
                     it.calls[at].cell = *it.table.get_or_insert(at);
                 }),
@@ -93,11 +93,11 @@ impl Model for Entities {
                         it.cells[cell] = Some(it.store);
                     })
                 }
-                (Phase::Holds, Some(state)) if self.is_durable => step("a call begins to save", true, &|it| {
+                (Phase::Holds, Some(state)) if self.is_durable => step("a call starts saving", true, &|it| {
                     it.calls[at] = Call { phase: Phase::Saves, cell, saving: Some(state | 1 << at) };
                     it.cells[cell] = None;
                 }),
-                (Phase::Holds, Some(state)) => step("a call is answered", true, &|it| response(it, state | 1 << at)),
+                (Phase::Holds, Some(state)) => step("a call responds", true, &|it| response(it, state | 1 << at)),
                 (Phase::Saves | Phase::Ended, _) => {}
             }
             if let Some(state) = saving {
@@ -138,14 +138,14 @@ impl Model for Entities {
         (world.writers().count() > 1).then_some(Broken::TwoWriters).or(lost)
     }
 
-    fn is_well(&self, world: &World) -> bool {
+    fn is_healthy(&self, world: &World) -> bool {
         world.table.is_none() && world.calls.iter().all(|call| call.phase == Phase::Ended)
     }
 
     fn describe(World { calls, cells, table, store, responded }: &World) -> Vec<String> {
         let calls = calls.iter().enumerate().map(|(at, call)| format!("{at}: {call:?}"));
         calls
-            .chain([format!("table {table:?}, cells {cells:?}"), format!("store {store}, answered {responded}")])
+            .chain([format!("table {table:?}, cells {cells:?}"), format!("store {store}, acknowledged {responded}")])
             .collect()
     }
 }

@@ -1,48 +1,53 @@
-//! Models the protocol of moves and take-overs, and checks every state that it can reach within bounds.
+//! A bounded model checker for the move and failover protocol.
 //!
 //! ```text
-//!  world ──▶ protocol ──▶ (step, world) ...      the possible next steps; each rule has a switch
+//!  world ──▶ protocol ──▶ (step, world) ...      the enabled steps; each rule can be turned off
 //!    ▲                          │
-//!    └── check ◀── canonical ───┘                breadth first, until there is no new state or an invariant breaks
+//!    └── check ◀── canonical ───┘                breadth first, until no new states remain or an invariant fails
 //! ```
 //!
-//! The model has one module, three hosts and one log. Three things make it as unfriendly as a real cluster:
+//! The model consists of one module, three hosts and one log. Like a real cluster, it is fully asynchronous:
 //!
-//! - A host may know an old version of the log, and may skip versions.
-//! - Proposals and messages arrive late, or never.
-//! - A host may pause anywhere, since nothing says when its next step comes.
+//! - A host's view of the log may be stale, and may skip versions.
+//! - Proposals and messages may be delayed or lost.
+//! - A host may pause for any length of time between steps.
 //!
-//! Time is not a number. A lease holds or has ended, and the leader waits for longer than the host believes in its
-//! lease.
+//! Time is not modeled numerically. A lease is either valid or expired, and the leader is assumed to wait longer than
+//! the host considers its lease valid.
 //!
-//! **Invariants.** The checker looks for a step that breaks one of these:
+//! # Invariants
 //!
-//! - I1: each epoch has one owner.
-//! - I2: no two hosts admit calls at the same time.
-//! - I3: the effect of an answered call is in the state that is served. Only a take-over of an `ephemeral` module may
-//!   lose it.
-//! - I4: no call has its effect twice.
-//! - I5: no reply leaves a host after a take-over from it. No caller takes an answer from before a take-over after an
-//!   answer from behind it.
-//! - I6: the store accepts no write below its fence.
-//! - I9: an owner opens only the state that the assignment names.
+//! The checker searches for a step that violates any of the following properties. Each property is labeled with the
+//! invariant in `ARCHITECTURE.md` that it supports.
 //!
-//! From each state, the cluster must also be able to reach a state in which the owner serves, without the help of a
-//! fault.
+//! - INV-1: Each epoch has exactly one owner.
+//! - INV-1: No two hosts admit calls at the same time.
+//! - INV-1: A host sends no responses after it has been failed over, and a caller never accepts a pre-failover response
+//!   after a post-failover one.
+//! - INV-2: No call takes effect twice.
+//! - INV-3: The effect of an acknowledged call is present in the served state. It may only be lost in the failover of
+//!   an `ephemeral` module.
+//! - INV-3: An owner only serves the state specified by the assignment.
+//! - INV-12: The store accepts no writes below its fence.
 //!
-//! The protocol needs one log, and leaders that grant nothing after they were replaced. Both depend on the voters,
-//! which have a model of their own: [`voters`]. A shard follows the protocol as a module does. [`splits`] and
-//! [`entities`] model what shards add. The same checker searches all models.
+//! In addition, a state in which the owner is serving must be reachable from every state without relying on a fault.
 //!
-//! **Why the search is our own.** The last property is "always, possibly": the search follows the steps backwards from
-//! the good states. Rust's model checker, stateright, can't check that. It checks `always` and, with known gaps where
-//! paths meet, `eventually`. It also keeps only 64-bit fingerprints of states, and brings an HTTP server and forty
-//! crates. Our search is short, keeps whole states, so that it never takes one for another, and prints the shortest way
-//! to a problem.
+//! The protocol requires a single log, and leaders that stop granting leases once they are replaced. Both properties
+//! depend on the voters, which are modeled separately in [`voters`]. Shards follow the same protocol as modules, and
+//! [`splits`] and [`entities`] cover their additional behavior. All models use the same checker.
 //!
-//! **The model runs the node's own decisions.** Each host has a `migration::Core` of `outpost-placement`, and the log is that
-//! crate's `State`: see [`real`]. So a wrong rule in either fails the model. The model writes down only what is around them:
-//! the driver, gates, leases, the leader and the network.
+//! # Why not stateright?
+//!
+//! The recovery property has the form "always possibly", and is checked by searching backward from the healthy states.
+//! stateright only supports `always` and `eventually`, the latter with known gaps where paths join. It also stores only
+//! 64-bit fingerprints of states, and pulls in an HTTP server and forty crates. Our checker is small, stores complete
+//! states so that collisions are impossible, and prints the shortest counterexample.
+//!
+//! # Production code in the model
+//!
+//! Each host runs the `MigrationCore` from `outpost-placement`, and the log is that crate's `State` (see [`real`]), so
+//! a bug in either one fails the check. Only their environment is modeled by hand: the driver, gates, leases, the
+//! leader and the network.
 
 pub mod check;
 pub mod configuration;

@@ -1,34 +1,34 @@
-//! Checks the protocol from the command line, and prints the results.
+//! Command-line interface for the model checker.
 #![expect(
     clippy::print_stdout,
     clippy::disallowed_methods,
-    reason = "the tool prints its results, and measures their time"
+    reason = "the checker prints results and measures elapsed time"
 )]
 
 use std::{process::ExitCode, time::Instant};
 
 use clap::Parser;
 use outpost_model::{
-    check::Wrong,
+    check::SearchFailure,
     configuration::{ALL, Configuration, Outcome, Subject},
     rule::{Rule, Rules},
 };
 
-/// Checks every state of moves, take-overs and changes of the voters, within bounds.
+/// Runs a bounded model check of moves, failovers and voter changes.
 #[derive(Debug, Parser)]
 #[command(name = "outpost-model")]
 struct Args {
-    /// The configurations to check. By default, all but the slow ones.
+    /// Configurations to check. Defaults to all except the slow ones.
     #[arg(value_name = "CONFIGURATION")]
     configurations: Vec<String>,
     /// Also check the slow configurations.
     #[arg(long)]
     slow: bool,
-    /// Switch a rule off, and show the shortest way to a problem. If no configuration is named, the checker chooses one
-    /// that needs the rule.
+    /// Disable a rule and print the shortest counterexample. If no configuration is given, one that needs the rule is
+    /// chosen.
     #[arg(long, value_name = "RULE", hide_possible_values = true)]
     without: Vec<Rule>,
-    /// Switch each rule off, one at a time, and show the problem that follows.
+    /// Disable each rule in turn and print the resulting violation.
     #[arg(long, conflicts_with_all = ["without", "configurations"])]
     each_rule: bool,
     /// List the configurations and the rules.
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     }
     if args.each_rule {
         let found = Rule::all().iter().filter(|rule| run(&rule.name(), &rule.missed_in(), false)).count();
-        println!("{found} of {} rules are missed when they are off", Rule::all().len());
+        println!("{found} of {} rules cause a violation when disabled", Rule::all().len());
         return if found == Rule::all().len() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     if let ([], [rule]) = (&*args.configurations, &*args.without) {
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     let mut chosen: Vec<&Configuration> = Vec::new();
     for name in &args.configurations {
         let Some(configuration) = Configuration::named(name) else {
-            println!("there is no configuration `{name}`; --list names those that there are");
+            println!("unknown configuration `{name}`; use `--list` to see the available configurations");
             return ExitCode::from(2);
         };
         chosen.push(configuration);
@@ -81,18 +81,18 @@ fn list() {
     }
 }
 
-/// Checks a model, and prints the result. Returns whether there is a problem.
+/// Checks a model and prints the result. Returns `true` if a problem was found.
 fn run(name: &str, subject: &Subject, trace: bool) -> bool {
     let began = Instant::now();
     let Outcome { states, depth, wrong, steps, trace: way } = subject.explore();
     let seconds = began.elapsed().as_secs_f64();
     let verdict = match wrong {
-        None => format!("nothing is wrong, up to {depth} steps"),
-        Some(Wrong::Broken(broken)) => format!("after {steps} steps: {broken}"),
-        Some(Wrong::Dead(dead)) => {
-            format!("{dead} states from which nothing will ever be well; the first after {steps} steps")
+        None => format!("ok (depth {depth})"),
+        Some(SearchFailure::Broken(broken)) => format!("after {steps} steps: {broken}"),
+        Some(SearchFailure::Dead(dead)) => {
+            format!("{dead} unrecoverable states, the first reached after {steps} steps")
         }
-        Some(Wrong::TooMany) => "there are too many states to look at".to_owned(),
+        Some(SearchFailure::TooMany) => "state limit exceeded".to_owned(),
     };
     println!("{name:<24} {states:>9} states {seconds:>7.2} s  {verdict}");
     if trace && wrong.is_some() {

@@ -1,4 +1,4 @@
-//! Defines the protocol of moves and take-overs: the steps that the hosts, the leader and the caller may take in each
+//! The move and failover protocol, defined as the steps that the hosts, the leader and the caller can take in each
 //! state.
 
 use outpost_placement::StateClass;
@@ -22,31 +22,31 @@ mod tidy;
 pub enum Class {
     /// The module has no state.
     None,
-    /// The state is in memory. A move hands it over, and a crash loses it.
+    /// The state is held in memory. It is transferred by a move and lost in a crash.
     Ephemeral,
-    /// The state is in the module's own database, which refuses writes of old epochs.
+    /// The state is held in the module's own database, which rejects writes from old epochs.
     Durable,
 }
 
-/// The protocol for a module, with some rules in force and a limited number of faults.
+/// The protocol for one module, with a given set of rules and a bounded number of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Protocol {
     /// The class of the module's state.
     pub class: Class,
-    /// The rules in force.
+    /// The enabled rules.
     pub rules: Rules,
-    /// The limits of faults and moves. If clocks may stand still, no lease can be trusted. The checker then checks only
-    /// what fences promise.
+    /// Limits on faults and moves. If clocks can stop, leases are unreliable, and only the guarantees provided by
+    /// fencing are checked.
     pub budget: Budget,
-    /// The number of calls. One caller makes them all.
+    /// Number of calls, all of which are made by the same caller.
     pub calls: usize,
-    /// Whether to drop what a host will never use. This makes fewer states.
+    /// Whether to shrink the state space by discarding information that a host will never use.
     pub reduce: bool,
-    /// Whether a driver may be late: its node has a new lease or a new assignment, and its core has yet to hear of it.
+    /// Whether a core can be notified of a new lease or assignment later than its node receives it.
     pub late_drivers: bool,
 }
 
-/// The possible next steps, each with the state after it.
+/// The enabled steps, each with its resulting state.
 type Next = Vec<(Step, World)>;
 
 fn index(host: HostId) -> usize {
@@ -54,7 +54,7 @@ fn index(host: HostId) -> usize {
 }
 
 impl Protocol {
-    /// Returns the first state.
+    /// Returns the initial state.
     pub fn initial(&self) -> World {
         let mut world = World::initial(self.budget, self.calls, self.fresh_core());
         for host in 0..HOSTS as HostId {
@@ -68,8 +68,9 @@ impl Protocol {
         world
     }
 
-    /// Returns each possible next step, with the state after it. Epochs and versions grow here, so these states never
-    /// end.
+    /// Returns every enabled step along with the resulting state.
+    ///
+    /// The states are not canonicalized, so their epochs and versions grow without bound.
     pub fn steps(&self, world: &World) -> Next {
         let mut next = Vec::with_capacity(24);
         self.leader(world, &mut next);
@@ -106,7 +107,7 @@ impl Protocol {
         next
     }
 
-    /// Returns whether the owner that the log names serves the module, and may write to the module's store.
+    /// Returns `true` if the current owner is serving the module and is allowed to write to its store.
     pub fn is_served(&self, world: &World) -> bool {
         (0..HOSTS as HostId).any(|id| {
             let host = &world.hosts[index(id)];
@@ -174,7 +175,7 @@ fn changed(world: &World, step: Step, change: &dyn Fn(&mut World)) -> (Step, Wor
     (step, new)
 }
 
-/// Returns whether a host believes that its lease holds.
+/// Returns `true` if the host considers its lease valid.
 fn believes(lease: Lease) -> bool {
     matches!(lease, Lease::Held { .. } | Lease::Suspended)
 }
@@ -183,7 +184,7 @@ fn over(call: &Call) -> bool {
     matches!(call.stage, Stage::Responded | Stage::Over)
 }
 
-/// Ends an instance. If `cut`, the calls inside end with it. Otherwise they finish as if the instance were still there.
+/// Drops a host's instance. If `cut` is set, its in-flight calls are cancelled; otherwise they run to completion.
 fn end_instance(world: &mut World, id: HostId, cut: bool) {
     world.hosts[index(id)].instance = None;
     for call in &mut world.calls {

@@ -1,11 +1,12 @@
-//! Runs the node's own code for the model: the move's core, and the state machine of the log.
+//! Adapters that run the production migration core and log state machine inside the model.
 //!
 //! ```text
 //! CoreState, Input, Record ─▶ Core::on_event ─▶ CoreState, Orders
 //! Record, Change           ─▶ State::apply   ─▶ Record
 //! ```
 //!
-//! Both are pure, and millions of states ask them the same few questions. So each thread keeps the answers.
+//! Both functions are pure, and millions of states call them with the same few inputs, so results are cached per
+//! thread.
 
 use std::{
     cell::RefCell,
@@ -17,25 +18,25 @@ use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use outpost_placement::{
     Assignment, AssignmentChange, Hosting, MoveCause, State, StateClass, assignment,
-    migration::{Core, MoveCommand, MoveEvent, Release},
+    migration::{MigrationCore, MoveCommand, MoveEvent, Release},
     scheduler::world,
 };
 use outpost_proto::id::{self, ModuleName, Timestamp};
 
-use crate::world::{Change, Epoch, HOSTS, Incarnation, Move, Record, Source, Version};
+use crate::world::{Change, Epoch, HOSTS, Incarnation, Move, MoveSource, Record, Version};
 
 const NODES: [&str; HOSTS] = ["a", "b", "c"];
-/// The process that each core belongs to. The hosts are alike, so each sees the assignment as if it were this one.
+/// The identity of every core. Hosts are symmetric, so each one's view is rewritten as if it were this process.
 pub(crate) const ME: Incarnation = Incarnation { host: 0, generation: 1 };
-/// A process of another host. A core tells other hosts only from itself, and not from each other.
+/// Stands in for any other host, since a core does not need to distinguish other hosts from each other.
 pub(crate) const OTHER: Incarnation = Incarnation { host: 1, generation: 1 };
-/// A time at which each of the core's time limits has passed.
+/// A time by which all of the core's timeouts have elapsed.
 const LATE: Duration = Duration::from_secs(3600);
 
-/// A core in its normal form.
+/// A compact, normalized representation of a core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct CoreState {
-    /// The number under which this thread keeps the core, without its epochs and moves.
+    /// Index of the core, stripped of its epochs and move IDs, in this thread's cache.
     shape: u16,
     /// The epochs in the core.
     pub epochs: [Epoch; 3],
@@ -47,8 +48,8 @@ pub struct CoreState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "`migration::MoveEvent` describes each")]
 pub enum Input {
-    Look,
-    /// The core looks when its time limits have passed.
+    Reconcile,
+    /// Reconciles after all of the core's timeouts have elapsed.
     LookLate,
     NewLease,
     NoLease,
@@ -58,20 +59,20 @@ pub enum Input {
     Failed,
     Lost,
     Copied,
-    Given(Version),
+    Released(Version),
     Activated,
     Closed,
     NotReceived(Version),
     Installed(Version),
 }
 
-/// A command of a core.
+/// A command issued by a core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     Start,
     Fill(Version),
     Activate(Epoch),
-    /// `in_term` says whether the gate opens for the last term that the core has heard of. `None` opens it without a lease.
+    /// Opens the gate. `in_term` is whether it opens for the core's latest lease term, or `None` if there is no lease.
     Open {
         epoch: Epoch,
         own: Epoch,
@@ -87,40 +88,41 @@ pub(crate) enum Order {
     },
 }
 
-/// The commands upon one event, in their order.
+/// The commands produced by one event, in order.
 pub(crate) type Orders = [Option<Order>; 6];
 
 #[derive(Default)]
-struct Responses {
-    /// The cores without their numbers, by their debug text.
-    shapes: IndexMap<String, Core>,
+struct DecisionCache {
+    /// Cores stripped of their epochs and move IDs, keyed by their `Debug` output.
+    shapes: IndexMap<String, MigrationCore>,
     fresh: Vec<((StateClass, bool), CoreState)>,
     of_core: HashMap<(CoreState, Input, Record, bool), (CoreState, Orders), FixedState>,
     of_log: HashMap<(Record, [u8; HOSTS], Change), Option<Record>, FixedState>,
 }
 
 thread_local! {
-    static RESPONSES: RefCell<Responses> = RefCell::default();
+    static CACHE: RefCell<DecisionCache> = RefCell::default();
 }
 
 /// Returns the core of a process that has just started.
 pub(crate) fn fresh(class: StateClass, serves_copies: bool) -> CoreState {
-    RESPONSES.with_borrow_mut(|responses| {
+    CACHE.with_borrow_mut(|responses| {
         let question = (class, serves_copies);
         if let Some((_, known)) = responses.fresh.iter().find(|(asked, _)| *asked == question) {
             return *known;
         }
-        let core = Core::new(process(ME), BTreeMap::from([(module(), class)]), LATE / 2);
+        let core = MigrationCore::new(process(ME), BTreeMap::from([(module(), class)]), LATE / 2);
         let state = responses.keep(core.serving_copies(serves_copies));
         responses.fresh.push((question, state));
         state
     })
 }
 
-/// Gives an event to a core whose host knows the assignment `view`, and is [`ME`] in it. `reduce` lets the core
-/// forget what it will not read again.
+/// Passes an event to a core, given the host's `view` of the assignment, in which the host appears as [`ME`].
+///
+/// If `reduce` is set, the core discards information that it will not read again.
 pub(crate) fn decide(core: CoreState, input: Input, view: Record, reduce: bool) -> (CoreState, Orders) {
-    RESPONSES.with_borrow_mut(|responses| {
+    CACHE.with_borrow_mut(|responses| {
         if let Some(known) = responses.of_core.get(&(core, input, view, reduce)) {
             return *known;
         }
@@ -130,11 +132,11 @@ pub(crate) fn decide(core: CoreState, input: Input, view: Record, reduce: bool) 
     })
 }
 
-/// Applies a change to the assignment in the log. Returns `None` if the log refuses it.
+/// Applies a change to the assignment in the log. Returns `None` if the log rejects it.
 pub(crate) fn apply(log: Record, generations: [u8; HOSTS], change: Change) -> Option<Record> {
-    RESPONSES.with_borrow_mut(|responses| {
+    CACHE.with_borrow_mut(|responses| {
         *responses.of_log.entry((log, generations, change)).or_insert_with(|| {
-            let mut state = world::World::new(&NODES, &[module().as_str()]).state;
+            let mut state = world::SchedulerWorld::new(&NODES, &[module().as_str()]).state;
             for (node, generation) in state.nodes.values_mut().zip(generations) {
                 node.generation = generation.into();
             }
@@ -143,7 +145,7 @@ pub(crate) fn apply(log: Record, generations: [u8; HOSTS], change: Change) -> Op
                 module: module(),
                 expect: log.version.into(),
                 change: assignment_change(change),
-                why: String::new(),
+                reason: String::new(),
             };
             let proposal = outpost_placement::Proposal::new(Timestamp(0), String::new(), command);
             state.apply(u64::from(log.version) + 1, &proposal).ok()?;
@@ -152,7 +154,7 @@ pub(crate) fn apply(log: Record, generations: [u8; HOSTS], change: Change) -> Op
     })
 }
 
-impl Responses {
+impl DecisionCache {
     fn decide(&mut self, before: CoreState, input: Input, view: &Record, reduce: bool) -> (CoreState, Orders) {
         let mut core = self.shapes[usize::from(before.shape)].clone();
         let numbers = core.normalize();
@@ -175,7 +177,7 @@ impl Responses {
         (self.keep(core), orders)
     }
 
-    fn keep(&mut self, mut core: Core) -> CoreState {
+    fn keep(&mut self, mut core: MigrationCore) -> CoreState {
         let mut state = CoreState::default();
         let numbers = core.normalize();
         for (place, epoch) in numbers.epochs.into_iter().enumerate() {
@@ -185,7 +187,7 @@ impl Responses {
             state.moves[place] = rank(std::mem::take(move_id));
         }
         let (shape, _) = self.shapes.insert_full(format!("{core:?}"), core);
-        CoreState { shape: shape.try_into().expect("a core has a few hundred shapes"), ..state }
+        CoreState { shape: shape.try_into().expect("a core has only a few hundred shapes"), ..state }
     }
 }
 
@@ -194,14 +196,16 @@ fn event(input: Input, term: u64) -> MoveEvent {
     let id = 0;
     let error = String::new();
     match input {
-        Input::Look | Input::LookLate => MoveEvent::Look,
+        Input::Reconcile | Input::LookLate => MoveEvent::Reconcile,
         Input::NewLease => MoveEvent::Lease { term: Some(term) },
         Input::NoLease => MoveEvent::Lease { term: None },
         Input::Started { hooks } => MoveEvent::Started { module, id, hooks },
         Input::Failed => MoveEvent::Failed { module, id, error },
         Input::Lost => MoveEvent::Lost { module, id, error },
         Input::Copied => MoveEvent::Copied { module, id },
-        Input::Given(of) => MoveEvent::Given { module, id, move_id: of.into(), bytes: 0, release: Release::default() },
+        Input::Released(of) => {
+            MoveEvent::Released { module, id, move_id: of.into(), bytes: 0, release: Release::default() }
+        }
         Input::Activated => MoveEvent::Activated { module, id, loss: None },
         Input::Closed => MoveEvent::Closed { module, id },
         Input::NotReceived(of) => MoveEvent::NotReceived { module, id, move_id: of.into(), error },
@@ -228,12 +232,12 @@ fn order(command: MoveCommand, last_term: u64) -> Order {
                 AssignmentChange::TakeBack => Change::TakeBack,
                 AssignmentChange::Moved { .. } => Change::Moved,
                 AssignmentChange::Activated => Change::Activated,
-                other => panic!("the core proposes `{other}`, which the model does not know"),
+                other => panic!("the core proposed `{other}`, which the model does not support"),
             };
             Order::Propose { expect: rank(expect), change }
         }
         MoveCommand::Split { .. } | MoveCommand::Adopt { .. } => {
-            panic!("the core splits a module that nobody has asked to split")
+            panic!("the core started a split that was never requested")
         }
     }
 }
@@ -241,7 +245,7 @@ fn order(command: MoveCommand, last_term: u64) -> Order {
 fn assignment_change(change: Change) -> AssignmentChange {
     match change {
         Change::Assign(to) => AssignmentChange::Assign(process(to)),
-        Change::BeginMove(to) => AssignmentChange::BeginMove { to: process(to), cause: MoveCause::Rules },
+        Change::StartMove(to) => AssignmentChange::StartMove { to: process(to), cause: MoveCause::Rules },
         Change::AbortMove => AssignmentChange::AbortMove,
         Change::Handover => AssignmentChange::Handover,
         Change::TakeBack => AssignmentChange::TakeBack,
@@ -257,16 +261,16 @@ fn assignment(record: &Record) -> Assignment {
         to: process(to),
         cause: MoveCause::Rules,
         at: Timestamp(0),
-        by: String::new(),
+        author: String::new(),
         split: None,
     };
     let owner = record.owner.unwrap_or(OTHER);
-    let source = |from: Source| assignment::Source {
-        who: process(from.who),
+    let source = |from: MoveSource| assignment::MoveSource {
+        process: process(from.process),
         epoch: epoch(from.epoch),
         since: epoch(from.since),
-        by: movement(from.of, owner),
-        unwanted: from.unwanted,
+        movement: movement(from.of, owner),
+        abort_requested: from.abort_requested,
     };
     let hosting = Hosting::Exclusive {
         owner: process(owner),
@@ -296,12 +300,12 @@ fn record(assignment: &Assignment) -> Record {
         owner: Some(incarnation(owner)),
         active: *active,
         moving: moving.as_ref().map(|moving| Move { id: rank(moving.id), to: incarnation(&moving.to) }),
-        from: from.as_ref().map(|from| Source {
-            who: incarnation(&from.who),
+        from: from.as_ref().map(|from| MoveSource {
+            process: incarnation(&from.process),
             epoch: rank(from.epoch.0),
             since: rank(from.since.0),
-            of: rank(from.by.id),
-            unwanted: from.unwanted,
+            of: rank(from.movement.id),
+            abort_requested: from.abort_requested,
         }),
     }
 }
@@ -310,15 +314,16 @@ fn module() -> ModuleName {
     world::module("cart")
 }
 
-fn process(who: Incarnation) -> id::Incarnation {
-    id::Incarnation { node: world::node(NODES[usize::from(who.host)]), generation: who.generation.into() }
+fn process(process: Incarnation) -> id::Incarnation {
+    id::Incarnation { node: world::node(NODES[usize::from(process.host)]), generation: process.generation.into() }
 }
 
 fn incarnation(process: &id::Incarnation) -> Incarnation {
-    let host = NODES.iter().position(|name| *name == process.node.as_str()).expect("the log names only its nodes");
+    let host =
+        NODES.iter().position(|name| *name == process.node.as_str()).expect("the log only refers to known nodes");
     Incarnation { host: rank(host as u64), generation: rank(process.generation) }
 }
 
 fn rank(number: u64) -> u8 {
-    number.try_into().expect("ranks are small, and a step adds one at most")
+    number.try_into().expect("ranks are small and grow by at most one per step")
 }

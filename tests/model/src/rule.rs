@@ -1,121 +1,119 @@
-//! Defines the rules of the protocol. Each rule has a switch.
+//! The rules of the protocol, each of which can be disabled individually.
 
 use clap::ValueEnum;
 
-/// A rule of the protocol. The checker finds a problem when any one of them is off.
+/// A rule of the protocol. Disabling any one rule causes the checker to find a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Rule {
     // The assignment.
-    /// A change of an assignment names the version that it is for. At any other version, it changes nothing.
+    /// An assignment change specifies the version it applies to, and has no effect at any other version.
     CasOnVersion,
-    /// Each change of the owner raises the epoch.
+    /// Every change of owner increments the epoch.
     EpochPerOwner,
-    /// The owner is an incarnation: a process that starts again under the same name is not the owner.
+    /// Ownership belongs to an incarnation, so a process restarted under the same name is not the owner.
     OwnerIsIncarnation,
-    /// An owner or source that gets the module by an Assign may continue with its state.
+    /// An owner or source that receives the module through an Assign may keep its state.
     SinceIsKept,
-    /// A host that was neither owner nor source must not continue with an old state after an Assign.
+    /// Any other host that receives the module through an Assign must discard its old state.
     SinceIsNew,
 
     // The move.
     /// A host retires its instance if another host has owned the module since the instance's epoch.
     EpochDecides,
-    /// The source seals the state only when no call is inside.
+    /// The source only seals the state once no calls are in flight.
     DrainBeforeSeal,
     /// A new owner opens its gate only after the source has released the module.
     WordBeforeOpening,
-    /// A source that has released the module does not ask for it back.
+    /// A source never takes the module back after releasing it.
     WordIsKept,
-    /// A source that has asked for the module back does not release it.
+    /// A source never releases the module after proposing to take it back.
     NoWordAfterTakeBack,
     /// A new owner gives the module back only if it has never served it.
     BackIfNeverOpened,
-    /// An owner that gets no release discards the state that it has installed for a move.
+    /// An owner that never receives the release discards the state it installed for the move.
     FreshWithoutWord,
 
-    // The lease, at the host that holds it.
-    /// A gate admits a call only while the lease holds.
+    // The lease, on the host that holds it.
+    /// A gate only admits calls while the lease is valid.
     LeaseAtAdmission,
-    /// A gate that was opened in one term of the lease admits no call in the next term.
+    /// A gate opened in one lease term admits no calls in a later term.
     TermAtAdmission,
-    /// The host checks the lease again before a reply leaves.
+    /// The host rechecks the lease before sending a response.
     LeaseAtReply,
-    /// A call that was admitted in one term of the lease gets no reply in the next term.
+    /// A call admitted in one lease term gets no response in a later term.
     TermAtReply,
-    /// A gate opens for the term in which the host decided to open it, not for the term in which it opens.
+    /// A gate opens for the lease term in which the decision was made, even if the term has since changed.
     OpenInDecidedTerm,
-    /// A host may use a lease only after it has applied all that was committed before the grant.
+    /// A host may only use a lease after applying every entry committed before the grant.
     MustApply,
-    /// A lease counts from its request, not from the arrival of the grant.
+    /// A lease's duration is measured from the request rather than from the arrival of the grant.
     CountFromAsking,
 
-    // The lease, at the leader.
-    /// No host takes over before the owner's lease has ended.
+    // The lease, on the leader.
+    /// A failover waits until the owner's lease has expired.
     WaitForLease,
-    /// After a handover, a take-over waits for the leases of the source and of the new owner, until the new owner
-    /// serves.
+    /// Between a handover and the new owner's activation, a failover waits for the leases of both hosts.
     BothAreSilent,
-    /// A new leader does not know the leases, so it waits for a whole lease before a take-over.
+    /// A new leader does not know the outstanding leases, so it waits a full lease duration before a failover.
     NewLeaderWaits,
-    /// A leader grants a lease only if a majority has confirmed the leader since the request.
+    /// A leader only grants a lease after a majority has confirmed its leadership since the request.
     GrantConfirmed,
-    /// An owner gets no lease while the leader takes the module over from it.
+    /// The leader does not renew an owner's lease while failing its module over.
     HoldWhileTakingOver,
-    /// A leader that takes a module over keeps the lease from the owner until the take-over is decided, however long
-    /// that takes.
+    /// The leader withholds the owner's lease until the failover is decided, however long that takes.
     HoldUntilDecided,
-    /// A take-over is valid only in the term of the leader that proposed it.
+    /// A failover is only valid in the term of the leader that proposed it.
     FailoverInTerm,
 
     // Callers, and the module's own store.
-    /// Only a call that never began is tried again.
+    /// A call is only retried if it never started.
     RetryOnlyUnbegun,
-    /// A caller that knows of a take-over rejects replies from before it.
+    /// A caller that knows about a failover rejects responses that predate it.
     FenceAtCaller,
-    /// A reply names the last take-over, and not only the epoch.
+    /// A response carries the epoch of the last failover in addition to the current epoch.
     FenceInReply,
-    /// The store of a durable module refuses writes of epochs below its fence.
+    /// A durable module's store rejects writes from epochs below its fence.
     StoreFence,
-    /// At each new epoch, a durable module first raises the fence in its store, and then reads the store.
+    /// In each new epoch, a durable module raises its store's fence before reading from the store.
     ReadAfterFence,
 
     // Splits and entities.
-    /// A split divides the state only when no call is inside.
+    /// A split only partitions the state once no calls are in flight.
     DrainBeforeDividing,
-    /// After an owner has proposed the shards, only the log opens the parent's gate again.
+    /// Once the owner has proposed the shards, the parent's gate stays closed until the log decides.
     SealedUntilDecided,
-    /// The state that was divided for an aborted split is not used for a later one.
+    /// State partitioned for an aborted split is not reused by a later split.
     HeirsOfThisSplit,
-    /// An entity stays in memory while a call or a save uses it.
+    /// An entity stays in memory while a call or a save is using it.
     EntityStaysWhileUsed,
-    /// An entity leaves memory only after its store has its changes.
+    /// An entity is only evicted after its changes have been saved.
     SaveBeforeEviction,
     /// A load waits for the save of a cancelled call.
     LoadWaitsForSave,
 
     // The voters.
-    /// A majority confirms a leader after a host has asked the leader for a lease, not before.
+    /// Only confirmations received after a lease request count toward granting it.
     ConfirmAfterAsking,
-    /// A leader needs a majority of the present voters, not of the voters that elected it.
+    /// A leader needs a majority of the current voters, rather than of the voters that elected it.
     VotersInForce,
-    /// A voter is bound to its data: without the data, it is a new member, and has no vote.
+    /// A voter that loses its data rejoins as a new member without a vote.
     VoterIsItsData,
-    /// During a change of the voters, a decision needs a majority of the old and a majority of the new voters.
+    /// During a voter change, a decision needs a majority of both the old and the new voters.
     ChangeIsJoint,
-    /// A change of the voters begins only after the previous change is finished.
+    /// A voter change only starts after the previous one has finished.
     OneChangeAtATime,
-    /// A change of the voters begins only while a majority of the old and a majority of the new voters answer.
+    /// A voter change only starts while majorities of both the old and the new voters are responding.
     HealthyBeforeChange,
-    /// A voter that stops keeps its vote: the group of voters does not shrink by itself.
+    /// A voter keeps its vote when it shuts down, so the voter set never shrinks automatically.
     StoppingVoterKeepsVote,
-    /// Each vote tells the voter's last contact with a leader. A new leader counts leases from the latest of these.
+    /// Each vote includes the voter's last contact with a leader, and a new leader measures leases from the latest one.
     VotesTellContact,
-    /// A voter forgets its last contact when its process ends, so the next start counts as a contact.
+    /// A voter does not persist its last leader contact, so it treats startup as a contact.
     StartIsContact,
 }
 
 impl Rule {
-    /// Returns all rules, in the order of this file.
+    /// Returns all rules in declaration order.
     pub fn all() -> &'static [Self] {
         Self::value_variants()
     }
@@ -130,14 +128,14 @@ impl Rule {
         self >= Self::ConfirmAfterAsking
     }
 
-    /// Returns the rule as a sentence for people.
+    /// Returns a one-sentence description of the rule.
     pub fn text(self) -> String {
         let value = self.to_possible_value();
         value.and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }
 }
 
-/// The set of rules in force.
+/// A set of enabled rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules(u64);
 
@@ -151,7 +149,7 @@ impl Rules {
         Self(self.0 & !(1 << rule as u32))
     }
 
-    /// Returns whether a rule is in force.
+    /// Returns `true` if the rule is enabled.
     #[inline]
     pub fn has(self, rule: Rule) -> bool {
         self.0 & (1 << rule as u32) != 0

@@ -1,7 +1,8 @@
 //! Models the split of a module or a shard into two shards, with one key each.
 //!
-//! Before and after its split, a shard follows [`protocol`](crate::protocol). So this model has one owner, and a
-//! take-over is one step. The owner learns of the log late, and its proposals arrive late or never.
+//! A shard follows [`protocol`](crate::protocol) both before and after a split, so this model only needs one owner and
+//! treats a failover as a single step. The owner's view of the log may be stale, and its proposals may be delayed or
+//! lost.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +14,9 @@ use crate::{
 
 const CALLS: u8 = 3;
 const SPLITS: u8 = 3;
-const CRASH: &str = "the owner crashes, and another takes over";
+const CRASH: &str = "the owner crashes and the module fails over";
 
-/// The model, with the rules in force.
+/// The split model, with its enabled rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Splits(pub Rules);
 
@@ -27,9 +28,9 @@ enum Phase {
     Shards,
 }
 
-/// The version of the assignment. A split has the version that began it as its id.
+/// An assignment version. A split is identified by the version at which it started.
 type Version = u8;
-/// The number of calls that have had their effect, for each key.
+/// Number of calls that have taken effect, per key.
 type Counts = [u8; 2];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -37,10 +38,10 @@ struct Owner {
     knows: (Version, Phase),
     /// The split for which the gate is closed.
     sealed: Option<Version>,
-    /// The last split that has taken too long.
+    /// Most recent split that timed out.
     given_up: Option<Version>,
     inside: Counts,
-    /// The state that is served: by the parent, or by the shards.
+    /// State currently served by the parent or its shards.
     state: Counts,
     heirs: Option<(Version, Counts)>,
     serves_shards: bool,
@@ -51,7 +52,7 @@ struct Owner {
 pub struct World {
     log: (Version, Phase),
     owner: Owner,
-    /// The splits whose end is proposed.
+    /// Splits whose completion has been proposed.
     proposals: BTreeSet<Version>,
     responded: Counts,
     calls: u8,
@@ -74,7 +75,7 @@ impl Model for Splits {
         let owner = &world.owner;
         let (version, phase) = world.log;
 
-        step("an operator asks for a split", phase == Phase::Whole && world.splits < SPLITS, &|it| {
+        step("an operator requests a split", phase == Phase::Whole && world.splits < SPLITS, &|it| {
             it.log = (version + 1, Phase::Splitting);
             it.splits += 1;
         });
@@ -100,25 +101,25 @@ impl Model for Splits {
                 it.owner.inside[key] += 1;
                 it.calls += 1;
             });
-            step("a call is answered", owner.inside[key] > 0, &|it| {
+            step("a call responds", owner.inside[key] > 0, &|it| {
                 it.owner.inside[key] -= 1;
                 it.owner.state[key] += 1;
                 it.responded[key] += 1;
             });
         }
 
-        step("the owner learns of the log", owner.knows != world.log, &|it| it.owner.knows = it.log);
+        step("the owner applies the log", owner.knows != world.log, &|it| it.owner.knows = it.log);
         match owner.knows {
             (split, Phase::Splitting) if owner.given_up != Some(split) => {
                 let is_sealed = owner.sealed == Some(split);
                 let is_empty = owner.inside == [0, 0] || without(Rule::DrainBeforeDividing);
                 let is_divided = owner.heirs.is_some_and(|(by, _)| by == split || without(Rule::HeirsOfThisSplit));
                 step("the owner closes the gate", !is_sealed, &|it| it.owner.sealed = Some(split));
-                step("the owner divides the state", is_sealed && is_empty && !is_divided, &|it| {
+                step("the owner partitions the state", is_sealed && is_empty && !is_divided, &|it| {
                     it.owner.heirs = Some((split, owner.state));
                 });
                 step("the owner proposes the shards", is_sealed && is_divided, &|it| it.proposals.extend([split]));
-                step("the owner gives up", !is_divided || without(Rule::SealedUntilDecided), &|it| {
+                step("the owner times out", !is_divided || without(Rule::SealedUntilDecided), &|it| {
                     it.owner.sealed = None;
                     it.owner.given_up = Some(split);
                 });
@@ -142,18 +143,22 @@ impl Model for Splits {
     }
 
     fn broken(World { log, owner, responded, .. }: &World) -> Option<Broken> {
-        // Any node may get a shard as soon as the log has it.
+        // Once the shards are in the log, they can be assigned to any node.
         let parent_serves = log.1 == Phase::Shards && !owner.serves_shards && owner.sealed.is_none();
         parent_serves
             .then_some(Broken::TwoServe)
             .or((owner.state != *responded).then_some(Broken::AcknowledgedCallLost))
     }
 
-    fn is_well(&self, World { log, owner, .. }: &World) -> bool {
+    fn is_healthy(&self, World { log, owner, .. }: &World) -> bool {
         log.1 != Phase::Splitting && owner.knows == *log && owner.sealed.is_none()
     }
 
     fn describe(World { log, owner, proposals, responded, .. }: &World) -> Vec<String> {
-        vec![format!("log {log:?}, proposals {proposals:?}"), format!("{owner:?}"), format!("answered {responded:?}")]
+        vec![
+            format!("log {log:?}, proposals {proposals:?}"),
+            format!("{owner:?}"),
+            format!("acknowledged {responded:?}"),
+        ]
     }
 }

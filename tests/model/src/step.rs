@@ -1,4 +1,4 @@
-//! Defines the steps of the protocol, and describes them for people.
+//! The steps of the protocol and their human-readable descriptions.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use crate::{
 #[expect(missing_docs, reason = "`Display` describes each step")]
 pub enum Step {
     // Steps of the leader and the log.
-    BeginMove { to: HostId },
+    StartMove { to: HostId },
     AbortMove,
     AssignOfGone { to: HostId },
     Failover { to: HostId },
@@ -55,7 +55,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// Returns whether the step is a fault. The cluster must recover without the help of faults.
+    /// Returns `true` if the step is a fault. Recovery must never depend on a fault occurring.
     pub fn is_fault(self) -> bool {
         matches!(
             self,
@@ -74,51 +74,51 @@ pub(crate) fn name(host: HostId) -> char {
     char::from(b'A' + host)
 }
 
-/// Returns the content as the list of calls that have changed it.
+/// Formats a state as the set of calls that have modified it.
 pub(crate) fn content(content: Content) -> &'static str {
     ["{}", "{1}", "{2}", "{1,2}"][usize::from(content & 3)]
 }
 
 fn event(input: Input) -> &'static str {
     match input {
-        Input::Look => "looks at its module again",
-        Input::LookLate => "has waited for too long",
-        Input::NewLease => "hears of its new lease",
-        Input::NoLease => "hears that its lease has ended",
+        Input::Reconcile => "reconciles",
+        Input::LookLate => "times out",
+        Input::NewLease => "is notified of its new lease",
+        Input::NoLease => "is notified that its lease expired",
         Input::Started { .. } => "has started an instance",
-        Input::Failed => "sees a job of its instance fail",
+        Input::Failed => "fails a job for its instance",
         Input::Lost => "loses its connection to the source",
         Input::Copied => "has a copy of the state",
-        Input::Given(_) => "has the source's word",
+        Input::Released(_) => "receives the source's release",
         Input::Activated => "has run the module's hooks",
         Input::Closed => "has closed its gate",
         Input::NotReceived(_) => "loses its connection to the target",
-        Input::Installed(_) => "hears that its state is installed",
+        Input::Installed(_) => "is notified that its state is installed",
     }
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::BeginMove { to } => write!(f, "leader: BeginMove to {}", name(to)),
+            Self::StartMove { to } => write!(f, "leader: StartMove to {}", name(to)),
             Self::AbortMove => write!(f, "leader: AbortMove"),
-            Self::AssignOfGone { to } => write!(f, "leader: who had it has started again: Assign to {}", name(to)),
-            Self::Failover { to } => write!(f, "leader: holds who had it, and proposes to Assign to {}", name(to)),
+            Self::AssignOfGone { to } => write!(f, "leader: the previous owner restarted; Assign to {}", name(to)),
+            Self::Failover { to } => write!(f, "leader: withholds leases and proposes Assign to {}", name(to)),
             Self::CommitAssign { to } => write!(f, "log: the Assign to {} commits", name(to)),
-            Self::AbortFailover => write!(f, "leader: has no answer to its proposal, and lets go of the owner"),
+            Self::AbortFailover => write!(f, "leader: times out on its proposal and stops withholding leases"),
             Self::Elect => write!(f, "log: another leader is elected"),
             Self::Renew(host) => write!(f, "leader: grants {} a lease", name(host)),
             Self::RenewByOldLeader(host) => write!(f, "old leader: grants {} a lease", name(host)),
             Self::Learn(host) => write!(f, "{}: applies the log", name(host)),
             Self::TakeLease(host) => write!(f, "{}: uses the lease that it was granted", name(host)),
-            Self::LeaseEnds(host) => write!(f, "fault: {}'s lease ends while it runs", name(host)),
-            Self::Suspend(host) => write!(f, "fault: {}'s lease ends while its clock stands still", name(host)),
+            Self::LeaseEnds(host) => write!(f, "fault: {}'s lease expires while it is running", name(host)),
+            Self::Suspend(host) => write!(f, "fault: {}'s lease expires while its clock is stopped", name(host)),
             Self::Resume(host) => {
-                write!(f, "{}: gets a new lease before it notices that the last had ended", name(host))
+                write!(f, "{}: gets a new lease before noticing that the old one expired", name(host))
             }
-            Self::Notice(host) => write!(f, "{}: notices that its clock stood still", name(host)),
+            Self::Notice(host) => write!(f, "{}: notices that its clock was stopped", name(host)),
             Self::Crash(host) => write!(f, "fault: {} crashes", name(host)),
-            Self::Restart(host) => write!(f, "{}: starts again, as another incarnation", name(host)),
+            Self::Restart(host) => write!(f, "{}: restarts as a new incarnation", name(host)),
             Self::Event { host, input, learns } => {
                 write!(
                     f,
@@ -129,34 +129,34 @@ impl fmt::Display for Step {
                 )
             }
             Self::FinalPart(host, state) => {
-                write!(f, "{}: sealed with {}; the final part is on its way", name(host), content(state))
+                write!(f, "{}: sealed with {}; the final part is in flight", name(host), content(state))
             }
-            Self::Install(host, state) => write!(f, "{}: installs {}, and answers", name(host), content(state)),
-            Self::ProposeTakeBack(host) => write!(f, "{}: proposes that the source is the owner again", name(host)),
+            Self::Install(host, state) => write!(f, "{}: installs {} and confirms", name(host), content(state)),
+            Self::ProposeTakeBack(host) => write!(f, "{}: proposes TakeBack", name(host)),
             Self::Commit(change) => write!(f, "log: {change:?} commits"),
             Self::Open(host) => write!(f, "{}: opens its gate", name(host)),
             Self::Admit(call, host) => write!(f, "call {}: is admitted by {}", call + 1, name(host)),
-            Self::Apply(call, host) => write!(f, "call {}: has its effect at {}", call + 1, name(host)),
+            Self::Apply(call, host) => write!(f, "call {}: takes effect on {}", call + 1, name(host)),
             Self::StoreRefuses(call, host) => {
-                write!(f, "call {}: the store refuses what it writes at {}", call + 1, name(host))
+                write!(f, "call {}: the store rejects its write from {}", call + 1, name(host))
             }
             Self::ReplyLeaves(call, host) => write!(f, "call {}: its reply leaves {}", call + 1, name(host)),
             Self::ReplyStopped(call, host) => {
-                write!(f, "call {}: {} has lost the lease since, and answers `unknown`", call + 1, name(host))
+                write!(f, "call {}: {} has lost its lease and responds `unknown`", call + 1, name(host))
             }
             Self::Cut(call, host) => {
-                write!(f, "call {}: {} drains no longer, and answers `unknown`", call + 1, name(host))
+                write!(f, "call {}: {} stops draining and responds `unknown`", call + 1, name(host))
             }
-            Self::Accept(call) => write!(f, "call {}: its caller takes the answer", call + 1),
-            Self::Refuse(call) => write!(f, "call {}: its caller knows of a take-over since: `unknown`", call + 1),
+            Self::Accept(call) => write!(f, "call {}: the caller accepts the response", call + 1),
+            Self::Refuse(call) => write!(f, "call {}: the caller rejects the pre-failover response", call + 1),
             Self::ReplyLost(call) => write!(f, "fault: the reply of call {} is lost", call + 1),
-            Self::Retry(call) => write!(f, "call {}: its caller tries it again", call + 1),
+            Self::Retry(call) => write!(f, "call {}: the caller retries", call + 1),
             Self::CallerLearns => write!(f, "the caller applies the log"),
         }
     }
 }
 
-/// An assignment as one line of text.
+/// Displays an assignment on a single line.
 #[derive(Debug)]
 pub(crate) struct Line<'a>(pub(crate) &'a Record);
 
@@ -183,7 +183,7 @@ impl fmt::Display for Line<'_> {
             write!(f, " moving to {}{}", name(moving.to.host), moving.to.generation)?;
         }
         if let Some(from) = from {
-            write!(f, " from {}{} of epoch {}", name(from.who.host), from.who.generation, from.epoch)?;
+            write!(f, " from {}{} of epoch {}", name(from.process.host), from.process.generation, from.epoch)?;
         }
         Ok(())
     }

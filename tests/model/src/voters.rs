@@ -1,20 +1,23 @@
-//! Models the voters of the log, and how they change while leaders grant leases. The protocol of moves relies on this.
+//! Models the log's voters and membership changes while leaders grant leases, which the move protocol relies on.
 //!
 //! ```text
-//!  leader of term 1       asks its voters: do I lead?   ──▶ a majority confirms: the leader grants a lease
-//!  leader of term 2       is elected by a majority of *its* voters, waits for a whole lease, and takes over
+//!  leader of term 1       asks its voters to confirm it ──▶ a majority confirms, and the leader grants a lease
+//!  leader of term 2       is elected by a majority of *its* voters, waits a full lease, and fails over
 //! ```
 //!
-//! This is safe if any two such majorities share a voter that remembers its promise. That voter has promised the newer
-//! term, and does not confirm the older leader. Changes of the voters and lost data may break this.
+//! This is safe as long as any two such majorities share a voter that remembers its vote, because that voter has moved
+//! on to the newer term and will not confirm the old leader. Voter changes and data loss can break this overlap.
 //!
-//! **Invariants.** No majority confirms a leader that was replaced before a host asked it for a lease. Each later
-//! leader has all committed entries. No leader counts leases from a time before a request that was granted. From
-//! each state, the cluster can reach a state in which a member leads.
+//! # Invariants
 //!
-//! The model trusts openraft, and has only the rules of Raft that it needs. A vote, a heartbeat or an entry takes
-//! effect as soon as it is sent. A message that is still under way is a step that has not happened yet. An election is
-//! one step too, with the smallest majority that is enough.
+//! - No majority confirms a leader that was replaced before the lease was requested.
+//! - Every later leader has all committed entries.
+//! - No leader measures leases from a time earlier than a granted request.
+//! - A state with a leader is reachable from every state.
+//!
+//! The model trusts openraft and includes only the parts of Raft that it needs. Votes, heartbeats and entries take
+//! effect as soon as they are sent, so an in-flight message is simply a step that has not happened yet. An election is
+//! also a single step, won by a minimal majority.
 
 use std::fmt;
 
@@ -28,16 +31,16 @@ mod world;
 
 pub use world::{Budget, Entry, FIRST, Log, MEMBERS, Member, MemberId, Set, Term, TimedRequest, Voters, World};
 
-/// The model of the voters, with some rules in force.
+/// The voter model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voting {
-    /// The rules in force.
+    /// The enabled rules.
     pub rules: Rules,
-    /// The limits of elections, changes, losses and stops.
+    /// Limits on elections, voter changes, losses and shutdowns.
     pub budget: Budget,
 }
 
-/// A step of a member.
+/// A step taken by a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`Display` describes each step")]
 pub enum Step {
@@ -53,7 +56,7 @@ pub enum Step {
     Return(MemberId),
 }
 
-/// A function that adds a step, and the change that the step makes.
+/// A callback that adds a step along with its effect.
 type Go<'a> = dyn FnMut(Step, &dyn Fn(&mut World)) + 'a;
 
 impl Voting {
@@ -98,7 +101,7 @@ impl Voting {
         if world.budget.elections > 0 && voters.all().has(id) && !(member.leads && member.term == world.newest) {
             let would = |voter: &MemberId| world.members[*voter].log.is_no_newer_than(&member.log);
             let would = world.there().each().filter(would).fold(Set::NONE, Set::with);
-            for by in just_enough(voters, would).filter(|by| by.has(id)) {
+            for by in minimal_quorums(voters, would).filter(|by| by.has(id)) {
                 go(Step::Elect { leader: id, by }, &|new| self.elect(new, id, by));
             }
         }
@@ -161,11 +164,11 @@ impl Voting {
         if world.budget.changes == 0 || !((settled && voters.old.is_empty()) || !self.has(Rule::OneChangeAtATime)) {
             return;
         }
-        // A member that has promised its vote to a later leader does not answer.
+        // A member that has voted for a later leader does not respond.
         let responses =
             world.there().each().filter(|member| world.members[*member].term <= term).fold(Set::NONE, Set::with);
         let healthy = |set: Set| set.and(responses).len() * 2 > set.len() || !self.has(Rule::HealthyBeforeChange);
-        // In configurations with stops, the cluster chooses its voters by itself.
+        // In configurations with shutdowns, the cluster chooses its voters automatically.
         let stopped = voters.new.each().any(|voter| world.members[voter].stopped);
         let may_shrink = self.budget.stops == 0 || (stopped && !self.has(Rule::StoppingVoterKeepsVote));
         let odd = (1..=Set::ALL.0).map(Set).filter(|set| set.len() % 2 == 1);
@@ -206,9 +209,10 @@ impl Voting {
         world.commit(id);
     }
 
-    /// Returns whether the model may lose this member now: the cluster must survive the loss. The model loses no member
-    /// during a change of the voters, since not every cluster survives that: see the README. Without stops, the other
-    /// voters must be a majority. With stops, the cluster itself must see to that.
+    /// Returns `true` if the cluster is expected to survive losing this member now.
+    ///
+    /// Members are never lost during a voter change, because that is not always survivable (see the README). Without
+    /// shutdowns, the remaining voters must form a majority. With shutdowns, it is up to the cluster to ensure that.
     fn may_be_lost(&self, world: &World, id: MemberId) -> bool {
         let there = world.there();
         let voters = world.committed.voters();
@@ -218,7 +222,7 @@ impl Voting {
             && world.members.iter().all(|member| member.log.voters().old.is_empty())
     }
 
-    /// Removes differences between states that have no effect any more.
+    /// Erases details that can no longer affect behavior.
     fn tidy(&self, world: &mut World) {
         for member in &mut world.members {
             if member.lost {
@@ -239,14 +243,14 @@ impl Voting {
     }
 }
 
-/// Returns the smallest majorities among these members: each needs all of its members.
-fn just_enough(voters: Voters, these: Set) -> impl Iterator<Item = Set> {
+/// Returns the minimal majorities that can be formed from `these` members.
+fn minimal_quorums(voters: Voters, these: Set) -> impl Iterator<Item = Set> {
     let some = (1..=Set::ALL.0).map(Set).filter(move |some| some.and(these) == *some && voters.agree(*some));
     some.filter(move |some| some.each().all(|one| !voters.agree(some.without(one))))
 }
 
 impl World {
-    /// Lets a member hear from a leader, and answer.
+    /// Delivers a message from a leader to a member, along with the member's acknowledgment.
     fn hear(&mut self, leader: MemberId, id: MemberId) {
         let term = self.members[leader].term;
         let member = &mut self.members[id];
@@ -256,7 +260,7 @@ impl World {
         self.members[leader].confirmed = self.members[leader].confirmed.with(id);
     }
 
-    /// Adds a change of the voters to a leader's log.
+    /// Appends a voter change to a leader's log.
     fn write(&mut self, leader: MemberId, entry: Entry) {
         let member = &mut self.members[leader];
         member.log.write(entry);
@@ -317,9 +321,9 @@ impl Model for Voting {
         world.broken
     }
 
-    /// Returns whether the newest leader can commit and be confirmed. A state without elections left also counts, since
-    /// the search ends there.
-    fn is_well(&self, world: &World) -> bool {
+    /// Returns `true` if the newest leader can commit and be confirmed. States with no elections left also count as
+    /// healthy, because the search cannot continue past them.
+    fn is_healthy(&self, world: &World) -> bool {
         let leads = |member: &Member| member.leads && member.term == world.newest && member.log.is_in(&world.committed);
         world.budget.elections == 0
             || world.members.iter().any(|member| leads(member) && member.log.voters().agree(world.who_has(&member.log)))
@@ -330,22 +334,22 @@ impl Model for Voting {
         for (id, member) in world.members.iter().enumerate() {
             let Member { lost, stopped, term, log, leads, asked, confirmed, .. } = member;
             if *lost {
-                lines.push(format!("{}  its data are lost", name(id)));
+                lines.push(format!("{}  data lost", name(id)));
                 continue;
             }
-            let mut line = format!("{}  term {term}, votes by {}, log to term {}", name(id), log.voters(), log.last);
+            let mut line = format!("{}  term {term}, voters {}, log to term {}", name(id), log.voters(), log.last);
             if *stopped {
                 line.push_str(", stopped");
             }
             if *leads {
-                line.push_str(", leads");
+                line.push_str(", leader");
             }
             if *asked {
                 line.push_str(&format!(", was asked for a lease, confirmed by {confirmed}"));
             }
             lines.push(line);
         }
-        lines.push(format!("committed: votes by {}", world.committed.voters()));
+        lines.push(format!("committed: voters {}", world.committed.voters()));
         lines.extend(world.broken.map(|broken| broken.to_string()));
         lines
     }
@@ -372,16 +376,16 @@ impl fmt::Display for Voters {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Elect { leader, by } => write!(f, "{}: is elected, by {by}", name(leader)),
+            Self::Elect { leader, by } => write!(f, "{}: is elected by {by}", name(leader)),
             Self::Ask { leader } => write!(f, "{}: is asked for a lease", name(leader)),
-            Self::Confirm { leader, by } => write!(f, "{}: confirms that {} leads", name(by), name(leader)),
+            Self::Confirm { leader, by } => write!(f, "{}: confirms {} as leader", name(by), name(leader)),
             Self::Grant { leader } => write!(f, "{}: grants the lease", name(leader)),
-            Self::Replicate { leader, to } => write!(f, "{}: has the log of {}", name(to), name(leader)),
-            Self::Change { leader, to } => write!(f, "{}: begins to change the voters to {to}", name(leader)),
-            Self::Finish { leader } => write!(f, "{}: finishes the change of the voters", name(leader)),
+            Self::Replicate { leader, to } => write!(f, "{}: replicates the log from {}", name(to), name(leader)),
+            Self::Change { leader, to } => write!(f, "{}: starts changing the voters to {to}", name(leader)),
+            Self::Finish { leader } => write!(f, "{}: finishes the voter change", name(leader)),
             Self::Lose(member) => write!(f, "fault: {} is lost with its data", name(member)),
-            Self::Stop(member) => write!(f, "{}: stops in an orderly way", name(member)),
-            Self::Return(member) => write!(f, "{}: is back with its data", name(member)),
+            Self::Stop(member) => write!(f, "{}: shuts down gracefully", name(member)),
+            Self::Return(member) => write!(f, "{}: restarts with its data", name(member)),
         }
     }
 }

@@ -1,9 +1,8 @@
-//! Defines a state of the model: the assignment in the log, three hosts, the messages between them, calls, and the
-//! module's store.
+//! The state of the protocol model, consisting of the assignment, three hosts, messages, calls and the module's store.
 //!
-//! Versions and epochs only grow, and the protocol only compares them. So the model keeps their ranks, and two states
-//! that differ only by the size of gaps are equal. That allows any number of moves and take-overs in a finite number of
-//! states. Of a lease's term, the protocol only asks whether it still holds. So terms are booleans.
+//! The protocol only ever compares versions and epochs, so the model stores their ranks instead of their values. This
+//! keeps the state space finite for any number of moves and failovers. Similarly, the protocol only checks whether a
+//! lease term is still current, so terms are stored as booleans.
 
 mod same;
 
@@ -11,12 +10,12 @@ use crate::real::CoreState;
 
 /// The number of hosts.
 pub const HOSTS: usize = 3;
-/// The most calls.
+/// Maximum number of calls.
 pub const CALLS: usize = 2;
-/// The most messages under way, and the most proposals. Any further one is lost.
-const UNDER_WAY: usize = 4;
+/// Maximum number of in-flight messages, and of pending proposals. Any beyond this are dropped.
+const MAX_IN_FLIGHT: usize = 4;
 
-/// The number of a host.
+/// The index of a host.
 pub type HostId = u8;
 /// The rank of an assignment's version among all versions in the state; 0 if there is none.
 pub type Version = u8;
@@ -25,19 +24,19 @@ pub type Epoch = u8;
 /// The content of a module's state. Bit `k` is the effect of call `k`.
 pub type Content = u8;
 
-/// A process of a host.
+/// A specific process on a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation {
     /// The host.
     pub host: HostId,
-    /// The number of the process. It grows with each restart.
+    /// Process number, which is incremented on every restart.
     pub generation: u8,
 }
 
-/// A move that is under way.
+/// A move in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Move {
-    /// The version at which the move began.
+    /// Version at which the move started.
     pub id: Version,
     /// The target of the move.
     pub to: Incarnation,
@@ -45,17 +44,17 @@ pub struct Move {
 
 /// The previous owner of a module that is being handed over. It serves until it releases the module to the new owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Source {
+pub struct MoveSource {
     /// The previous owner.
-    pub who: Incarnation,
+    pub process: Incarnation,
     /// The epoch at which the source serves.
     pub epoch: Epoch,
-    /// The epoch since which the source has had the module.
+    /// Epoch since which the source has held the module.
     pub since: Epoch,
     /// The move that the handover belongs to.
     pub of: Version,
-    /// Whether somebody has asked to give the move up.
-    pub unwanted: bool,
+    /// Whether an abort of the move has been requested.
+    pub abort_requested: bool,
 }
 
 /// The assignment of the module.
@@ -65,33 +64,33 @@ pub struct Record {
     pub version: Version,
     /// The epoch of the owner.
     pub epoch: Epoch,
-    /// The epoch of the last take-over.
+    /// The epoch of the last failover.
     pub fence: Epoch,
-    /// The epoch since which no other host has had the module. The owner may continue with an instance from then.
+    /// Epoch since which no other host has held the module. The owner may reuse any instance from this epoch onward.
     pub since: Epoch,
     /// The owner. `None` only in the reduced view of a host that does not own the module.
     pub owner: Option<Incarnation>,
-    /// Whether the owner has reported that it serves.
+    /// Whether the owner has reported that it is serving.
     pub active: bool,
-    /// The move that is under way.
+    /// The move in progress, if any.
     pub moving: Option<Move>,
-    /// The source of a handover, until the new owner has reported that it serves.
-    pub from: Option<Source>,
+    /// Source of the handover, until the new owner reports that it is serving.
+    pub from: Option<MoveSource>,
 }
 
 impl Record {
-    /// Returns the id of the move that is being prepared, or whose handover is under way.
+    /// Returns the ID of the move that is being prepared or handed over.
     pub fn movement(&self) -> Option<Version> {
         self.moving.map(|moving| moving.id).or(self.from.map(|from| from.of))
     }
 
-    /// Returns the record with other processes in the places of its owner, target and source.
+    /// Returns a copy of the record with `rename` applied to its owner, target and source.
     #[must_use]
     pub fn renamed(&self, rename: impl Fn(Incarnation) -> Incarnation) -> Self {
         Self {
             owner: self.owner.map(&rename),
             moving: self.moving.map(|moving| Move { to: rename(moving.to), ..moving }),
-            from: self.from.map(|from| Source { who: rename(from.who), ..from }),
+            from: self.from.map(|from| MoveSource { process: rename(from.process), ..from }),
             ..*self
         }
     }
@@ -102,7 +101,7 @@ impl Record {
 #[expect(missing_docs, reason = "`AssignmentChange` describes each")]
 pub enum Change {
     Assign(Incarnation),
-    BeginMove(Incarnation),
+    StartMove(Incarnation),
     AbortMove,
     Handover,
     TakeBack,
@@ -110,14 +109,14 @@ pub enum Change {
     Activated,
 }
 
-/// The term of the lease that a host's core has last heard of.
+/// The status of the last lease term that a host's core was notified of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Term {
     /// The core knows that the host has no lease.
     None,
-    /// The host still believes in that term.
+    /// The host still considers the term valid.
     Current,
-    /// That term has ended, and the core has yet to hear of it.
+    /// The term has ended, but the core has not been notified yet.
     Past,
 }
 
@@ -127,45 +126,45 @@ pub enum Lease {
     /// The host has no lease.
     #[default]
     None,
-    /// The lease was granted. The host may not use it yet.
+    /// The lease has been granted, but the host cannot use it yet.
     Granted {
         /// The version that the host must apply first.
         must: Version,
-        /// Whether a leader that was already replaced has granted the lease.
+        /// Whether the lease was granted by a leader that had already been replaced.
         old: bool,
     },
-    /// The lease holds.
+    /// The lease is valid.
     Held {
-        /// Whether a leader that was already replaced has granted the lease.
+        /// Whether the lease was granted by a leader that had already been replaced.
         old: bool,
     },
-    /// The lease has ended, but the host has not noticed, since its clock stood still.
+    /// The lease has expired, but the host has not noticed because its clock was stopped.
     Suspended,
 }
 
 /// The phase of an instance, as its driver sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// The factory runs.
+    /// The factory is running.
     Starting,
-    /// The gate is closed, and no job runs.
+    /// The gate is closed and no job is running.
     Ready,
-    /// The instance takes what it can get of the state while the source serves.
+    /// The instance is pre-copying the state while the source continues to serve.
     Copying,
-    /// The instance waits for the rest of the state, and for the release.
+    /// The instance is waiting for the remaining state and the release.
     Copied,
-    /// The module's hooks run.
+    /// The module's activation hooks are running.
     Activating,
-    /// The host has decided to open the gate, for one term of the lease.
+    /// The host has decided to open the gate for a specific lease term.
     Opening,
-    /// The gate is open, for one term of the lease.
+    /// The gate is open for a specific lease term.
     Serving,
-    /// The gate is closed for a move. Calls may be inside.
+    /// The gate is closed for a move, but calls may still be in flight.
     Sealing,
-    /// No call is inside, and the state is on its way to the target.
+    /// All calls have drained, and the state is being sent to the target.
     Sealed,
-    /// The source has released the module to the new owner, and can't take that back.
-    Given,
+    /// The source has irrevocably released the module to the new owner.
+    Released,
 }
 
 /// An instance of the module.
@@ -173,28 +172,28 @@ pub enum Phase {
 pub struct Instance {
     /// The phase.
     pub phase: Phase,
-    /// The last epoch at which the instance was the owner's; 0 before.
+    /// Last epoch in which the instance belonged to the owner, or 0 if it never has.
     pub epoch: Epoch,
     /// The epoch with which the module writes to its store.
     pub own: Epoch,
-    /// The assignment's fence at that time.
+    /// The assignment's fence as of `epoch`.
     pub fence: Epoch,
     /// The state in memory. In a durable module, this is what the instance has read from its store.
     pub content: Content,
-    /// Whether the instance has the source's state, but not the release.
+    /// Whether the instance has installed the source's state but not yet received the release.
     pub installed: bool,
-    /// The move for which the instance is filled or offers its state; 0 if there is none.
+    /// ID of the move for which the instance is receiving or offering state, or 0 if there is none.
     pub of: Version,
-    /// Whether the lease term that the gate was opened for still holds.
+    /// Whether the lease term for which the gate was opened is still current.
     pub term: bool,
 }
 
 impl Instance {
-    /// An instance whose factory has begun.
+    /// An instance whose factory has just started.
     pub const STARTING: Self =
         Self { phase: Phase::Starting, epoch: 0, own: 0, fence: 0, content: 0, installed: false, of: 0, term: false };
 
-    /// Returns whether the instance takes the state of a source.
+    /// Returns `true` if the instance is receiving state from a source.
     pub fn is_filling(&self) -> bool {
         matches!(self.phase, Phase::Copying | Phase::Copied)
     }
@@ -203,21 +202,21 @@ impl Instance {
 /// A host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Host {
-    /// The generation of the last process. The log has the same number.
+    /// Generation of the latest process, which is also recorded in the log.
     pub generation: u8,
-    /// Whether the host runs.
+    /// Whether the host is running.
     pub up: bool,
     /// The lease.
     pub lease: Lease,
-    /// The assignment as this host knows it.
+    /// The host's view of the assignment, which may be stale.
     pub view: Record,
-    /// The node's own core.
+    /// State of the production migration core.
     pub core: CoreState,
-    /// The term that the core has last heard of.
+    /// Status of the last lease term that the core was notified of.
     pub term: Term,
     /// The instance, if there is one.
     pub instance: Option<Instance>,
-    /// Whether the leader has heard from the host in this term. Kept only while the rule `new-leader-waits` is off.
+    /// Whether the host has contacted the current leader. Only tracked while `new-leader-waits` is disabled.
     pub heard: bool,
 }
 
@@ -233,22 +232,22 @@ pub struct Message {
     /// The state that the message carries, or that the target has installed.
     pub content: Content,
     /// The kind of the message.
-    pub says: Says,
+    pub kind: MessageKind,
 }
 
 /// The kind of a message between a source and a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Says {
+pub enum MessageKind {
     /// The source sends the state.
     FinalPart,
     /// The target has installed the state.
     Installed,
     /// The source releases the module.
-    Word,
+    Release,
 }
 
-/// A proposed change of the assignment that the log has not decided yet. The model decides the leader's other changes at
-/// once, since they depend only on the version that they name.
+/// A pending proposal to change the assignment. The leader's other changes are applied immediately, because they depend
+/// only on the version they specify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Proposal {
     /// A change that a host's core has proposed.
@@ -258,15 +257,15 @@ pub enum Proposal {
         /// The change.
         change: Change,
     },
-    /// Takes the module over. A leader proposes this when no other host may serve the module by its lease.
+    /// A failover, which the leader proposes once no other host can be serving the module under a valid lease.
     Assign {
         /// The version that the proposal is for.
         expect: Version,
         /// The new owner.
         to: Incarnation,
-        /// Whether the leader that proposed the change still leads.
+        /// Whether the proposer is still the leader.
         leads: bool,
-        /// Whether the leader still refuses a lease to the hosts that it takes the module over from.
+        /// Whether the leader is still withholding leases from the hosts being replaced.
         hold: bool,
     },
 }
@@ -274,40 +273,39 @@ pub enum Proposal {
 /// The progress of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
-    /// The call has not begun, or was refused.
+    /// The call has not started, or was rejected.
     New,
     /// A gate has admitted the call.
     Inside {
         /// The host that runs the call.
         host: HostId,
-        /// Whether the call has had its effect.
+        /// Whether the call has taken effect.
         applied: bool,
-        /// Whether the lease term in which the call was admitted still holds.
+        /// Whether the lease term in which the call was admitted is still current.
         term: bool,
     },
-    /// The reply has left the host.
+    /// The response is in flight.
     Reply,
-    /// The caller has the answer.
+    /// The caller has accepted the response.
     Responded,
-    /// The call is over. Its caller will never know the answer, or a take-over may have lost the effect of an answered
-    /// call.
+    /// The call is no longer tracked, because its outcome is unknown or a failover may have lost its effect.
     Over,
 }
 
-/// A call. One caller makes them all.
+/// A call made by the model's single caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Call {
     /// The progress of the call.
     pub stage: Stage,
     /// The epoch of the instance that admitted the call.
     pub epoch: Epoch,
-    /// The epoch of the last take-over before the call was admitted.
+    /// The epoch of the last failover before the call was admitted.
     pub fence: Epoch,
-    /// Whether a take-over may have lost the call's effect. The class of the module's state allows that.
+    /// Whether the call's effect may have been lost in a failover, as permitted by the module's state class.
     pub excused: bool,
-    /// Whether the caller has tried the call again.
+    /// Whether the call has been retried.
     pub retried: bool,
-    /// Whether any attempt of the call has had an effect.
+    /// Whether any attempt has taken effect.
     pub applied: bool,
 }
 
@@ -320,86 +318,86 @@ pub struct Store {
     pub content: Content,
 }
 
-/// The knowledge of the caller's node.
+/// The failovers that the caller's node knows about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Caller {
-    /// The highest fence that the caller has heard of.
+    /// Highest fence known to the caller.
     pub known: Epoch,
-    /// The fence of the newest answer that the caller took. Only the invariants use it.
+    /// Highest fence of any accepted response. This is only used to check invariants.
     pub seen: Epoch,
 }
 
-/// The number of events that may still happen.
+/// The remaining number of each kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Budget {
-    /// Leases that end while their host runs, after a pause or a partition.
+    /// Remaining lease expirations on a running host, as caused by a pause or a partition.
     pub lease_ends: u8,
-    /// Crashes.
+    /// Remaining crashes.
     pub crashes: u8,
-    /// Changes of the leader.
+    /// Remaining leader changes.
     pub elections: u8,
-    /// Clocks that stand still while a lease ends.
+    /// Remaining lease expirations that go unnoticed because the host's clock is stopped.
     pub suspensions: u8,
-    /// Factories, transfers and hooks that fail. If any may, each of these jobs takes a step of its own.
+    /// Remaining failures of factories, transfers and hooks. If any are allowed, each of these jobs is a separate step.
     pub failures: u8,
-    /// Moves; [`Budget::UNLIMITED`] sets no limit.
+    /// Remaining moves, or [`Budget::UNLIMITED`].
     pub moves: u8,
 }
 
 impl Budget {
-    /// The value of `moves` that sets no limit.
+    /// Value of `moves` that allows any number of moves.
     pub const UNLIMITED: u8 = u8::MAX;
 }
 
-/// An invariant that a step broke.
+/// An invariant violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Broken {
-    /// I1: one owner per epoch.
+    /// INV-1: An epoch has two owners.
     TwoOwnersOfAnEpoch,
-    /// I2: one host admits calls.
+    /// INV-1: Two hosts admit calls at the same time.
     TwoServe,
-    /// I2 needs this: a gate opens only for a term of the lease.
+    /// A gate opened without a lease term, which would undermine INV-1.
     GateWithoutLease,
-    /// I3: no answered call is lost.
+    /// INV-3: An acknowledged call was lost.
     AcknowledgedCallLost,
-    /// I4: no call has its effect twice.
+    /// INV-2: A call took effect twice.
     CallTwice,
-    /// I5, at the host: no reply leaves after a take-over.
+    /// INV-1: A host sent a response after it was failed over.
     ReplyAfterFailover,
-    /// I5, at the caller: no old answer follows a newer one.
+    /// INV-1: A caller accepted a pre-failover response after a post-failover one.
     OlderResponseAfterNewer,
-    /// I6: no old owner writes to the store.
+    /// INV-12: A previous owner wrote to the store.
     WriteBelowFence,
-    /// I9: an owner opens only the state that the assignment names.
+    /// INV-3: An owner served a state other than the one specified by the assignment.
     OtherContent,
-    /// INV-8: a key has one writer at a time.
+    /// INV-8: A key has two concurrent writers.
     TwoWriters,
-    /// The other invariants need this: only the present leader grants leases.
+    /// A leader granted a lease after it had been replaced.
     LeaseOfReplacedLeader,
-    /// The other invariants need this: a leader waits for the leases that earlier leaders have granted.
+    /// A leader did not wait for a lease granted by an earlier leader.
     LeaseCountedTooEarly,
-    /// The other invariants need this: each later leader has all committed entries.
+    /// A later leader is missing a committed entry.
     CommittedEntryLost,
 }
 
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::TwoOwnersOfAnEpoch => "I1: two owners have the same epoch",
-            Self::TwoServe => "I2: two hosts admit calls at the same instant",
-            Self::GateWithoutLease => "I2: a gate opens for no term of the lease, and so would never close",
-            Self::AcknowledgedCallLost => "I3: a call that was answered has no effect in what is served now",
-            Self::CallTwice => "I4: a call has had its effect twice",
-            Self::ReplyAfterFailover => "I5: a reply leaves a host from which the part was taken over",
+            Self::TwoOwnersOfAnEpoch => "INV-1: two owners have the same epoch",
+            Self::TwoServe => "INV-1: two hosts admit calls at the same instant",
+            Self::GateWithoutLease => "INV-1: a gate opens without a lease term, so it would never close",
+            Self::AcknowledgedCallLost => "INV-3: an acknowledged call is missing from the served state",
+            Self::CallTwice => "INV-2: a call takes effect twice",
+            Self::ReplyAfterFailover => "INV-1: a host responds after it was failed over",
             Self::OlderResponseAfterNewer => {
-                "I5: a caller takes an answer from before a take-over after one from behind it"
+                "INV-1: a caller accepts a pre-failover response after a post-failover one"
             }
-            Self::WriteBelowFence => "I6: the store takes a write of an epoch below its fence",
-            Self::OtherContent => "I9: an owner opens content that the record does not name",
+            Self::WriteBelowFence => "INV-12: the store accepts a write from an epoch below its fence",
+            Self::OtherContent => "INV-3: an owner serves a state that the assignment does not specify",
             Self::TwoWriters => "INV-8: a key has two writers",
-            Self::LeaseOfReplacedLeader => "a leader grants what it was asked for after a later one was elected",
-            Self::LeaseCountedTooEarly => "a leader counts leases from before a request that was granted",
-            Self::CommittedEntryLost => "what was committed, a later leader does not have",
+            Self::LeaseOfReplacedLeader => "a leader grants a lease that was requested after it was replaced",
+            Self::LeaseCountedTooEarly => "a leader measures leases from a time before a granted request",
+            Self::CommittedEntryLost => "a later leader is missing a committed entry",
         })
     }
 }
@@ -411,24 +409,24 @@ pub struct World {
     pub log: Record,
     /// The hosts.
     pub hosts: [Host; HOSTS],
-    /// The messages that are under way, sorted.
-    pub messages: [Option<Message>; UNDER_WAY],
-    /// The proposals that are under way, sorted.
-    pub proposals: [Option<Proposal>; UNDER_WAY],
+    /// In-flight messages, in sorted order.
+    pub messages: [Option<Message>; MAX_IN_FLIGHT],
+    /// Pending proposals, in sorted order.
+    pub proposals: [Option<Proposal>; MAX_IN_FLIGHT],
     /// The calls.
     pub calls: [Call; CALLS],
     /// The module's store.
     pub store: Store,
     /// The caller.
     pub caller: Caller,
-    /// The events that may still happen.
+    /// Remaining events.
     pub budget: Budget,
-    /// The invariant that the last step broke.
+    /// Invariant violated by the last step, if any.
     pub broken: Option<Broken>,
 }
 
-/// Adds a message or a proposal, unless it is there already or there is no room.
-pub(crate) fn put<T: Copy + PartialEq>(all: &mut [Option<T>; UNDER_WAY], one: T) {
+/// Adds a message or proposal, unless it is already present or all slots are taken.
+pub(crate) fn put<T: Copy + PartialEq>(all: &mut [Option<T>; MAX_IN_FLIGHT], one: T) {
     if !all.contains(&Some(one))
         && let Some(free) = all.iter_mut().find(|slot| slot.is_none())
     {
@@ -437,7 +435,8 @@ pub(crate) fn put<T: Copy + PartialEq>(all: &mut [Option<T>; UNDER_WAY], one: T)
 }
 
 impl World {
-    /// Returns a state in which host 0 is the owner at epoch 1, and every host has a lease and this core.
+    /// Returns the initial state, in which host 0 is the owner at epoch 1 and every host has a lease and a copy of
+    /// `core`.
     pub fn initial(budget: Budget, calls: usize, core: CoreState) -> Self {
         let owner = Incarnation { host: 0, generation: 1 };
         let log = Record {
@@ -471,8 +470,8 @@ impl World {
         Self {
             log,
             hosts: [host; HOSTS],
-            messages: [None; UNDER_WAY],
-            proposals: [None; UNDER_WAY],
+            messages: [None; MAX_IN_FLIGHT],
+            proposals: [None; MAX_IN_FLIGHT],
             calls: [call(0), call(1)],
             store: Store { fence: 1, content: 0 },
             caller: Caller { known: 1, seen: 1 },
@@ -481,12 +480,12 @@ impl World {
         }
     }
 
-    /// Returns the present process of a host.
+    /// Returns the current incarnation of a host.
     pub fn incarnation(&self, host: HostId) -> Incarnation {
         Incarnation { host, generation: self.hosts[usize::from(host)].generation }
     }
 
-    /// Returns whether a process runs.
+    /// Returns `true` if the given incarnation is running.
     pub fn runs(&self, incarnation: Incarnation) -> bool {
         let host = &self.hosts[usize::from(incarnation.host)];
         host.up && host.generation == incarnation.generation

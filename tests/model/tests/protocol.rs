@@ -3,7 +3,7 @@
 use std::thread;
 
 use outpost_model::{
-    check::{Wrong, explore},
+    check::{SearchFailure, explore},
     configuration::{ALL, Configuration, MAX_STATES, Subject},
     protocol::Protocol,
     rule::{Rule, Rules},
@@ -13,7 +13,7 @@ fn holds(class: &str) {
     for Configuration { name, subject, .. } in ALL.iter().filter(|one| !one.slow && one.name.starts_with(class)) {
         let found = subject.explore();
         assert!(found.wrong.is_none(), "{name}: {:?}\n{}", found.wrong, found.trace);
-        assert!(found.states > 1_000, "{name}: {} states are too few to mean anything", found.states);
+        assert!(found.states > 1_000, "{name}: suspiciously small state space ({} states)", found.states);
     }
 }
 
@@ -61,8 +61,13 @@ fn every_protocol_rule_is_necessary() {
             scope.spawn(move || {
                 for (_, rule) in half {
                     let found = rule.missed_in().explore();
-                    let missed = matches!(found.wrong, Some(Wrong::Broken(_) | Wrong::Dead(_)));
-                    assert!(missed, "{}: nothing in {} states needs it", rule.name(), found.states);
+                    let missed = matches!(found.wrong, Some(SearchFailure::Broken(_) | SearchFailure::Dead(_)));
+                    assert!(
+                        missed,
+                        "{}: no violation found in {} states with the rule disabled",
+                        rule.name(),
+                        found.states
+                    );
                 }
             });
         }
@@ -88,7 +93,7 @@ fn setups_that_fail_without_a_rule_are_safe_with_it() {
 fn state_reduction_does_not_change_the_verdict() {
     for name in ["ephemeral-leader", "durable-moves", "none-leader"] {
         let Subject::Part(protocol) = Configuration::named(name).unwrap().subject else {
-            panic!("{name} is of voters")
+            panic!("{name} is not a move protocol configuration")
         };
         let mut budget = protocol.budget;
         budget.moves = budget.moves.min(1);
@@ -103,11 +108,11 @@ fn state_reduction_does_not_change_the_verdict() {
 }
 
 #[test]
-fn counterexample_trace_tells_each_step() {
-    for (rule, what) in [(Rule::BackIfNeverOpened, "I2: "), (Rule::VotersInForce, "grants")] {
+fn counterexample_trace_lists_every_step() {
+    for (rule, what) in [(Rule::BackIfNeverOpened, "INV-1: "), (Rule::VotersInForce, "grants")] {
         let found = rule.missed_in().explore();
         let trace = found.trace;
-        assert!(trace.contains(&format!("{:>4}. ", found.steps)), "it stops early:\n{trace}");
+        assert!(trace.contains(&format!("{:>4}. ", found.steps)), "the trace is incomplete:\n{trace}");
         assert!(trace.contains(what), "{trace}");
     }
 }

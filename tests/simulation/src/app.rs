@@ -1,5 +1,7 @@
-//! The program that runs on each node: a register, which one node has at a time, and a desk, which calls it; and the
-//! modules with state, see [`state`].
+//! The application that runs on every simulated node.
+//!
+//! It consists of the exclusive `register` module, the `desk` module that calls it, and the stateful modules in
+//! [`state`].
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -18,26 +20,26 @@ use crate::{
     },
 };
 
-/// The module whose calls are watched.
+/// Name of the exclusive module whose calls are monitored.
 pub const REGISTER: &str = "register";
-/// Its service.
+/// Service name of the `register` module.
 pub const SERVICE: &str = "register.v1.Register";
-/// The module that calls it.
+/// Name of the module that forwards calls to `register`.
 pub const DESK: &str = "desk";
-/// Its service.
+/// Service name of the `desk` module.
 pub const DESK_SERVICE: &str = "register.v1.Desk";
-/// All modules.
+/// Names of the unsharded exclusive modules.
 pub const MODULES: [&str; 5] = [REGISTER, DESK, PAD, SHELF, LEDGER];
-/// Their services.
+/// Service names of [`MODULES`], in the same order.
 pub const SERVICES: [&str; 5] = [SERVICE, DESK_SERVICE, "register.v1.Pad", "register.v1.Shelf", "register.v1.Ledger"];
-/// Those that an operator moves.
+/// Modules that the simulated operator moves.
 pub const MOVED: [&str; 4] = [REGISTER, PAD, SHELF, LEDGER];
-/// How often the shelf is checkpointed.
+/// Checkpoint interval of the `shelf` module.
 const CHECKPOINTED_EVERY: Duration = Duration::from_millis(200);
-/// The key of the metadata that tells which call it is, before the call itself has arrived.
+/// Metadata key that identifies a call before its body has arrived.
 pub const CALL: &str = "call-id";
 
-/// Notes the calls that a module lets in: it runs as soon as one is.
+/// An interceptor that records each call as soon as a module admits it.
 #[derive(Debug, Clone, Copy)]
 pub struct Admit {
     /// The module's name.
@@ -46,15 +48,16 @@ pub struct Admit {
 }
 
 impl Admit {
-    /// Of a node whose data are in that directory.
+    /// Creates an interceptor for the node that uses `data_dir`.
     ///
     /// # Errors
-    /// Of reading its generation.
+    ///
+    /// Returns an error if the node's generation cannot be read.
     pub fn new(module: &'static str, data_dir: &Path) -> Result<Self, BoxError> {
         Ok(Self { module, generation: std::fs::read_to_string(data_dir.join("generation"))?.trim().parse()? })
     }
 
-    /// Notes that the module works for a call, or for its task.
+    /// Records that the module is executing a call or running its background task.
     pub fn note(&self, call: &str) {
         let node = turn().map(|board| board.name().to_owned()).unwrap_or_default();
         book::admitted(call, self.module, &node, self.generation);
@@ -68,12 +71,12 @@ impl Interceptor for Admit {
     }
 }
 
-struct Registering {
+struct RegisterService {
     generation: u64,
 }
 
 #[tonic::async_trait]
-impl Register for Registering {
+impl Register for RegisterService {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         let Entry { id, work_ms } = request.into_inner();
         let node = turn().map(|board| board.name().to_owned()).unwrap_or_default();
@@ -81,18 +84,18 @@ impl Register for Registering {
         if work_ms > 0 {
             tokio::time::sleep(Duration::from_millis(work_ms.into())).await;
         }
-        // The effect comes with the end of the work: what was cut off before has had none.
+        // The effect is recorded last, so that a call cancelled while sleeping has no effect.
         book::executed(&id, &node, generation);
         Ok(Response::new(Appended { id, node, generation, ..Appended::default() }))
     }
 }
 
-struct AtTheDesk {
+struct DeskService {
     register: RegisterHandle,
 }
 
 #[tonic::async_trait]
-impl Desk for AtTheDesk {
+impl Desk for DeskService {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         let call = request.metadata().get(CALL).cloned();
         let mut onwards = Request::new(request.into_inner());
@@ -104,7 +107,9 @@ impl Desk for AtTheDesk {
     }
 }
 
-/// The program of one process. Which one it is, its data directory tells once it has begun.
+/// Builds the application for one process.
+///
+/// The process generation is read from `data_dir` when a module starts.
 #[must_use]
 pub fn app(data_dir: &Path) -> App {
     let data: Arc<Path> = data_dir.into();
@@ -120,7 +125,7 @@ pub fn app(data_dir: &Path) -> App {
         let admit = register(&ctx);
         async move {
             let admit = admit?;
-            let registering = Registering { generation: admit.generation };
+            let registering = RegisterService { generation: admit.generation };
             Ok::<_, BoxError>(RegisterServer::with_interceptor(registering, admit))
         }
     };
@@ -153,5 +158,5 @@ pub fn app(data_dir: &Path) -> App {
 }
 
 async fn desk(register: RegisterHandle) -> Result<DeskServer<impl Desk>, BoxError> {
-    Ok(DeskServer::new(AtTheDesk { register }))
+    Ok(DeskServer::new(DeskService { register }))
 }

@@ -1,4 +1,4 @@
-//! What happened, written down by whom it happened to; and what must be true of it.
+//! Records the history of a run and checks it against the invariants.
 
 use std::{
     cell::RefCell,
@@ -7,7 +7,7 @@ use std::{
     net::IpAddr,
 };
 
-use outpost::simulation::{Hop, ObservedResponse, Placement, Record};
+use outpost::simulation::{AssignmentRecord, ObservedHop, ObservedResponse, Placement};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -18,40 +18,40 @@ use crate::{
     state::Lists,
 };
 
-/// How a call ended, as its caller knows.
+/// The outcome of a call, as seen by the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// With an answer.
+    /// The call succeeded.
     Acknowledged,
-    /// With an error that says that nothing has run.
+    /// The call failed with an error that guarantees it was not executed.
     NotExecuted,
-    /// With an error that does not.
+    /// The call failed and may or may not have been executed.
     Unknown,
 }
 
-/// The sums of a run.
+/// Call statistics for a run.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Calls {
-    /// Calls that were begun.
+    /// Number of calls sent.
     pub sent: u64,
-    /// Calls that were answered.
+    /// Number of calls that succeeded.
     pub acknowledged: u64,
-    /// Calls that have not run, as their callers were told.
+    /// Number of calls reported as not executed.
     pub not_executed: u64,
-    /// Calls of which their callers know nothing.
+    /// Number of calls with an unknown outcome.
     pub unknown: u64,
-    /// Answered, and without effect: must be 0.
+    /// Number of calls that were acknowledged but had no effect. Must be 0.
     pub lost: u64,
-    /// With an effect more than once: must be 0.
+    /// Number of calls that took effect more than once. Must be 0.
     pub duplicated: u64,
 }
 
-/// A promise that was not kept.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// Which.
+    /// Name of the invariant.
     pub invariant: String,
-    /// How.
+    /// Description of the violation.
     pub text: String,
 }
 
@@ -62,34 +62,34 @@ impl fmt::Display for Violation {
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct RunHistory {
     now_ms: u64,
     sent: BTreeSet<String>,
     ended: BTreeMap<String, End>,
     executed: BTreeMap<String, Vec<(String, u64)>>,
-    /// Of each module, the newest record that any node has applied.
-    truth: BTreeMap<String, Record>,
-    /// The record of each version of each module.
-    records: BTreeMap<(String, u64), Record>,
-    /// The owner of each epoch of each module.
+    /// Latest assignment of each module that any node has applied.
+    truth: BTreeMap<String, AssignmentRecord>,
+    /// Assignments, keyed by module and version.
+    records: BTreeMap<(String, u64), AssignmentRecord>,
+    /// Owners, keyed by module and epoch.
     owners: BTreeMap<(String, u64), (String, u64)>,
-    /// Epochs of modules that were handed over, and at which a call was let in.
+    /// Module epochs in which the owner has admitted at least one call.
     given: BTreeSet<(String, u64)>,
-    /// Calls that were let in by somebody who was not the owner a millisecond ago.
-    suspects: Vec<Suspect>,
+    /// Calls admitted by a node that was not the owner as of the previous millisecond.
+    suspects: Vec<UnverifiedAdmission>,
     violation: Option<Violation>,
     failovers: u64,
     hand_overs: u64,
     lists: Lists,
     responses: ResponseLog,
     paths: Paths,
-    /// Moves that were given up, as operators were told: of which module, by which entry.
+    /// Moves reported to the operator as aborted, each with its module and log index.
     given_up: Vec<(&'static str, u64)>,
 }
 
-/// A call that was let in by somebody who was not the owner then.
+/// A call admitted by a node that was not known to be the owner at the time.
 #[derive(Debug)]
-struct Suspect {
+struct UnverifiedAdmission {
     call: String,
     module: &'static str,
     node: String,
@@ -97,215 +97,233 @@ struct Suspect {
 }
 
 thread_local! {
-    static BOOK: RefCell<Book> = RefCell::default();
+    static HISTORY: RefCell<RunHistory> = RefCell::default();
 }
 
-fn violated(book: &mut Book, invariant: &str, text: String) {
-    // The first one is the cause of the others.
+fn violated(book: &mut RunHistory, invariant: &str, text: String) {
+    // Only the first violation is kept, because later ones are usually caused by it.
     let text = format!("{text} (at {} ms)", book.now_ms);
     book.violation.get_or_insert(Violation { invariant: invariant.to_owned(), text });
 }
 
-/// The time, for what is written from now on.
+/// Sets the timestamp for subsequent records.
 pub fn at(now_ms: u64) {
-    BOOK.with_borrow_mut(|book| book.now_ms = now_ms);
+    HISTORY.with_borrow_mut(|book| book.now_ms = now_ms);
 }
 
-/// A promise was not kept.
+/// Records an invariant violation.
 pub fn violation(invariant: &str, text: String) {
-    BOOK.with_borrow_mut(|book| violated(book, invariant, text));
+    HISTORY.with_borrow_mut(|book| violated(book, invariant, text));
 }
 
-/// The first promise that was not kept.
+/// Returns the first recorded violation, if any.
 #[must_use]
 pub fn first_violation() -> Option<Violation> {
-    BOOK.with_borrow(|book| book.violation.clone())
+    HISTORY.with_borrow(|book| book.violation.clone())
 }
 
-/// A client calls a node.
+/// Records that a client sent a call to a node.
 pub fn sent(call: &str, node: IpAddr) {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         book.sent.insert(call.to_owned());
         book.paths.made(call, node);
     });
 }
 
-/// A module at the node whose turn it is calls another one, for a call that it got itself.
+/// Records that a module on the current node made a nested call while handling `call`.
 pub fn sent_on(call: &str) {
     let Some(board) = turn() else { return };
-    BOOK.with_borrow_mut(|book| book.paths.made(call, board.ip()));
+    HISTORY.with_borrow_mut(|book| book.paths.made(call, board.ip()));
 }
 
-/// The node whose turn it is sends a call to another one. (I8)
-pub fn hops(hop: Hop<'_>) {
+/// Records that the current node forwarded a call to another node, and checks the call's path (INV-4).
+pub fn hops(hop: ObservedHop<'_>) {
     let Some(board) = turn() else { return };
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         if let Some(text) = book.paths.goes_on(board.name(), board.ip(), hop) {
-            violated(book, "I8", text);
+            violated(book, "INV-4, hops", text);
         }
     });
 }
 
-/// An operator was told that an entry has given up a move.
+/// Records that the log entry at `index` was reported to have aborted a move.
 pub fn given_up(module: &'static str, index: u64) {
-    BOOK.with_borrow_mut(|book| book.given_up.push((module, index)));
+    HISTORY.with_borrow_mut(|book| book.given_up.push((module, index)));
 }
 
-/// Either a move is given up, or it is made.
-fn settle_given_up(book: &mut Book) {
+/// Checks that no move reported as aborted went on to complete.
+fn settle_given_up(book: &mut RunHistory) {
     for (module, index) in std::mem::take(&mut book.given_up) {
         let mut until = book.records.range((module.to_owned(), 0)..=(module.to_owned(), index)).rev();
-        // Nobody may have stopped at that entry to be looked at.
+        // Nodes are sampled once per millisecond, so this entry may not have been observed.
         let (Some(((_, version), record)), Some((_, before))) = (until.next(), until.next()) else { continue };
         // A source that takes its module back gets a new epoch.
         let source = before.from.as_ref().map(|(node, generation, _)| (node.clone(), *generation));
         let stays = record.epoch == before.epoch || source.is_some() && record.owner == source;
         if *version == index && (record.moving_to.is_some() || !stays) {
-            let text = format!("entry {index} has given up a move of `{module}`, and made {record:?} of {before:?}");
-            violated(book, "I1", text);
+            let text = format!("entry {index} aborted a move of `{module}`, but changed {before:?} to {record:?}");
+            violated(book, "INV-1, epochs", text);
         }
     }
 }
 
-/// A call has ended.
+/// Records the outcome of a call.
 pub fn ended(call: &str, end: End) {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         let count = book.executed.get(call).map_or(0, Vec::len);
         if end == End::Acknowledged && count == 0 {
-            violated(book, "answered means done", format!("{call} was answered, and has not run"));
+            violated(book, "acknowledged calls are executed", format!("{call} was acknowledged but never executed"));
         }
         if end == End::NotExecuted && count > 0 {
             let by = book.executed[call].clone();
-            violated(book, "I7", format!("{call} was said not to have run, and ran: {by:?}"));
+            violated(book, "INV-2, wrong outcome", format!("{call} was reported as not executed, but ran on {by:?}"));
         }
         book.ended.insert(call.to_owned(), end);
     });
 }
 
-/// A call was let in by the instance of a process. (INV-1)
+/// Records that a process admitted a call, for checking INV-1.
 pub fn admitted(call: &str, module: &'static str, node: &str, generation: u64) {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         let Some(record) = book.truth.get(module) else { return };
         let is = |who: &(String, u64)| (who.0.as_str(), who.1) == (node, generation);
         if record.owner.as_ref().is_some_and(is) {
             book.given.insert((module.to_owned(), record.epoch));
         } else {
-            // What this node has applied in this millisecond is not written down yet.
-            book.suspects.push(Suspect { call: call.to_owned(), module, node: node.to_owned(), generation });
+            // The entries that this node applied during the current millisecond have not been recorded yet, so the
+            // check is deferred to `settle`.
+            book.suspects.push(UnverifiedAdmission {
+                call: call.to_owned(),
+                module,
+                node: node.to_owned(),
+                generation,
+            });
         }
     });
 }
 
-/// All nodes have told what they have applied in this millisecond.
+/// Runs the deferred checks, once every node has reported the entries it applied in this millisecond.
 pub fn settle() {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         settle_lists(book);
         settle_given_up(book);
-        for Suspect { call, module, node, generation } in std::mem::take(&mut book.suspects) {
+        for UnverifiedAdmission { call, module, node, generation } in std::mem::take(&mut book.suspects) {
             let Some(record) = book.truth.get(module) else { continue };
             let Some((owner, of)) = &record.owner else { continue };
             let epoch = record.epoch;
-            // Who hands it over serves until it has given its word.
+            // The source of a move keeps serving until it releases the module.
             let gives = record.from.as_ref().is_some_and(|(who, of, _)| (who, of) == (&node, &generation));
             let given = book.given.contains(&(module.to_owned(), epoch));
             if (owner, of) != (&node, &generation) && (!gives || given) {
                 let text = format!(
-                    "{node}/{generation} let {call} in although {owner}/{of} owns `{module}` since epoch {epoch}, \
-                     which is committed"
+                    "{node}/{generation} admitted {call}, but {owner}/{of} has owned `{module}` since committed epoch \
+                     {epoch}"
                 );
-                violated(book, "INV-1, I2", text);
+                violated(book, "INV-1, two owners", text);
             }
         }
     });
 }
 
-/// A process begins at a node.
+/// Records that a new process started on a node.
 pub fn begins(node: &str) {
-    BOOK.with_borrow_mut(|book| book.responses.begins(node));
+    HISTORY.with_borrow_mut(|book| book.responses.begins(node));
 }
 
-/// An answer passes through the node whose turn it is. (I5)
+/// Records that the current node sent or received a response, and checks that it is not stale (INV-1).
 pub fn passes(response: ObservedResponse<'_>) {
     let Some(board) = turn() else { return };
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         if let Some(text) = book.responses.passes(board.name(), response) {
-            violated(book, "I5", text);
+            violated(book, "INV-1, stale response", text);
         }
     });
 }
 
-/// A call has had its effect.
+/// Records that a call took effect.
 pub fn executed(call: &str, node: &str, generation: u64) {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         let by = book.executed.entry(call.to_owned()).or_default();
         by.push((node.to_owned(), generation));
         if by.len() > 1 {
             let text = format!("{call} ran {} times: {by:?}", by.len());
-            violated(book, "INV-2, I4", text);
+            violated(book, "INV-2, duplicate execution", text);
         } else if book.ended.get(call) == Some(&End::NotExecuted) {
-            violated(book, "I7", format!("{call} was said not to have run, and then ran at {node}/{generation}"));
+            violated(
+                book,
+                "INV-2, wrong outcome",
+                format!("{call} was reported as not executed, but later ran on {node}/{generation}"),
+            );
         }
     });
 }
 
-/// What is noted about the lists of modules.
+/// Runs a closure on the list history, then records any violation that it detected.
 pub fn lists<T>(note: impl FnOnce(&mut Lists) -> T) -> T {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         let noted = note(&mut book.lists);
         tell(book);
         noted
     })
 }
 
-/// An entry was added to the list of a module, at an epoch, and the call's answer will say where.
+/// Records that a call appended an entry to a module's list at the given epoch.
 pub fn appended(call: &str, module: &str, epoch: u64, node: &str, generation: u64) {
-    BOOK.with_borrow_mut(|book| {
-        // Twice, if another owner lost the first.
+    HISTORY.with_borrow_mut(|book| {
+        // A call may legitimately run twice if its first execution was lost in a failover.
         book.executed.entry(call.to_owned()).or_default().push((node.to_owned(), generation));
         book.lists.appended(module, epoch, call);
         if book.ended.get(call) == Some(&End::NotExecuted) {
-            violated(book, "I7", format!("{call} was said not to have run, and then ran at {node}/{generation}"));
+            violated(
+                book,
+                "INV-2, wrong outcome",
+                format!("{call} was reported as not executed, but later ran on {node}/{generation}"),
+            );
         }
         tell(book);
     });
 }
 
-fn settle_lists(book: &mut Book) {
+fn settle_lists(book: &mut RunHistory) {
     book.lists.settle();
     tell(book);
     for (call, node) in book.lists.arrive(book.now_ms) {
         book.executed.entry(call.clone()).or_default().push((node.clone(), 0));
         if book.ended.get(&call) == Some(&End::NotExecuted) {
-            violated(book, "I7", format!("{call} was said not to have run, and then ran at {node}"));
+            violated(
+                book,
+                "INV-2, wrong outcome",
+                format!("{call} was reported as not executed, but later ran on {node}"),
+            );
         }
     }
     tell(book);
 }
 
-fn tell(book: &mut Book) {
+fn tell(book: &mut RunHistory) {
     if let Some((invariant, text)) = book.lists.wrong.take() {
         violated(book, invariant, text);
     }
 }
 
-/// Nobody calls any more: what was acknowledged is there.
+/// Checks that every acknowledged entry is present, after the clients have stopped.
 pub fn last_check() {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         book.lists.last_check();
         tell(book);
     });
 }
 
-/// What a node has applied. (I1, and that all nodes apply the same)
+/// Records the placement that a node has applied, checking its epochs (INV-1) and that all nodes agree on the log.
 pub fn applied(node: &str, placement: &Placement) {
-    BOOK.with_borrow_mut(|book| {
+    HISTORY.with_borrow_mut(|book| {
         for (module, record) in &placement.records {
             book.responses.applied(node, module, record);
             let version = (module.clone(), record.version);
             match book.records.get(&version) {
                 Some(known) if known != record => {
                     let text = format!(
-                        "{node} has {record:?} as version {} of `{module}`, another node {known:?}",
+                        "{node} has {record:?} as version {} of `{module}`, but another node has {known:?}",
                         record.version
                     );
                     violated(book, "one log", text);
@@ -317,11 +335,11 @@ pub fn applied(node: &str, placement: &Placement) {
                 let epoch = (module.clone(), record.epoch);
                 let known = book.owners.entry(epoch).or_insert_with(|| owner.clone());
                 if known != owner {
-                    let text = format!("epoch {} of `{module}` belongs to {known:?} and to {owner:?}", record.epoch);
-                    violated(book, "I1", text);
+                    let text = format!("epoch {} of `{module}` is owned by both {known:?} and {owner:?}", record.epoch);
+                    violated(book, "INV-1, epochs", text);
                 }
             }
-            tracing::info!(module, ?record, "a record has changed");
+            tracing::info!(module, ?record, "assignment changed");
             if let Some(owner) = &record.owner {
                 book.lists.owned(module, record, owner);
             }
@@ -332,7 +350,7 @@ pub fn applied(node: &str, placement: &Placement) {
             let (older, newer) = if newest.version < record.version { (&newest, record) } else { (record, &newest) };
             if newer.epoch < older.epoch || (newer.epoch == older.epoch && newer.owner != older.owner) {
                 let text = format!("`{module}` went from {older:?} to {newer:?}");
-                violated(book, "I1", text);
+                violated(book, "INV-1, epochs", text);
             }
             if newest.version < record.version {
                 if newest.fence < record.fence {
@@ -346,16 +364,16 @@ pub fn applied(node: &str, placement: &Placement) {
     });
 }
 
-/// The newest record of a module that any node has applied.
+/// Returns the latest assignment of a module that any node has applied.
 #[must_use]
-pub fn truth(module: &str) -> Option<Record> {
-    BOOK.with_borrow(|book| book.truth.get(module).cloned())
+pub fn truth(module: &str) -> Option<AssignmentRecord> {
+    HISTORY.with_borrow(|book| book.truth.get(module).cloned())
 }
 
-/// Returns the modules and shards with keys: those that exist now, and the number of those that were split.
+/// Returns the names of the current shards and the number of shards that have been split.
 #[must_use]
 pub fn shards() -> (Vec<String>, u64) {
-    BOOK.with_borrow(|book| {
+    HISTORY.with_borrow(|book| {
         let is_split =
             |name: &String| ["/0", ".0"].iter().any(|first| book.truth.contains_key(&format!("{name}{first}")));
         let (split, present): (Vec<_>, _) =
@@ -364,10 +382,10 @@ pub fn shards() -> (Vec<String>, u64) {
     })
 }
 
-/// The sums; finds out what is lost.
+/// Returns the call statistics, including lost and duplicated calls.
 #[must_use]
 pub fn calls() -> Calls {
-    BOOK.with_borrow(|book| {
+    HISTORY.with_borrow(|book| {
         let ended = |wanted| book.ended.values().filter(|end| **end == wanted).count() as u64;
         let lost = |(call, end): &(&String, &End)| **end == End::Acknowledged && !book.executed.contains_key(*call);
         Calls {
@@ -382,26 +400,26 @@ pub fn calls() -> Calls {
     })
 }
 
-/// What was seen of the ways of calls.
+/// Returns statistics on forwarded calls.
 #[must_use]
 pub fn ways() -> Hops {
-    BOOK.with_borrow(|book| book.paths.hops)
+    HISTORY.with_borrow(|book| book.paths.hops)
 }
 
-/// How often an answer was looked at, where it left or where it arrived.
+/// Returns the number of times a response was checked on being sent or received.
 #[must_use]
 pub fn responses() -> u64 {
-    BOOK.with_borrow(|book| book.responses.count)
+    HISTORY.with_borrow(|book| book.responses.count)
 }
 
-/// How often the register went to another owner by a move, and otherwise.
+/// Returns the number of completed moves and the number of failovers.
 #[must_use]
 pub fn changes() -> (u64, u64) {
-    BOOK.with_borrow(|book| (book.hand_overs, book.failovers))
+    HISTORY.with_borrow(|book| (book.hand_overs, book.failovers))
 }
 
-/// The time that was written last.
+/// Returns the current simulated time in milliseconds.
 #[must_use]
 pub fn now_ms() -> u64 {
-    BOOK.with(|book| book.try_borrow().map_or(0, |book| book.now_ms))
+    HISTORY.with(|book| book.try_borrow().map_or(0, |book| book.now_ms))
 }

@@ -1,4 +1,4 @@
-//! What goes wrong: chosen by the seed, at random times and at each step of a move.
+//! Fault injection. The seed selects faults, which occur at random times and at specific steps of a move.
 
 use std::{collections::BTreeMap, net::IpAddr, ops::Range, time::Duration};
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     app::MOVED,
     book,
-    network::{Link, MS, Quality, Shared},
+    network::{Link, MS, NetworkHandle, Quality},
     pulse,
     shards::has_keys,
-    site::{Site, Standing},
+    site::{PauseKind, SimNode},
 };
 
 /// The number of shards at which the operator stops splitting.
@@ -22,34 +22,34 @@ const SHARD_LIMIT: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
-    /// A process ends as by SIGKILL, and is started again.
+    /// A process is killed, as if by `SIGKILL`, and restarted.
     Kill,
-    /// The same, and it is started again under another address.
+    /// A process is killed and restarted with a different address.
     NewAddress,
-    /// A process ends, its data are gone, and it is started again under its name. Once in a run: two of three voters
-    /// that lose their data are more than a cluster survives.
+    /// A process is killed and restarted under the same name with an empty data directory. This happens at most once
+    /// per run, because a cluster cannot survive two of its three voters losing their data.
     Wipe,
-    /// A machine says nothing more, and is switched on again.
+    /// A machine loses power without closing its connections, and is later powered back on.
     PowerCut,
-    /// A process is told to stop, and is started again.
+    /// A process shuts down gracefully and is restarted.
     Stop,
-    /// One node is cut off from all others.
+    /// One node is partitioned from all the others.
     Isolate,
-    /// The nodes are cut into two groups.
+    /// The nodes are partitioned into two groups.
     Halves,
-    /// Nothing of one node reaches another; or all others.
+    /// Traffic is dropped in one direction between a node and one or all of its peers.
     OneWay,
-    /// Two nodes are cut off from each other, and from nobody else.
+    /// Two nodes are partitioned from each other but can still reach the rest.
     Pair,
-    /// What nodes say to each other is kept for a while, and then delivered.
+    /// Traffic between two nodes is held back and delivered later.
     Hold,
     /// A node's links are slow and lose datagrams.
     Slow,
     /// Connections between two nodes are reset.
     Reset,
-    /// A process is stopped, as by SIGSTOP, and goes on.
+    /// A process is paused, as if by `SIGSTOP`, and later resumed.
     Freeze,
-    /// A machine is suspended: its monotonic clock stands still.
+    /// A machine is suspended, which stops its monotonic clock.
     Suspend,
     /// A machine's clocks run too fast or too slow.
     Rate,
@@ -57,17 +57,17 @@ pub enum Fault {
     Wall,
     /// A machine's disk is slow.
     Disk,
-    /// A module's task fails, up to so often that the module restarts and moves. Its factory may fail too.
+    /// A module's task fails, possibly often enough to restart and move the module. Its factory may also fail.
     Crash,
-    /// No node reaches the store.
+    /// The store is unreachable from all nodes.
     StoreOutage,
-    /// What a node says to all others is kept for longer than a short lease, and then delivered: its answers arrive when
-    /// somebody else has taken over. Only where asked for, as it takes callers that wait for so long.
+    /// A node's outgoing traffic is held for longer than a short lease, so that its responses arrive after a failover.
+    /// This fault is opt-in because it requires clients with long deadlines.
     Mute,
 }
 
 impl Fault {
-    /// The usual ones.
+    /// Faults that are enabled by default.
     pub const ALL: [Self; 19] = [
         Self::Kill,
         Self::Wipe,
@@ -90,7 +90,7 @@ impl Fault {
         Self::StoreOutage,
     ];
 
-    /// Those that hit one node, as a trap does.
+    /// Faults that target a single node and can therefore be used in a trap.
     const OF_ONE: [Self; 8] = [
         Self::Crash,
         Self::Kill,
@@ -102,17 +102,17 @@ impl Fault {
         Self::Reset,
     ];
 
-    /// Its name in reports.
+    /// Returns the name used for this fault in reports.
     #[must_use]
     pub fn name(self) -> String {
         serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
     }
 }
 
-/// Faults that are left out unless asked for: each with the reason.
+/// Faults that are disabled unless requested, each with the reason.
 pub const NOT_YET: [(Fault, &str); 0] = [];
 
-/// What ends a fault.
+/// An action that reverts a fault.
 #[derive(Debug, Clone, Copy)]
 enum Undo {
     Link(IpAddr, IpAddr),
@@ -123,26 +123,26 @@ enum Undo {
     StoreOutage,
 }
 
-/// What an operator asks of a node.
+/// A request from the simulated operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
-    /// The node.
+pub struct OperatorRequest {
+    /// Index of the node that receives the request.
     pub at: usize,
-    /// What it is about.
+    /// Module or shard that the request applies to.
     pub module: &'static str,
-    /// Where it should move to; none to give up the move that is under way.
+    /// Destination node, or `None` to abort the move in progress.
     pub to: Option<String>,
-    /// Whether to split it instead.
+    /// Whether to split the module instead of moving it.
     pub splits: bool,
 }
 
-/// A step of a move, as the placement log shows it, or the source and the target do.
+/// A step of a move, as observed in the placement log or on the source and target nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Started,
-    /// The source lets nobody in.
+    /// The source has stopped admitting calls.
     Sealed,
-    /// The target has read the rest of the state, where there is one.
+    /// The target has received the remaining state, if any.
     Taken,
     HandedOver,
     Moved,
@@ -152,7 +152,7 @@ impl Step {
     const ALL: [Self; 5] = [Self::Started, Self::HandedOver, Self::Sealed, Self::Taken, Self::Moved];
 }
 
-/// Whom a trap hits.
+/// The node that a trap targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
     Source,
@@ -164,15 +164,15 @@ impl Victim {
     const ALL: [Self; 3] = [Self::Source, Self::Target, Self::Leader];
 }
 
-/// What happens in a trap.
+/// The action taken when a trap fires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Act {
     Fault(Victim, Fault),
-    /// An operator gives the move up.
-    GiveUp,
+    /// The operator aborts the move.
+    Abort,
 }
 
-/// Something that waits for a step of a move.
+/// An action that fires when a move reaches a given step.
 #[derive(Debug, Clone)]
 struct Trap {
     step: Step,
@@ -180,47 +180,47 @@ struct Trap {
     module: &'static str,
     source: String,
     target: String,
-    /// Of the record before the move.
+    /// Epoch of the assignment before the move.
     epoch: u64,
     set_at: u64,
-    /// When the step was seen, and how long after it something happens.
+    /// Time at which the step was observed. The trap fires `delay` later.
     seen: Option<u64>,
     delay: u64,
     given_up_at: u64,
 }
 
-/// How it goes wrong.
+/// The fault injector for a run.
 #[derive(Debug)]
 pub struct Chaos {
     random: StdRng,
-    /// The module that most of it happens to.
-    pub favourite: &'static str,
-    /// The mean time between faults, and between moves, in milliseconds.
+    /// Module that receives most of the faults and moves.
+    pub focus: &'static str,
+    /// Mean time between faults, in milliseconds.
     pub every_ms: f64,
-    /// The same for moves.
+    /// Mean time between moves, in milliseconds.
     pub move_every_ms: f64,
-    /// How long faults last at the most, in milliseconds.
+    /// Maximum duration of a fault, in milliseconds.
     pub longest_ms: u64,
     kinds: Vec<Fault>,
     next: u64,
     next_move: u64,
     undo: BTreeMap<(u64, u64), Undo>,
     sequence: u64,
-    /// Of one move.
+    /// Traps that have been set but have not fired yet.
     traps: Vec<Trap>,
-    /// How many of each kind there were.
+    /// Number of faults injected, by kind.
     pub counts: BTreeMap<String, u64>,
-    /// How many faults hit a move at a step.
+    /// Number of faults injected at a specific step of a move.
     pub sprung: u64,
 }
 
 impl Chaos {
-    /// Of one seed: which kinds there are, and how many.
+    /// Creates a fault injector, randomly choosing which faults are enabled and how often they occur.
     #[must_use]
     pub fn new(mut random: StdRng, with: &[Fault]) -> Self {
         let usual = Fault::ALL.into_iter().filter(|kind| NOT_YET.iter().all(|(not, _)| not != kind));
         let all: Vec<Fault> = usual.chain(with.iter().copied()).collect();
-        // A run of few kinds goes deeper into each.
+        // Enabling only a few kinds of fault exercises each of them more thoroughly.
         let kinds: Vec<Fault> = match random.random_range(0..3) {
             0 => all.clone(),
             _ => {
@@ -230,7 +230,8 @@ impl Chaos {
         };
         let mut kinds = kinds;
         if kinds.contains(&Fault::Wall) && kinds.len() > 1 {
-            // Without its data, a node goes by its clock: one that was ahead before makes it older than it was.
+            // A node that lost its data derives its generation from the wall clock. If that clock was ahead earlier,
+            // the new process would appear older than its predecessor, so these two faults are never combined.
             let one = if random.random_bool(0.5) { Fault::Wall } else { Fault::Wipe };
             kinds.retain(|kind| *kind != one);
         }
@@ -238,7 +239,7 @@ impl Chaos {
             every_ms: random.random_range(700.0..6000.0),
             move_every_ms: random.random_range(300.0..5000.0),
             longest_ms: random.random_range(500..14_000),
-            favourite: MOVED[random.random_range(0..MOVED.len())],
+            focus: MOVED[random.random_range(0..MOVED.len())],
             random,
             kinds,
             next: 0,
@@ -256,15 +257,15 @@ impl Chaos {
         now + (-mean_ms * (1.0 - share).ln() * MS as f64) as u64 + MS
     }
 
-    /// One millisecond of it. Says what an operator asks for now.
-    pub fn step(&mut self, now: u64, sites: &mut [Site], network: &Shared) -> Vec<Order> {
+    /// Advances by one millisecond and returns the operator requests that are due.
+    pub fn step(&mut self, now: u64, sites: &mut [SimNode], network: &NetworkHandle) -> Vec<OperatorRequest> {
         self.undo_until(now, sites, network);
-        let mut orders = self.spring(now, sites, network);
+        let mut orders = self.fire_traps(now, sites, network);
         if now >= self.next {
             if self.next > 0 {
                 let owner = book::truth(self.one()).and_then(|record| record.owner);
                 let owner = owner.and_then(|(owner, _)| sites.iter().position(|site| site.name == owner));
-                // What happens to others is of less interest.
+                // Favor the owner, since faults on other nodes are less likely to expose bugs.
                 let victim = match owner {
                     Some(owner) if self.random.random_bool(0.4) => owner,
                     _ => self.random.random_range(0..sites.len()),
@@ -288,11 +289,17 @@ impl Chaos {
         orders
     }
 
-    /// Returns a move or a split to ask for. May set a trap for it.
-    fn start_move(&mut self, now: u64, sites: &[Site], module: &'static str, splits: bool) -> Option<Order> {
+    /// Returns a request to move or split `module`, possibly setting a trap for it.
+    fn start_move(
+        &mut self,
+        now: u64,
+        sites: &[SimNode],
+        module: &'static str,
+        splits: bool,
+    ) -> Option<OperatorRequest> {
         let record = book::truth(module)?;
         let (source, _) = record.owner.clone()?;
-        let others: Vec<&Site> = sites.iter().filter(|site| (site.name == source) == splits).collect();
+        let others: Vec<&SimNode> = sites.iter().filter(|site| (site.name == source) == splits).collect();
         let target = others.get(self.random.random_range(0..others.len()))?.name.clone();
         let at = self.any_that_serves(sites)?;
         let has_trap = self.traps.iter().any(|trap| has_keys(trap.module) == has_keys(module));
@@ -313,40 +320,40 @@ impl Chaos {
                 given_up_at: now + 10_000 * MS,
             };
             match self.random.random_range(0..9) {
-                // All who take part, each at a moment of its own.
+                // Kill every participant, each after a different delay.
                 0 => {
                     self.traps.extend(Victim::ALL.map(|victim| {
                         let delay = self.random.random_range(0..100) * MS;
                         Trap { act: Act::Fault(victim, Fault::Kill), delay, ..trap.clone() }
                     }));
                 }
-                // When the source is about to hand over, or has just done so.
+                // Abort the move just before or just after the source hands over.
                 1 | 2 => {
                     let step = [Step::HandedOver, Step::Sealed, Step::Taken][self.random.random_range(0..3)];
-                    self.traps.push(Trap { step: if splits { Step::Started } else { step }, act: Act::GiveUp, ..trap });
+                    self.traps.push(Trap { step: if splits { Step::Started } else { step }, act: Act::Abort, ..trap });
                 }
                 _ => self.traps.push(trap),
             }
         }
-        Some(Order { at, module, to: Some(target), splits })
+        Some(OperatorRequest { at, module, to: Some(target), splits })
     }
 
-    /// A node that an operator can ask.
-    fn any_that_serves(&mut self, sites: &[Site]) -> Option<usize> {
+    /// Picks a random node that can accept operator requests.
+    fn any_that_serves(&mut self, sites: &[SimNode]) -> Option<usize> {
         let serving: Vec<usize> = sites.iter().filter(|site| site.serves()).map(|site| site.index).collect();
         serving.get(self.random.random_range(0..serving.len().max(1))).copied()
     }
 
-    /// A module, for something to happen to.
+    /// Picks a random module to target.
     fn one(&mut self) -> &'static str {
         match self.random.random_bool(0.6) {
-            true => self.favourite,
+            true => self.focus,
             false => MOVED[self.random.random_range(0..MOVED.len())],
         }
     }
 
-    /// Has happen what waits for the steps that moves have reached.
-    fn spring(&mut self, now: u64, sites: &mut [Site], network: &Shared) -> Vec<Order> {
+    /// Fires the traps whose move has reached the awaited step.
+    fn fire_traps(&mut self, now: u64, sites: &mut [SimNode], network: &NetworkHandle) -> Vec<OperatorRequest> {
         let mut orders = Vec::new();
         for mut trap in std::mem::take(&mut self.traps) {
             if now >= trap.given_up_at {
@@ -364,11 +371,11 @@ impl Chaos {
                 Act::Fault(Victim::Source, fault) => (named(&trap.source), fault),
                 Act::Fault(Victim::Target, fault) => (named(&trap.target), fault),
                 Act::Fault(Victim::Leader, fault) => {
-                    (sites.iter_mut().position(|site| site.look(|seen| seen.leads()) == Some(true)), fault)
+                    (sites.iter_mut().position(|site| site.look(|seen| seen.is_leader()) == Some(true)), fault)
                 }
-                Act::GiveUp => {
+                Act::Abort => {
                     let at = self.any_that_serves(sites);
-                    orders.extend(at.map(|at| Order { at, module: trap.module, to: None, splits: false }));
+                    orders.extend(at.map(|at| OperatorRequest { at, module: trap.module, to: None, splits: false }));
                     continue;
                 }
             };
@@ -389,19 +396,19 @@ impl Chaos {
         self.undo.insert((at, self.sequence), undo);
     }
 
-    fn link(&mut self, network: &Shared, from: IpAddr, to: IpAddr, link: Link, until: u64) {
+    fn link(&mut self, network: &NetworkHandle, from: IpAddr, to: IpAddr, link: Link, until: u64) {
         network.set(from, to, link);
         self.later(until, Undo::Link(from, to));
     }
 
-    fn inject(&mut self, fault: Fault, victim: usize, now: u64, sites: &mut [Site], network: &Shared) {
-        // The data of one voter of three can be lost, and of one that is alone with it, nothing is left.
+    fn inject(&mut self, fault: Fault, victim: usize, now: u64, sites: &mut [SimNode], network: &NetworkHandle) {
+        // Only wipe a node if enough other voters hold a copy of the log.
         let fault = match fault {
             Fault::Wipe if !can_lose_data(sites, victim) => Fault::Kill,
             fault => fault,
         };
         let until = self.lasting(now);
-        let ips: Vec<IpAddr> = sites.iter().map(Site::ip).collect();
+        let ips: Vec<IpAddr> = sites.iter().map(SimNode::ip).collect();
         let me = ips[victim];
         let other = (victim + self.random.random_range(1..sites.len())) % sites.len();
         let name = sites[victim].name.clone();
@@ -420,32 +427,34 @@ impl Chaos {
                 }
                 sites[victim].kill();
                 sites[victim].restart_at = Some(until);
-                sites[victim].moves_house |= fault == Fault::NewAddress;
+                sites[victim].changes_address |= fault == Fault::NewAddress;
             }
-            // It comes back when it has ended.
+            // The node is restarted once it has exited.
             Fault::Stop => sites[victim].stop(),
             Fault::Isolate | Fault::Halves | Fault::OneWay | Fault::Pair | Fault::Hold | Fault::Mute | Fault::Slow => {
                 self.disturb(fault, me, ips[other], &ips, now..until, network);
             }
-            Fault::Crash => pulse::doom(self.one(), self.random.random_range(1..=12), self.random.random_range(0..=1)),
+            Fault::Crash => {
+                pulse::inject_failures(self.one(), self.random.random_range(1..=12), self.random.random_range(0..=1))
+            }
             Fault::Reset => drop(network.reset_between(me, ips[other])),
             Fault::Freeze | Fault::Suspend => {
-                let standing = if fault == Fault::Freeze { Standing::Stopped } else { Standing::Suspended };
-                // Often for longer than a lease.
+                let pause = if fault == Fault::Freeze { PauseKind::Stopped } else { PauseKind::Suspended };
+                // Half of the pauses are extended so that they outlast the lease.
                 let until = if self.random.random_bool(0.5) { until + 8000 * MS } else { until };
-                if sites[victim].standing.is_none() {
-                    sites[victim].standing = Some((until, standing));
+                if sites[victim].pause.is_none() {
+                    sites[victim].pause = Some((until, pause));
                 }
             }
             Fault::Rate => {
-                // A lease is safe where one clock is up to 1.6 times as fast as another.
+                // Leases are safe as long as no clock runs more than 1.6 times as fast as another.
                 let rate = self.random.random_range(0.85..1.2);
                 sites[victim].machine.set_rate(rate);
                 self.later(until, Undo::Rate(victim));
             }
             Fault::Wall => {
                 let wrong = self.random.random_range(-3600..3600);
-                sites[victim].machine.set_wrong(wrong);
+                sites[victim].machine.set_wall_offset(wrong);
                 self.later(until, Undo::Wall(victim));
             }
             Fault::Disk => {
@@ -460,8 +469,16 @@ impl Chaos {
         }
     }
 
-    /// Changes the links of the node `me` for a time.
-    fn disturb(&mut self, fault: Fault, me: IpAddr, other: IpAddr, ips: &[IpAddr], time: Range<u64>, network: &Shared) {
+    /// Applies a network fault to the links of node `me` for the given period.
+    fn disturb(
+        &mut self,
+        fault: Fault,
+        me: IpAddr,
+        other: IpAddr,
+        ips: &[IpAddr],
+        time: Range<u64>,
+        network: &NetworkHandle,
+    ) {
         let Range { start: now, end: until } = time;
         match fault {
             Fault::Isolate => {
@@ -502,7 +519,7 @@ impl Chaos {
                 }
             }
             Fault::Mute => {
-                // A link that is silent for five seconds and a half is given up.
+                // Stay below 5.5 seconds, after which a silent link is closed.
                 let until = now + self.random.random_range(3200..5400) * MS;
                 for ip in ips.iter().filter(|ip| **ip != me) {
                     self.link(network, me, *ip, Link::Held, until);
@@ -517,11 +534,11 @@ impl Chaos {
                     }
                 }
             }
-            _ => unreachable!("{fault:?} is no fault of the network"),
+            _ => unreachable!("{fault:?} is not a network fault"),
         }
     }
 
-    fn undo_until(&mut self, now: u64, sites: &mut [Site], network: &Shared) {
+    fn undo_until(&mut self, now: u64, sites: &mut [SimNode], network: &NetworkHandle) {
         while let Some(entry) = self.undo.first_entry() {
             if entry.key().0 > now {
                 break;
@@ -530,18 +547,18 @@ impl Chaos {
         }
     }
 
-    /// All faults end.
-    pub fn end(&mut self, now: u64, sites: &mut [Site], network: &Shared) {
+    /// Reverts all active faults.
+    pub fn end(&mut self, now: u64, sites: &mut [SimNode], network: &NetworkHandle) {
         self.traps.clear();
         for module in MOVED {
-            pulse::doom(module, 0, 0);
+            pulse::inject_failures(module, 0, 0);
         }
         for (_, end) in std::mem::take(&mut self.undo) {
             undo(end, sites, network);
         }
         network.heal();
         for site in sites {
-            if let Some((until, _)) = &mut site.standing {
+            if let Some((until, _)) = &mut site.pause {
                 *until = now;
             }
             if let Some(at) = &mut site.restart_at {
@@ -552,8 +569,8 @@ impl Chaos {
 }
 
 impl Trap {
-    /// Whether the move has come to the step.
-    fn is_reached(&self, sites: &mut [Site]) -> bool {
+    /// Returns `true` if the move has reached the trap's step.
+    fn is_reached(&self, sites: &mut [SimNode]) -> bool {
         let Some(record) = book::truth(self.module) else { return false };
         let is_started = record.moving_to.as_ref() == Some(&self.target) && record.epoch == self.epoch;
         let is_given =
@@ -576,21 +593,21 @@ impl Trap {
     }
 }
 
-/// Whether what a node has decided is with others too.
-fn can_lose_data(sites: &mut [Site], victim: usize) -> bool {
+/// Returns `true` if the cluster can survive `victim` losing its data.
+fn can_lose_data(sites: &mut [SimNode], victim: usize) -> bool {
     let name = sites[victim].name.clone();
     let mut voters =
-        sites.iter_mut().filter_map(|site| site.look(|seen| seen.leads().then(|| seen.voters())).flatten());
+        sites.iter_mut().filter_map(|site| site.look(|seen| seen.is_leader().then(|| seen.voters())).flatten());
     let voters = voters.next().unwrap_or_default();
     voters.len() >= 3 || (!voters.is_empty() && !voters.contains(&name))
 }
 
-fn undo(undo: Undo, sites: &mut [Site], network: &Shared) {
+fn undo(undo: Undo, sites: &mut [SimNode], network: &NetworkHandle) {
     match undo {
         Undo::Link(from, to) => network.set(from, to, Link::Up),
         Undo::Quality(from, to) => network.set_quality(from, to, None),
         Undo::Rate(index) => sites[index].machine.set_rate(1.0),
-        Undo::Wall(index) => sites[index].machine.set_wrong(0),
+        Undo::Wall(index) => sites[index].machine.set_wall_offset(0),
         Undo::Disk(index) => sites[index].machine.set_disk(Duration::from_millis(1)),
         Undo::StoreOutage => simulation::take_store_down(false),
     }

@@ -1,4 +1,4 @@
-//! Clients that call all the time, each call with an id of its own, at nodes that they choose at random.
+//! Simulated clients that continuously call random nodes, using a unique ID for each call.
 
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use tonic::{
 use crate::{
     app::{CALL, DESK, REGISTER},
     book::{self, End},
-    machine::Board,
+    machine::MachineEnv,
     state::{LEDGER, PAD, SHELF},
     status::{self, Target},
     v1::{
@@ -23,34 +23,37 @@ use crate::{
     },
 };
 
-/// How many calls may wait at a node for one module: more than there are clients, so that only crowds are too many.
+/// Maximum number of queued calls per module on a node. This exceeds the number of clients, so only bursts hit the
+/// limit.
 pub const MAX_WAITING: usize = 8;
 
-/// What clients are told.
+/// Control state shared between the simulation and its clients.
 #[derive(Debug, Default)]
-pub struct Orders {
-    /// Where nodes are.
+pub struct ClientControl {
+    /// Ingress addresses of the nodes.
     pub nodes: Vec<SocketAddr>,
-    /// They should make no more calls.
+    /// Whether clients should stop making calls.
     pub stop: bool,
-    /// They may wait for longer than a short lease.
+    /// Whether clients use deadlines that are longer than a short lease.
     pub patient: bool,
-    /// Some calls come in crowds.
+    /// Whether bursts of calls are enabled.
     pub crowds: bool,
-    /// No fault is left: each call must be answered.
+    /// Whether the cluster has recovered from all faults, in which case every call must succeed.
     pub calm: bool,
-    /// How many calls are under way.
-    pub under_way: usize,
+    /// Number of calls in flight.
+    pub in_flight: usize,
 }
 
-/// A connection from a machine to an address, made when it is first used.
+/// Creates a channel that lazily connects from a simulated machine to `address`.
 ///
 /// # Panics
-/// Never: an address makes a good URI.
+///
+/// Does not panic in practice, because a socket address is always a valid URI authority.
 #[must_use]
-pub fn channel(board: &Arc<Board>, address: SocketAddr) -> Channel {
+pub fn channel(board: &Arc<MachineEnv>, address: SocketAddr) -> Channel {
     let board = Arc::clone(board);
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address makes a good URI");
+    let endpoint =
+        Endpoint::from_shared(format!("http://{address}")).expect("a socket address is a valid URI authority");
     let endpoint = endpoint
         .connect_timeout(Duration::from_secs(1))
         .http2_keep_alive_interval(Duration::from_secs(1))
@@ -69,32 +72,32 @@ pub(crate) fn end_of(outcome: &Result<(), Status>) -> End {
     }
 }
 
-/// Whom a client calls.
+/// The method that a client calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whom {
+enum CallTarget {
     Register,
     Desk,
     Pad,
     Shelf,
     Ledger,
-    /// The ledger, by its `DEDUPE` method.
+    /// The ledger's `DEDUPE` method.
     LedgerOnce,
 }
 
-impl Whom {
+impl CallTarget {
     const ALL: [Self; 6] = [Self::Register, Self::Desk, Self::Pad, Self::Shelf, Self::Ledger, Self::LedgerOnce];
 
-    /// Half of all calls are for the module that the run is about.
-    fn at_random(favourite: &str) -> Self {
+    /// Picks a random method, directing at least half of the calls to the run's main target module.
+    fn at_random(focus: &str) -> Self {
         let all = if rand::random_bool(0.5) {
-            Self::ALL.into_iter().filter(|whom| whom.list().unwrap_or(REGISTER) == favourite).collect()
+            Self::ALL.into_iter().filter(|whom| whom.list().unwrap_or(REGISTER) == focus).collect()
         } else {
             Self::ALL.to_vec()
         };
         all[rand::random_range(0..all.len())]
     }
 
-    /// The name of a module with state.
+    /// Returns the module's name if it is stateful.
     fn list(self) -> Option<&'static str> {
         match self {
             Self::Register | Self::Desk => None,
@@ -104,7 +107,7 @@ impl Whom {
         }
     }
 
-    /// Whether a call of it may be made again under its id.
+    /// Returns `true` if a call can be retried with the same ID.
     fn caches_responses(self) -> bool {
         matches!(self, Self::Pad | Self::Shelf)
     }
@@ -122,24 +125,24 @@ impl Whom {
     }
 }
 
-/// A call that is made again.
+/// A call that will be retried.
 #[derive(Debug)]
-struct Again {
-    whom: Whom,
+struct PendingRetry {
+    whom: CallTarget,
     id: String,
     times: u32,
-    /// Whether the first try began after the last fault.
+    /// Whether the first attempt started after the cluster had recovered.
     began_calm: bool,
 }
 
-/// Makes a call, and writes down what there is to its answer.
+/// Makes a call and records its response.
 async fn make(
-    whom: Whom,
+    whom: CallTarget,
     id: &str,
     node: SocketAddr,
     channel: Channel,
     limit: Duration,
-    orders: &RefCell<Orders>,
+    orders: &RefCell<ClientControl>,
 ) -> Result<(), Status> {
     let work_ms = if rand::random_ratio(1, 8) { rand::random_range(0..300) } else { 0 };
     let mut request = Request::new(Entry { id: id.to_owned(), work_ms });
@@ -149,16 +152,16 @@ async fn make(
     }
     request.set_timeout(limit);
     book::sent(id, node.ip());
-    orders.borrow_mut().under_way += 1;
+    orders.borrow_mut().in_flight += 1;
     let calling = whom.call(channel, request);
     let outcome = match tokio::time::timeout(limit + Duration::from_millis(500), calling).await {
         Ok(outcome) => outcome,
-        Err(_) => Err(Status::deadline_exceeded("gave up")),
+        Err(_) => Err(Status::deadline_exceeded("client timed out")),
     };
-    orders.borrow_mut().under_way -= 1;
+    orders.borrow_mut().in_flight -= 1;
     let appended = outcome?;
     if appended.id != id {
-        book::violation("INV-5", format!("{id} got the answer of {}", appended.id));
+        book::violation("INV-5", format!("{id} received the response to {}", appended.id));
     }
     if let Some(module) = whom.list() {
         book::lists(|lists| lists.responded(module, &appended));
@@ -166,8 +169,8 @@ async fn make(
     Ok(())
 }
 
-/// Makes more calls at once than may wait, again and again for as long as things go wrong.
-pub async fn crowd(board: Arc<Board>, orders: Rc<RefCell<Orders>>, favourite: &'static str) {
+/// Periodically sends a burst of calls that exceeds the queue limit, for as long as faults are being injected.
+pub async fn crowd(board: Arc<MachineEnv>, orders: Rc<RefCell<ClientControl>>, focus: &'static str) {
     for number in 0_u64.. {
         sleep(Duration::from_millis(rand::random_range(500..6000))).await;
         let node = {
@@ -177,7 +180,7 @@ pub async fn crowd(board: Arc<Board>, orders: Rc<RefCell<Orders>>, favourite: &'
             }
             orders.nodes[rand::random_range(0..orders.nodes.len())]
         };
-        let whom = Whom::at_random(favourite);
+        let whom = CallTarget::at_random(focus);
         let channel = channel(&board, node);
         let limit = Duration::from_millis(rand::random_range(200..1500));
         let calls = (0..MAX_WAITING + 4).map(|one| {
@@ -194,26 +197,26 @@ pub async fn crowd(board: Arc<Board>, orders: Rc<RefCell<Orders>>, favourite: &'
 
 /// How a client chooses its next call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Habit {
-    /// At random.
-    Roams,
-    /// After a failure, it calls the same target until that succeeds. That shows how long an outage lasts (INV-17).
-    Insists,
+pub enum ClientStrategy {
+    /// Picks a random target for every call.
+    Random,
+    /// Retries a failed target until it succeeds, which measures the length of an outage (INV-17).
+    Persistent,
 }
 
-/// Calls, one after the other.
+/// Runs a client that makes calls sequentially.
 pub async fn call(
     name: String,
-    habit: Habit,
-    board: Arc<Board>,
-    orders: Rc<RefCell<Orders>>,
+    habit: ClientStrategy,
+    board: Arc<MachineEnv>,
+    orders: Rc<RefCell<ClientControl>>,
     pause_ms: u64,
-    favourite: &'static str,
+    focus: &'static str,
 ) {
     let mut channels: BTreeMap<SocketAddr, Channel> = BTreeMap::new();
     let mut was_calm = false;
-    let mut again: Option<Again> = None;
-    let mut failing: Option<(SocketAddr, Whom)> = None;
+    let mut again: Option<PendingRetry> = None;
+    let mut failing: Option<(SocketAddr, CallTarget)> = None;
     for number in 0_u64.. {
         sleep(Duration::from_millis(rand::random_range(0..=pause_ms))).await;
         let (node, calm, time_limit) = {
@@ -223,44 +226,45 @@ pub async fn call(
             }
             (orders.nodes[rand::random_range(0..orders.nodes.len())], orders.calm, 1 + u64::from(orders.patient))
         };
-        // A node may have come back under another address.
+        // The node may have restarted with a different address.
         failing.take_if(|(node, _)| !orders.borrow().nodes.contains(node));
         let node = failing.map_or(node, |(node, _)| node);
         if calm && !std::mem::replace(&mut was_calm, true) {
-            // Nobody has told this client of connections that were lost while it did not use them.
+            // Idle connections may have been lost during the faults without the client noticing.
             channels.clear();
         }
         let channel = channels.entry(node).or_insert_with(|| channel(&board, node)).clone();
-        let Again { whom, id, times, began_calm } = again.take().unwrap_or_else(|| {
-            let whom = failing.map_or_else(|| Whom::at_random(favourite), |(_, whom)| whom);
+        let PendingRetry { whom, id, times, began_calm } = again.take().unwrap_or_else(|| {
+            let whom = failing.map_or_else(|| CallTarget::at_random(focus), |(_, whom)| whom);
             let id = format!("{}-{name}-{number}", whom.list().unwrap_or("register"));
-            Again { whom, id, times: 0, began_calm: calm }
+            PendingRetry { whom, id, times: 0, began_calm: calm }
         });
         let limit = match habit {
             _ if calm => Duration::from_secs(5),
-            Habit::Roams => Duration::from_millis(time_limit * rand::random_range(200..4000)),
-            Habit::Insists => status::FAIR_DEADLINE,
+            ClientStrategy::Random => Duration::from_millis(time_limit * rand::random_range(200..4000)),
+            ClientStrategy::Persistent => status::FAIR_DEADLINE,
         };
         let outcome = make(whom, &id, node, channel, limit, &orders).await;
         let end = end_of(&outcome);
-        let module = if whom == Whom::Desk { DESK } else { whom.list().unwrap_or(REGISTER) };
+        let module = if whom == CallTarget::Desk { DESK } else { whom.list().unwrap_or(REGISTER) };
         let is_outage = status::call_ended(Target { node, module, key: None }, limit, outcome.as_ref().err());
-        failing = (habit == Habit::Insists && is_outage).then_some((node, whom));
-        // Of a call that was made before, nobody knows more when it has not run this time.
+        failing = (habit == ClientStrategy::Persistent && is_outage).then_some((node, whom));
+        // A failed retry says nothing about the earlier attempts, so it must not overwrite their outcome.
         if times == 0 || end == End::Acknowledged {
             book::ended(&id, end);
         }
         let repeats = if end == End::Acknowledged { rand::random_ratio(1, 8) } else { true };
         if whom.caches_responses() && end != End::NotExecuted && times < 3 && repeats {
-            again = Some(Again { whom, id: id.clone(), times: times + 1, began_calm });
+            again = Some(PendingRetry { whom, id: id.clone(), times: times + 1, began_calm });
         }
         if let Err(status) = &outcome {
-            tracing::debug!(call = id, ?end, message = status.message(), "a call failed");
-            // A crash during the first try may leave its outcome unknown for good. The module must not run the call again.
+            tracing::debug!(call = id, ?end, message = status.message(), "call failed");
+            // A crash during the first attempt can leave the outcome permanently unknown, because the module must not
+            // execute the call again.
             let stays_unknown =
                 !began_calm && status.metadata().get(keys::REASON).is_some_and(|it| it == "interrupted");
             if calm && !stays_unknown {
-                book::violation("I11", format!("{id} at {node} failed although no fault is left: {status}"));
+                book::violation("INV-6", format!("{id} failed on {node} after the cluster had recovered: {status}"));
             }
             if rand::random_bool(0.5) {
                 channels.remove(&node);

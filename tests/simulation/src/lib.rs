@@ -1,23 +1,24 @@
-//! Whole nodes in one process, with simulated network, clocks and randomness, from one seed.
+//! Deterministic simulation of a whole cluster in one process, with a simulated network, clocks and randomness.
 //!
 //! ```text
 //! seed ─▶ chaos ───▶ network: links are cut, slow, held ─┐
 //!           │                                            ├─▶ machines: node ◀─gossip, Raft, calls─▶ node     clients
-//!           ├──────▶ processes end, stop, start again ───┤                                                     │
-//!           └──────▶ clocks jump, disks are slow ────────┘                 book: what happened, and must hold ◀┘
+//!           ├──────▶ processes crash, pause, restart ────┤                                                     │
+//!           └──────▶ clocks jump, disks are slow ────────┘                 book: history and invariant checks ◀┘
 //! ```
 //!
-//! Each node is `App::start` with all that belongs to it: ingress, gossip, the placement log, leases, links, the operator's
-//! API. The node's crate is built with `--cfg outpost_simulation`, and so gets its sockets, clocks and disk from a
-//! `machine::Machine`. All run on one thread, one after the other, a millisecond each; what they draw at random comes
-//! from the seed, see `interpose`. So a seed is a run, and can be run again.
+//! Each node is a complete `App::start`, including the ingress, gossip, the placement log, leases, links and the admin
+//! API. The node crate is built with `--cfg outpost_simulation`, which makes it use the sockets, clocks and disk of a
+//! `machine::Machine`. The machines take turns on a single thread, running for one simulated millisecond each, and all
+//! randomness is derived from the seed (see `interpose`). As a result, any run can be replayed from its seed.
 //!
-//! (turmoil, which does much of this, can't stop a process or a machine, gives all machines one time, and loses what is
-//! sent on a connection while its link is cut, where TCP sends it again.)
+//! turmoil covers much of the same ground, but it cannot pause a process or suspend a machine, it uses one clock for
+//! all machines, and it drops data sent during a partition, which TCP would retransmit.
 
 #[cfg(not(outpost_simulation))]
 compile_error!(
-    "the simulation needs flags of its own: run `cargo simulation` in the root of the repository, without RUSTFLAGS"
+    "the simulation requires `--cfg outpost_simulation`; run `cargo simulation` from the repository root with \
+     RUSTFLAGS unset"
 );
 
 pub mod app;

@@ -1,8 +1,8 @@
-//! A machine: its clocks, its disk, and the runtime of the process on it, which runs when it has its turn.
+//! A simulated machine, with its clocks, its disk and the runtime of the process running on it.
 //!
-//! Time is tokio's, paused, and pushed on by as much as the machine's clock does in a turn: one that runs slow gets fewer
-//! milliseconds than others. A machine that is stopped has no turns; whether its clocks went on meanwhile is the
-//! difference between a process that was stopped and a machine that was.
+//! Each runtime uses tokio's paused clock, which is advanced on every turn according to the machine's clock rate. A
+//! paused process gets no turns while its clocks keep running. A suspended machine also gets no turns, but its
+//! monotonic clock stops too.
 
 use std::{
     cell::{Cell, RefCell},
@@ -28,57 +28,58 @@ use tokio::{
 
 use crate::{
     interpose,
-    network::{MS, Shared, Stream},
+    network::{MS, NetworkHandle, Stream},
 };
 
-/// When simulations begin, since 1970.
+/// Wall-clock time at which every simulation starts, relative to the Unix epoch.
 const EPOCH: Duration = Duration::from_secs(1_750_000_000);
 
-/// Names and what they stand for.
+/// The simulated DNS table.
 pub type Names = Arc<Mutex<BTreeMap<String, IpAddr>>>;
 
-/// What the process on a machine sees of it.
+/// The parts of a machine that are visible to the process running on it.
 #[derive(Debug)]
-pub struct Board {
+pub struct MachineEnv {
     name: String,
     ip: IpAddr,
-    network: Shared,
+    network: NetworkHandle,
     names: Names,
-    /// How long its clocks have stood still, in nanoseconds.
+    /// Total time spent suspended, in nanoseconds.
     suspended: AtomicU64,
-    /// What its wall clock is wrong by, in nanoseconds.
+    /// Offset of the wall clock from the true time, in nanoseconds.
     wrong: AtomicI64,
-    /// The most that its disk takes, in microseconds.
+    /// Maximum disk latency, in microseconds.
     disk: AtomicU64,
     control: Mutex<Option<Handle>>,
 }
 
-impl Board {
-    /// The machine's name.
+impl MachineEnv {
+    /// Returns the machine's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Connects, as a client that is no node.
+    /// Opens a connection on behalf of a client.
     ///
     /// # Errors
-    /// A peer that refuses.
+    ///
+    /// Returns an error if the peer refuses the connection.
     pub fn connect_to(&self, address: SocketAddr) -> impl Future<Output = io::Result<Stream>> + Send + use<> {
         self.network.clone().connect(self.ip, address)
     }
 
-    /// The machine's address.
+    /// Returns the machine's IP address.
     #[must_use]
     pub fn ip(&self) -> IpAddr {
         self.ip
     }
 }
 
-impl simulation::Machine for Board {
+impl simulation::Machine for MachineEnv {
     fn wall(&self) -> Duration {
         let wrong = self.wrong.load(Ordering::Relaxed);
-        // Set by the network's time all along, whatever the rate of the machine's clocks.
+        // The wall clock is continuously synchronized, as if by NTP, so the machine's clock rate does not affect it.
         let right = EPOCH + Duration::from_nanos(RIGHT.get());
         let by = Duration::from_nanos(wrong.unsigned_abs());
         if wrong < 0 { right.saturating_sub(by) } else { right + by }
@@ -128,44 +129,44 @@ impl simulation::Machine for Board {
 
 thread_local! {
     static RIGHT: Cell<u64> = const { Cell::new(0) };
-    static TURN: RefCell<Option<Arc<Board>>> = const { RefCell::new(None) };
+    static TURN: RefCell<Option<Arc<MachineEnv>>> = const { RefCell::new(None) };
 }
 
-/// The right time, in nanoseconds since the simulation began.
+/// Sets the true time, in nanoseconds since the start of the simulation.
 pub fn set_right_time(now: u64) {
     RIGHT.set(now);
 }
 
-/// Whose turn it is, for what is told of the simulation.
+/// Returns the machine that is currently running, if any.
 #[must_use]
-pub fn turn() -> Option<Arc<Board>> {
+pub fn turn() -> Option<Arc<MachineEnv>> {
     TURN.with_borrow(Clone::clone)
 }
 
 struct Process {
     runtime: Option<Runtime>,
-    /// The runtime of the control threads, if they have turns of their own.
+    /// Runtime of the control threads, if they are scheduled separately.
     control: Option<Runtime>,
-    /// The time for which the workers have had no turn.
+    /// Time that has passed since the workers last ran.
     missed: Duration,
     local: Option<LocalSet>,
     main: Option<JoinHandle<()>>,
-    /// What the runtime's clock showed when the machine's showed the other.
+    /// Mapping from the runtime's clock to the machine's clock.
     base: interpose::ClockBase,
 }
 
-/// A computer.
+/// A simulated machine that runs at most one process.
 pub struct Machine {
-    /// What its process sees.
-    pub board: Arc<Board>,
+    /// State that is visible to the machine's process.
+    pub board: Arc<MachineEnv>,
     /// Whether the next process gets a second runtime for its control threads. That doubles the cost of a turn.
     pub splits: bool,
-    /// Whether a module holds all workers, so that only the control threads have turns.
+    /// Whether a module is blocking all workers, so that only the control threads run.
     pub hogged: bool,
     process: Option<Process>,
-    /// How fast its clocks run; 1 is right.
+    /// Clock speed relative to the true time.
     rate: f64,
-    /// What its monotonic clock should show, and shows.
+    /// Exact value of the monotonic clock, which `clock` follows in whole milliseconds.
     due: f64,
     clock: u64,
 }
@@ -177,12 +178,12 @@ impl fmt::Debug for Machine {
 }
 
 impl Machine {
-    /// One that is on, with nothing on it.
+    /// Creates a machine that is powered on but not running a process.
     #[must_use]
-    pub fn new(name: &str, ip: IpAddr, network: &Shared, names: &Names, clock: u64) -> Self {
+    pub fn new(name: &str, ip: IpAddr, network: &NetworkHandle, names: &Names, clock: u64) -> Self {
         network.switch_on(ip);
         names.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), ip);
-        let board = Board {
+        let board = MachineEnv {
             name: name.to_owned(),
             ip,
             network: network.clone(),
@@ -203,34 +204,34 @@ impl Machine {
         }
     }
 
-    /// What its monotonic clock shows, in nanoseconds.
+    /// Returns the reading of the monotonic clock, in nanoseconds.
     #[must_use]
     pub fn clock(&self) -> u64 {
         self.clock
     }
 
-    /// Makes its clocks run faster or slower.
+    /// Sets the clock speed relative to the true time.
     pub fn set_rate(&mut self, rate: f64) {
         self.rate = rate;
     }
 
-    /// How fast its clocks run.
+    /// Returns the clock speed relative to the true time.
     #[must_use]
     pub fn rate(&self) -> f64 {
         self.rate
     }
 
-    /// Makes its wall clock wrong, by so many seconds.
-    pub fn set_wrong(&self, seconds: i64) {
+    /// Offsets the wall clock from the true time by `seconds`.
+    pub fn set_wall_offset(&self, seconds: i64) {
         self.board.wrong.store(seconds * 1_000_000_000, Ordering::Relaxed);
     }
 
-    /// Makes its disk slow or fast: how long it takes at the most.
+    /// Sets the maximum disk latency.
     pub fn set_disk(&self, max: Duration) {
         self.board.disk.store(u64::try_from(max.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Whether its process is there.
+    /// Returns `true` if a process is running on the machine.
     #[must_use]
     pub fn runs(&self) -> bool {
         self.process.is_some()
@@ -266,7 +267,7 @@ impl Machine {
         }
     }
 
-    /// Runs a task beside the process's main one.
+    /// Spawns a task alongside the process's main task.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + 'static) {
         self.turn(|runtime, local| {
             let _inside = runtime.enter();
@@ -274,7 +275,7 @@ impl Machine {
         });
     }
 
-    /// Does something in this machine's turn; none where there is no process.
+    /// Runs `act` as this machine, or returns `None` if no process is running.
     pub fn turn<T>(&mut self, act: impl FnOnce(&Runtime, &LocalSet) -> T) -> Option<T> {
         let Self { board, process, clock, .. } = self;
         let process = process.as_ref()?;
@@ -283,9 +284,9 @@ impl Machine {
         Some(in_turn(board, process.base, *clock, || act(runtime, local)))
     }
 
-    /// Looks at something of the process as it would itself.
+    /// Runs a closure inside the process's runtime context, so that it sees the process's clock.
     pub fn look<T>(&mut self, look: impl FnOnce() -> T) -> Option<T> {
-        // The clock of hogged workers is behind.
+        // Prefer the control runtime, because the workers' clock lags while they are blocked.
         let control = simulation::Machine::control(&*self.board);
         self.turn(|runtime, _| {
             let _inside = control.as_ref().unwrap_or(runtime.handle()).enter();
@@ -293,7 +294,7 @@ impl Machine {
         })
     }
 
-    /// Lets a millisecond pass, as the machine's clocks have it. Whether the main task has ended.
+    /// Runs the process for one simulated millisecond. Returns `true` if its main task has finished.
     pub fn tick(&mut self) -> bool {
         self.due += MS as f64 * self.rate;
         let passes = Duration::from_millis(((self.due - self.clock as f64) / MS as f64).max(0.0) as u64);
@@ -324,25 +325,25 @@ impl Machine {
         main.is_some_and(JoinHandle::is_finished)
     }
 
-    /// A millisecond passes in which the process is stopped.
+    /// Advances by one millisecond while the process is paused.
     pub fn stand(&mut self) {
         self.due += MS as f64 * self.rate;
     }
 
-    /// The process was stopped, and goes on: to it the clocks have jumped.
-    pub fn go_on(&mut self) {
+    /// Resumes a paused process, which observes the pause as a clock jump.
+    pub fn resume(&mut self) {
         let missed = Duration::from_millis(((self.due - self.clock as f64) / MS as f64).max(0.0) as u64);
         self.turn(|runtime, local| runtime.block_on(local.run_until(async { tokio::time::advance(missed).await })));
         self.clock += u64::try_from(missed.as_nanos()).unwrap_or(u64::MAX);
     }
 
-    /// A millisecond passes in which the machine is suspended, and its monotonic clock with it.
+    /// Advances by one millisecond while the machine is suspended and its monotonic clock is stopped.
     pub fn sleep(&mut self) {
         let passes = (MS as f64 * self.rate) as u64;
         self.board.suspended.fetch_add(passes, Ordering::Relaxed);
     }
 
-    /// Ends the process: its memory is gone, and the machine closes its connections.
+    /// Kills the process, dropping its memory and closing its connections.
     pub fn end(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         let runtime = process.runtime.take();
@@ -366,13 +367,13 @@ impl Drop for Machine {
 
 fn paused_runtime() -> Runtime {
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.expect("a runtime without threads and sockets can be made");
-    // Timers have a grid of milliseconds: begin on it.
+    let runtime = runtime.expect("building a runtime without threads or I/O cannot fail");
+    // Timers have millisecond granularity, so align the clock with a tick boundary.
     runtime.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
     runtime
 }
 
-fn in_turn<T>(board: &Arc<Board>, base: interpose::ClockBase, clock: u64, act: impl FnOnce() -> T) -> T {
+fn in_turn<T>(board: &Arc<MachineEnv>, base: interpose::ClockBase, clock: u64, act: impl FnOnce() -> T) -> T {
     struct Over;
     impl Drop for Over {
         fn drop(&mut self) {

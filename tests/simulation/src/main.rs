@@ -1,4 +1,4 @@
-//! Runs seeds, many or one.
+//! Command-line interface for running a range of seeds or replaying one.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::{Parser, Subcommand, ValueEnum};
-use outpost::simulation::Rule;
+use outpost::simulation::SafetyRule;
 use outpost_simulation::{
     book::Calls,
     chaos::{Fault, NOT_YET},
@@ -21,54 +21,54 @@ use outpost_simulation::{
 };
 use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
 
-/// A run that takes longer than this hangs.
+/// Real time after which a run is considered hung.
 const LONGEST: Duration = Duration::from_secs(300);
 
-/// Whole nodes with simulated network, clocks and randomness: a seed is a run, and can be run again.
+/// Runs a deterministic simulation of an Outpost cluster. Any run can be replayed from its seed.
 #[derive(Debug, Parser)]
 #[command(
     name = "outpost-simulation",
     after_help = "Examples:
-  outpost-simulation run --seeds 100            seeds 0 to 99
-  outpost-simulation run --from 5000 --minutes 10
-  outpost-simulation replay 42                  one seed again, and its report
-  outpost-simulation replay 42 --trace          and what happened, line by line
-  outpost-simulation run --break no-lease-check must find a violation
+  outpost-simulation run --seeds 100               # Run seeds 0 to 99
+  outpost-simulation run --from 5000 --minutes 10  # Run for ten minutes
+  outpost-simulation replay 42                     # Replay a seed and print its report
+  outpost-simulation replay 42 --trace             # Also print the logs
+  outpost-simulation run --break no-lease-check    # Disable a safety rule and expect a violation
 
-Exit codes: 0 all promises were kept, 1 one was not, 2 wrong arguments."
+Exit codes: 0 if all invariants held, 1 if an invariant was violated, 2 on invalid arguments."
 )]
 struct Cli {
     #[command(subcommand)]
-    command: What,
+    command: CliCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
-    /// Runs one seed after the other, until a promise is not kept.
+enum CliCommand {
+    /// Run consecutive seeds, stopping at the first invariant violation.
     Run {
-        /// How many seeds.
+        /// Number of seeds to run.
         #[arg(long, default_value_t = 20)]
         seeds: u64,
         /// The first seed.
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// Ends after so many minutes, and then does not count seeds.
+        /// Run for this many minutes instead of a fixed number of seeds.
         #[arg(long)]
         minutes: Option<u64>,
-        /// How many run at a time; each has a process of its own.
+        /// Number of seeds to run in parallel, each in its own process.
         #[arg(long)]
         jobs: Option<usize>,
         #[command(flatten)]
         options: Options,
     },
-    /// Runs one seed.
+    /// Run a single seed.
     Replay {
-        /// Which.
+        /// The seed to run.
         seed: u64,
-        /// Prints what nodes log and what goes wrong, with the simulated time. `OUTPOST_LOG` filters.
+        /// Print node logs and injected faults with simulated timestamps. Filter them with `OUTPOST_LOG`.
         #[arg(long)]
         trace: bool,
-        /// Prints the report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -78,99 +78,99 @@ enum What {
 
 #[derive(Debug, Clone, clap::Args)]
 struct Options {
-    /// How long things go wrong in each run, in simulated seconds.
+    /// Duration of fault injection in each run, in simulated seconds.
     #[arg(long, default_value_t = 40)]
     seconds: u64,
-    /// Breaks a rule of the node on purpose.
+    /// Deliberately disable one of the node's safety rules.
     #[arg(long = "break", value_enum)]
     broken: Option<Broken>,
-    /// Adds a kind of fault that is left out otherwise.
+    /// Enable an additional kind of fault.
     #[arg(long, value_enum)]
     with: Vec<Extra>,
-    /// Has no fault but a module that computes on all shared threads of each node.
+    /// Instead of injecting faults, block all shared worker threads on every node.
     #[arg(long)]
     hog: bool,
 }
 
-/// Rules that can be broken.
+/// Safety rules that can be disabled with `--break`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Broken {
-    /// Modules are taken over before the lease of their owner has ended.
+    /// Fail over before the owner's lease has expired.
     EarlyFailover,
-    /// A gate does not look whether the lease holds.
+    /// Admit calls without checking the lease.
     NoLeaseCheck,
-    /// It does not look again before an answer leaves.
+    /// Send responses without rechecking the lease.
     LateResponse,
-    /// A node takes an answer from before a take-over that it knows of.
+    /// Accept responses that predate a known failover.
     NoCallerFence,
-    /// A call that may have run is sent again.
+    /// Retry calls that may already have been executed.
     SecondAttempt,
-    /// A state is sealed while calls are inside.
+    /// Seal the state while calls are in flight.
     EarlySeal,
-    /// The answers that are kept do not go with the state.
+    /// Leave the dedupe cache behind when moving the state.
     ForgottenResponses,
-    /// A fenced store takes what an earlier owner writes.
+    /// Let a fenced store accept writes from a previous owner.
     NoFence,
-    /// Who has a copy, or part of one, serves it when it takes over.
+    /// Serve a pre-copied or partial state after a failover.
     UnsealedCopy,
-    /// A node passes a call on that has come by news which is as new as its own, or newer.
+    /// Forward calls using routing information that is no newer than the sender's.
     OldRoute,
-    /// Any number of calls wait for a module.
+    /// Remove the limit on the number of queued calls.
     Crowd,
-    /// They wait for as long as their callers do.
+    /// Let queued calls wait until their deadline.
     EndlessWait,
-    /// A split divides the state while calls are inside.
+    /// Split the state while calls are in flight.
     EarlySplit,
-    /// An entity leaves memory while a call or a save uses it.
+    /// Evict an entity while a call or a save is using it.
     EarlyEviction,
-    /// A node repeats a `DEDUPE` call at an owner that has lost the first answer in a crash.
+    /// Retry a `DEDUPE` call on an owner that lost the cached response in a crash.
     BlindRepeat,
-    /// A method that changes its entity ends with its caller.
+    /// Cancel a method that is modifying its entity when the caller disconnects.
     TornEntity,
-    /// A method that returns an error commits its changes.
+    /// Commit the changes of a method that returns an error.
     CommittedError,
-    /// A fenced store takes what another cluster writes at a higher epoch.
+    /// Let a fenced store accept writes from another cluster with a higher epoch.
     TwoClusters,
-    /// A durable entity takes an event as often as it comes.
+    /// Apply duplicate events to a durable entity.
     DoubledEvent,
-    /// Later events pass one that has failed.
+    /// Deliver later events ahead of one that failed.
     OvertakenEvent,
-    /// `status` lists no problem of a module.
+    /// Omit module problems from `status`.
     SilentStatus,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Extra {
-    /// A machine is suspended, and its monotonic clock stands still.
+    /// Suspend a machine, stopping its monotonic clock.
     Suspend,
-    /// What a node says arrives when somebody else has taken over, and callers wait for longer.
+    /// Delay a node's outgoing traffic until after a failover, and use longer client deadlines.
     Mute,
 }
 
 impl Options {
     fn plan(&self, seed: u64) -> Plan {
         let broken = self.broken.map(|broken| match broken {
-            Broken::EarlyFailover => Rule::FailoverWaitsForLease,
-            Broken::NoLeaseCheck => Rule::GateChecksLease,
-            Broken::LateResponse => Rule::ResponseChecksLease,
-            Broken::NoCallerFence => Rule::CallerChecksFence,
-            Broken::SecondAttempt => Rule::NoSecondAttempt,
-            Broken::EarlySeal => Rule::SealWaitsForCalls,
-            Broken::ForgottenResponses => Rule::DedupeCacheMoves,
-            Broken::NoFence => Rule::FenceIsChecked,
-            Broken::UnsealedCopy => Rule::CopyIsNamed,
-            Broken::OldRoute => Rule::EpochsRise,
-            Broken::Crowd => Rule::WaitingAreFew,
-            Broken::EndlessWait => Rule::WaitingEnds,
-            Broken::EarlySplit => Rule::SplitSealsFirst,
-            Broken::EarlyEviction => Rule::EntityStaysWhileUsed,
-            Broken::BlindRepeat => Rule::RepeatNeedsMemory,
-            Broken::TornEntity => Rule::WriterRunsOn,
-            Broken::CommittedError => Rule::ErrorRollsBack,
-            Broken::TwoClusters => Rule::FenceKnowsItsCluster,
-            Broken::DoubledEvent => Rule::ReceiverTakesTheEntry,
-            Broken::OvertakenEvent => Rule::KeyKeepsItsOrder,
-            Broken::SilentStatus => Rule::StatusNamesCauses,
+            Broken::EarlyFailover => SafetyRule::FailoverWaitsForLease,
+            Broken::NoLeaseCheck => SafetyRule::GateChecksLease,
+            Broken::LateResponse => SafetyRule::ResponseChecksLease,
+            Broken::NoCallerFence => SafetyRule::CallerChecksFence,
+            Broken::SecondAttempt => SafetyRule::NoSecondAttempt,
+            Broken::EarlySeal => SafetyRule::SealWaitsForCalls,
+            Broken::ForgottenResponses => SafetyRule::DedupeCacheMoves,
+            Broken::NoFence => SafetyRule::FenceIsChecked,
+            Broken::UnsealedCopy => SafetyRule::TargetWaitsForRelease,
+            Broken::OldRoute => SafetyRule::EpochsIncrease,
+            Broken::Crowd => SafetyRule::WaitQueueIsBounded,
+            Broken::EndlessWait => SafetyRule::WaitTimeIsBounded,
+            Broken::EarlySplit => SafetyRule::SplitSealsFirst,
+            Broken::EarlyEviction => SafetyRule::EntityStaysWhileUsed,
+            Broken::BlindRepeat => SafetyRule::NoRetryAfterFailover,
+            Broken::TornEntity => SafetyRule::WriterRunsToCompletion,
+            Broken::CommittedError => SafetyRule::ErrorRollsBack,
+            Broken::TwoClusters => SafetyRule::FenceChecksCluster,
+            Broken::DoubledEvent => SafetyRule::ReceiverDeletesEntry,
+            Broken::OvertakenEvent => SafetyRule::DeliveryIsOrderedByKey,
+            Broken::SilentStatus => SafetyRule::StatusReportsProblems,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
@@ -179,7 +179,7 @@ impl Options {
         Plan { seed, seconds: self.seconds, broken, with: with.collect(), hog: self.hog }
     }
 
-    /// The same, as they are written.
+    /// Converts the options back into command-line arguments.
     fn written(&self) -> Vec<String> {
         let mut written = vec!["--seconds".to_owned(), self.seconds.to_string()];
         let name =
@@ -201,23 +201,23 @@ impl Options {
 
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
-        What::Run { seeds, from, minutes, jobs, options } => {
+        CliCommand::Run { seeds, from, minutes, jobs, options } => {
             let jobs = jobs.or_else(|| thread::available_parallelism().ok().map(usize::from)).unwrap_or(1);
             many(from, if minutes.is_some() { u64::MAX } else { seeds }, minutes, jobs.max(1), &options)
         }
-        What::Replay { seed, trace, json, options } => one(options.plan(seed), trace, json),
+        CliCommand::Replay { seed, trace, json, options } => one(options.plan(seed), trace, json),
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
-            eprintln!("the simulation did not run: {error}");
+            eprintln!("failed to run the simulation: {error}");
             ExitCode::from(2)
         }
     }
 }
 
-/// Simulated time, and whose turn it is.
+/// Prefixes log lines with the simulated time and the current machine.
 struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
@@ -238,17 +238,17 @@ fn one(plan: Plan, trace: bool, json: bool) -> io::Result<bool> {
             .with_writer(io::stderr)
             .init();
     }
-    // In memory, where there is such a place: a simulated disk takes simulated time.
+    // Use a RAM disk if available, since disk latency is simulated anyway.
     let memory = std::path::Path::new("/dev/shm");
     let data = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };
     let path = data.path().to_owned();
-    // Whatever this thread did before would show in the random numbers.
+    // Run on a fresh thread, because earlier activity on this one would affect the random numbers.
     let report = thread::Builder::new().stack_size(16 << 20).spawn(move || run(&plan, &path))?;
     let report = report.join().map_err(|_| io::Error::other("the simulation itself panicked"))?;
     let mut out = io::stdout().lock();
     match json {
         true => writeln!(out, "{}", serde_json::to_string(&report)?)?,
-        false => writeln!(out, "{}", Sums::of(&report))?,
+        false => writeln!(out, "{}", Totals::of(&report))?,
     }
     if let Some(violation) = &report.violation {
         eprintln!("{violation}");
@@ -256,9 +256,9 @@ fn one(plan: Plan, trace: bool, json: bool) -> io::Result<bool> {
     Ok(report.violation.is_none())
 }
 
-/// The sums of many runs.
+/// Totals over several runs.
 #[derive(Debug, Default)]
-struct Sums {
+struct Totals {
     runs: u64,
     simulated_ms: u64,
     calls: Calls,
@@ -278,7 +278,7 @@ struct Sums {
     hash: u64,
 }
 
-impl Sums {
+impl Totals {
     fn of(report: &Report) -> Self {
         let mut sums = Self::default();
         sums.add(report);
@@ -322,7 +322,7 @@ impl Sums {
     }
 }
 
-impl fmt::Display for Sums {
+impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Calls { sent, acknowledged, not_executed, unknown, lost, duplicated } = self.calls;
         writeln!(
@@ -340,26 +340,23 @@ impl fmt::Display for Sums {
         let Hops { made, onwards, longest } = self.hops;
         writeln!(
             f,
-            "              {made} hops between nodes, {onwards} of them onwards, {longest} in a row at the most"
+            "              {made} hops between nodes, {onwards} of them forwarded again; at most {longest} per call"
         )?;
-        writeln!(f, "              {} looks at an answer", self.responses)?;
+        writeln!(f, "              {} response checks", self.responses)?;
         let Reported { by_module, by_leader } = self.outages;
         writeln!(
             f,
-            "              outages over a lease: status named the module in {by_module}, no leader in {by_leader}"
+            "              outages longer than a lease: {by_module} reported for the module, {by_leader} as no leader"
         )?;
         let Waits { max, longest_ms } = self.waits;
+        writeln!(f, "              at most {max} queued per module and node; longest wait {longest_ms} ms")?;
         writeln!(
             f,
-            "              {max} waited at a time for one module at one node, for {longest_ms} ms at the most"
-        )?;
-        writeln!(
-            f,
-            "moves         {} asked for, {} made; {} take-overs",
+            "moves         {} requested, {} completed; {} failovers",
             self.moves_asked, self.moves, self.failovers
         )?;
         let (asked, given_up) = self.given_up;
-        writeln!(f, "              {asked} asked to be given up, {given_up} were")?;
+        writeln!(f, "              {asked} aborts requested, {given_up} succeeded")?;
         writeln!(f, "processes     {} started; slowest recovery {} ms", self.starts, self.slowest_recovery_ms)?;
         let faults: u64 = self.faults.values().sum();
         let kinds: Vec<String> = self.faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
@@ -368,13 +365,13 @@ impl fmt::Display for Sums {
     }
 }
 
-/// The time of the machine that simulates.
-#[expect(clippy::disallowed_methods, reason = "nothing of a simulation looks at it")]
+/// Returns the real time on the host.
+#[expect(clippy::disallowed_methods, reason = "only used outside the simulation")]
 fn real_now() -> Instant {
     Instant::now()
 }
 
-/// A seed that is being run.
+/// A child process that is running a seed.
 struct Running {
     seed: u64,
     child: Child,
@@ -390,18 +387,18 @@ fn begin(seed: u64, options: &Options) -> io::Result<Running> {
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()?;
-    let mut stdout = child.stdout.take().ok_or_else(|| io::Error::other("no pipe"))?;
+    let mut stdout = child.stdout.take().ok_or_else(|| io::Error::other("failed to capture child stdout"))?;
     let output = thread::spawn(move || io::read_to_string(&mut stdout));
     Ok(Running { seed, child, since: real_now(), output })
 }
 
-/// Why a seed failed; none where it did not.
-fn end(running: Running, sums: &mut Sums) -> io::Result<Option<String>> {
+/// Waits for a seed to finish and returns the reason it failed, or `None` if it passed.
+fn end(running: Running, sums: &mut Totals) -> io::Result<Option<String>> {
     let Running { mut child, output, .. } = running;
     let status = child.wait()?;
-    let output = output.join().map_err(|_| io::Error::other("the output was not read"))??;
+    let output = output.join().map_err(|_| io::Error::other("the stdout reader thread panicked"))??;
     let Ok(report) = serde_json::from_str::<Report>(&output) else {
-        return Ok(Some(format!("it ended with {status}, and without a report")));
+        return Ok(Some(format!("process exited without a report ({status})")));
     };
     sums.add(&report);
     Ok(report.violation.map(|violation| violation.to_string()))
@@ -410,7 +407,7 @@ fn end(running: Running, sums: &mut Sums) -> io::Result<Option<String>> {
 fn many(from: u64, seeds: u64, minutes: Option<u64>, jobs: usize, options: &Options) -> io::Result<bool> {
     let began = real_now();
     let over = minutes.map(|minutes| Duration::from_secs(minutes * 60));
-    let mut sums = Sums::default();
+    let mut sums = Totals::default();
     let mut next = from;
     let mut running: Vec<Running> = Vec::new();
     let mut failed: Option<(u64, String)> = None;
@@ -447,17 +444,14 @@ fn many(from: u64, seeds: u64, minutes: Option<u64>, jobs: usize, options: &Opti
     writeln!(out, "{sums}")?;
     let per_hour = sums.runs as f64 * 3600.0 / took;
     let speed = sums.simulated_ms as f64 / 1000.0 / took;
-    writeln!(
-        out,
-        "speed         {per_hour:.0} seeds an hour, {speed:.0} simulated seconds a second, {jobs} at a time"
-    )?;
+    writeln!(out, "speed         {per_hour:.0} seeds per hour, {speed:.0}x real time, {jobs} jobs")?;
     for (fault, why) in NOT_YET {
-        writeln!(out, "left out      {}: {why}", fault.name())?;
+        writeln!(out, "disabled      {}: {why}", fault.name())?;
     }
     let Some((seed, why)) = failed else { return Ok(true) };
     writeln!(
         out,
-        "\nseed {seed} failed: {why}\nto see it again:\n  cargo simulation replay {seed} {} --trace",
+        "\nseed {seed} failed: {why}\nto reproduce:\n  cargo simulation replay {seed} {} --trace",
         options.written().join(" ")
     )?;
     Ok(false)

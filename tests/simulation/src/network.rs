@@ -1,7 +1,8 @@
-//! The network: datagrams that get lost, and connections that do not lose anything but stall, for as long as the link is
-//! cut, and go on when it heals, as TCP does.
+//! The simulated network.
 //!
-//! Links have two directions, each with a state of its own. Nothing arrives in the millisecond in which it was sent.
+//! Datagrams can be lost. Connections behave like TCP: they stall while a link is cut and resume without data loss once
+//! it heals. Each direction of a link has its own state, and nothing is delivered in the millisecond in which it was
+//! sent.
 
 use std::{
     any::Any,
@@ -20,33 +21,33 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A millisecond, in nanoseconds.
 pub const MS: u64 = 1_000_000;
-/// How much of one direction of a connection may be under way or unread.
+/// Maximum number of in-flight or unread bytes in each direction of a connection.
 const WINDOW: usize = 256 << 10;
-/// How many datagrams, and connections that nobody has accepted, a socket keeps.
+/// Maximum number of datagrams or unaccepted connections queued on a socket.
 const BACKLOG: usize = 1024;
-/// How soon a connection's first segment is sent again to a machine that is off.
+/// Retransmission interval for segments sent to a machine that is powered off.
 const AGAIN: u64 = 1000 * MS;
 
-/// How one direction of a link is.
+/// The state of one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Link {
-    /// As it should.
+    /// Traffic flows normally.
     #[default]
     Up,
-    /// Datagrams are lost, connections stall.
+    /// Datagrams are dropped and connections stall.
     Cut,
-    /// All is kept, and delivered when the link is up again.
+    /// All traffic is buffered and delivered once the link is back up.
     Held,
 }
 
-/// How long things take, in milliseconds, and how many datagrams get lost.
+/// The latency and loss rate of a link.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Quality {
-    /// At the least.
+    /// Minimum latency, in milliseconds.
     pub min: f64,
-    /// At the most; most are nearer to the least.
+    /// Maximum latency, in milliseconds. The distribution is skewed toward the minimum.
     pub max: f64,
-    /// Of datagrams, from 0 to 1.
+    /// Fraction of datagrams that are lost, from 0 to 1.
     pub loss: f64,
 }
 
@@ -54,7 +55,7 @@ type Message = Box<dyn Any + Send>;
 
 struct Machine {
     on: bool,
-    /// Sockets of an earlier boot are gone.
+    /// Incremented on power loss to invalidate the sockets of the previous boot.
     boot: u64,
     listeners: BTreeMap<SocketAddr, Listening>,
     sockets: BTreeMap<SocketAddr, Receiving>,
@@ -74,9 +75,9 @@ struct Receiving {
 }
 
 enum Segment {
-    /// To the listener.
+    /// A connection request, like TCP's SYN.
     Open,
-    /// To the one who connects.
+    /// The reply to `Open`, like TCP's SYN-ACK.
     Opened,
     Data(Bytes),
     End,
@@ -87,11 +88,11 @@ enum Segment {
 #[derive(Default)]
 struct Direction {
     flight: VecDeque<(u64, Segment)>,
-    /// Bytes that are under way or unread.
+    /// Number of bytes that are in flight or unread.
     bytes: usize,
     arrived: VecDeque<Bytes>,
     ended: bool,
-    /// The reader may not read, nor write, any more.
+    /// Whether the receiving end has been reset and can no longer read or write.
     reset: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -104,27 +105,27 @@ struct End {
 }
 
 struct Connection {
-    /// The one who connects, and the listener.
+    /// The client and server ends, in that order.
     ends: [End; 2],
-    /// By the end that it leads to.
+    /// Both directions, indexed by the receiving end.
     to: [Direction; 2],
     opened: bool,
 }
 
-/// What the network did.
+/// Network statistics.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub struct Counts {
-    /// Datagrams that arrived.
+    /// Number of datagrams delivered.
     pub datagrams: u64,
-    /// Datagrams that did not.
+    /// Number of datagrams lost.
     pub lost: u64,
-    /// Segments of connections that arrived.
+    /// Number of connection segments delivered.
     pub segments: u64,
-    /// Connections that were reset.
+    /// Number of connection resets.
     pub resets: u64,
 }
 
-/// See the module.
+/// The state of the simulated network.
 pub struct Network {
     now: u64,
     random: StdRng,
@@ -136,9 +137,9 @@ pub struct Network {
     datagrams: BTreeMap<(u64, u64), (SocketAddr, SocketAddr, Message)>,
     held: Vec<(SocketAddr, SocketAddr, Message)>,
     sequence: u64,
-    /// Of all that has arrived, in order.
+    /// Running hash of all delivered traffic, in order.
     hash: u64,
-    /// What was done.
+    /// Traffic statistics.
     pub counts: Counts,
 }
 
@@ -148,9 +149,9 @@ impl fmt::Debug for Network {
     }
 }
 
-/// The network, as all machines have it.
+/// A shared handle to the network.
 #[derive(Debug, Clone)]
-pub struct Shared(Arc<Mutex<Network>>);
+pub struct NetworkHandle(Arc<Mutex<Network>>);
 
 /// FNV-1a.
 fn mix(hash: &mut u64, bytes: &[u8]) {
@@ -159,8 +160,8 @@ fn mix(hash: &mut u64, bytes: &[u8]) {
     }
 }
 
-impl Shared {
-    /// A network without machines.
+impl NetworkHandle {
+    /// Creates a network with no machines.
     #[must_use]
     pub fn new(seed: u64, usual: Quality) -> Self {
         Self(Arc::new(Mutex::new(Network {
@@ -183,24 +184,24 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What was done.
+    /// Returns the traffic statistics.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.lock().counts
     }
 
-    /// A digest of all that has arrived so far.
+    /// Returns a digest of all traffic delivered so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.lock().hash
     }
 
-    /// Adds to the digest.
+    /// Mixes `text` into the digest.
     pub fn note(&self, text: &str) {
         mix(&mut self.lock().hash, text.as_bytes());
     }
 
-    /// Switches a machine on; one with that address that was there before has lost its sockets.
+    /// Powers a machine on. Sockets from before a power loss are not restored.
     pub fn switch_on(&self, ip: IpAddr) {
         let mut network = self.lock();
         let machine = network.machines.entry(ip).or_insert_with(|| Machine {
@@ -213,7 +214,7 @@ impl Shared {
         machine.on = true;
     }
 
-    /// Cuts the power of a machine: it says nothing more to anybody.
+    /// Powers a machine off without notifying its peers.
     pub fn switch_off(&self, ip: IpAddr) {
         if let Some(machine) = self.lock().machines.get_mut(&ip) {
             machine.on = false;
@@ -223,7 +224,7 @@ impl Shared {
         }
     }
 
-    /// Sets one direction of a link.
+    /// Sets the state of one direction of a link.
     pub fn set(&self, from: IpAddr, to: IpAddr, link: Link) {
         let mut network = self.lock();
         network.links.insert((from, to), link);
@@ -241,7 +242,7 @@ impl Shared {
         }
     }
 
-    /// Sets how long one direction of a link takes; none is as usual.
+    /// Sets the latency and loss rate for one direction of a link. `None` restores the default.
     pub fn set_quality(&self, from: IpAddr, to: IpAddr, quality: Option<Quality>) {
         let mut network = self.lock();
         match quality {
@@ -250,7 +251,7 @@ impl Shared {
         };
     }
 
-    /// All links are up, and as usual.
+    /// Brings all links back up and restores their default quality.
     pub fn heal(&self) {
         let links: Vec<_> = self.lock().links.keys().copied().collect();
         for (from, to) in links {
@@ -259,7 +260,7 @@ impl Shared {
         self.lock().quality.clear();
     }
 
-    /// Resets all connections between two machines, as something between them does that has forgotten them.
+    /// Resets all connections between two machines, like a middlebox that has lost its connection state.
     pub fn reset_between(&self, one: IpAddr, other: IpAddr) -> usize {
         let mut network = self.lock();
         let now = network.now;
@@ -277,7 +278,7 @@ impl Shared {
         count
     }
 
-    /// Delivers what arrives until now.
+    /// Delivers all traffic that is due by `now`.
     pub fn advance(&self, now: u64) {
         let mut wakers = Vec::new();
         {
@@ -285,7 +286,7 @@ impl Shared {
             network.now = now;
             network.deliver(&mut wakers);
         }
-        // What wakes may drop a socket.
+        // Wake outside the lock, because waking may drop a socket, which locks the network.
         for waker in wakers {
             waker.wake();
         }
@@ -330,7 +331,7 @@ impl Network {
         self.datagrams.insert((at, self.sequence), (from, to, message));
     }
 
-    /// Puts a segment on its way to one end of a connection.
+    /// Sends a segment to one end of a connection.
     fn push(&mut self, id: u64, to: usize, segment: Segment) {
         let Some(connection) = self.connections.get(&id) else { return };
         let from = connection.ends[1 - to].address.ip();
@@ -371,7 +372,7 @@ impl Network {
         }
     }
 
-    /// Delivers the next segment to an end; false when there is none for now.
+    /// Delivers the next segment to one end of a connection. Returns `false` if none can be delivered yet.
     fn deliver_segment(&mut self, id: u64, to: usize, wakers: &mut Vec<Waker>) -> bool {
         let now = self.now;
         let Some(connection) = self.connections.get(&id) else { return false };
@@ -388,7 +389,7 @@ impl Network {
         let listens = on && machine.listeners.get(&target).is_some_and(|listening| listening.backlog.len() < BACKLOG);
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         if !on {
-            // It is sent again and again, until somebody is there to answer.
+            // Keep retransmitting until the machine is powered on again.
             if let Some((at, _)) = connection.to[to].flight.front_mut() {
                 *at = now + AGAIN;
             }
@@ -419,7 +420,7 @@ impl Network {
             return true;
         }
         if !current {
-            // Nobody knows of it here, or nobody will read it.
+            // The socket was closed or belongs to a previous boot, so reply with a reset.
             if matches!(segment, Segment::Data(_) | Segment::Opened) {
                 let flight = &connection.to[1 - to].flight;
                 if !flight.iter().any(|(_, segment)| matches!(segment, Segment::Reset)) {
@@ -461,12 +462,13 @@ impl Network {
     }
 }
 
-/// What a machine does on the network.
-impl Shared {
-    /// See [`simulation::Machine::listen`].
+/// Socket operations for a machine.
+impl NetworkHandle {
+    /// Implements [`simulation::Machine::listen`].
     ///
     /// # Errors
-    /// An address that is taken.
+    ///
+    /// Returns an error if the address is unavailable or already in use.
     pub fn listen(&self, ip: IpAddr, address: SocketAddr) -> io::Result<Box<dyn simulation::Listener>> {
         let mut network = self.lock();
         let machine = network.machines.get_mut(&ip).ok_or(io::ErrorKind::AddrNotAvailable)?;
@@ -479,10 +481,11 @@ impl Shared {
         Ok(Box::new(Listener { network: self.clone(), ip, address, boot }))
     }
 
-    /// See [`simulation::Machine::datagrams`].
+    /// Implements [`simulation::Machine::datagrams`].
     ///
     /// # Errors
-    /// An address that is taken.
+    ///
+    /// Returns an error if the address is unavailable or already in use.
     pub fn datagrams(&self, ip: IpAddr, address: SocketAddr) -> io::Result<Box<dyn simulation::Datagrams>> {
         let mut network = self.lock();
         let machine = network.machines.get_mut(&ip).ok_or(io::ErrorKind::AddrNotAvailable)?;
@@ -495,14 +498,15 @@ impl Shared {
         Ok(Box::new(Datagrams { network: self.clone(), ip, address, boot }))
     }
 
-    /// See [`simulation::Machine::connect`].
+    /// Implements [`simulation::Machine::connect`].
     ///
     /// # Errors
-    /// A peer that refuses. One that is not there does not answer.
+    ///
+    /// Returns an error if the peer refuses the connection. If the peer is powered off, the future stays pending.
     pub async fn connect(self, ip: IpAddr, peer: SocketAddr) -> io::Result<Stream> {
         let stream = {
             let mut network = self.lock();
-            // An address of loopback is the machine itself.
+            // Loopback addresses refer to the connecting machine.
             let peer = if peer.ip().is_loopback() { SocketAddr::new(ip, peer.port()) } else { peer };
             if !network.machines.contains_key(&peer.ip()) {
                 return Err(io::ErrorKind::HostUnreachable.into());
@@ -548,7 +552,7 @@ fn own(ip: IpAddr, address: SocketAddr) -> io::Result<SocketAddr> {
 }
 
 struct Listener {
-    network: Shared,
+    network: NetworkHandle,
     ip: IpAddr,
     address: SocketAddr,
     boot: u64,
@@ -592,7 +596,7 @@ impl Drop for Listener {
 }
 
 struct Datagrams {
-    network: Shared,
+    network: NetworkHandle,
     ip: IpAddr,
     address: SocketAddr,
     boot: u64,
@@ -635,7 +639,7 @@ impl Drop for Datagrams {
 /// One end of a connection.
 #[derive(Debug)]
 pub struct Stream {
-    network: Shared,
+    network: NetworkHandle,
     id: u64,
     end: usize,
     local: SocketAddr,
@@ -733,37 +737,37 @@ mod tests {
 
     const QUALITY: Quality = Quality { min: 1.0, max: 2.0, loss: 0.0 };
 
-    fn machines() -> (Shared, IpAddr, IpAddr) {
-        let network = Shared::new(1, QUALITY);
+    fn machines() -> (NetworkHandle, IpAddr, IpAddr) {
+        let network = NetworkHandle::new(1, QUALITY);
         let [a, b] = [1, 2].map(|last| Ipv4Addr::new(10, 0, 0, last).into());
         network.switch_on(a);
         network.switch_on(b);
         (network, a, b)
     }
 
-    fn pass(network: &Shared, now: &mut u64, milliseconds: u64) {
+    fn pass(network: &NetworkHandle, now: &mut u64, milliseconds: u64) {
         for _ in 0..milliseconds {
             *now += MS;
             network.advance(*now);
         }
     }
 
-    /// What has arrived, without waiting.
+    /// Reads the data that has already arrived, without waiting.
     fn read(stream: &mut Stream) -> Option<io::Result<Vec<u8>>> {
         let mut buffer = vec![0; 64];
         let count = stream.read(&mut buffer).now_or_never()?;
         Some(count.map(|count| buffer[..count].to_vec()))
     }
 
-    /// Both ends.
-    fn connect(network: &Shared, now: &mut u64, a: IpAddr, b: IpAddr) -> (Stream, Box<dyn simulation::Stream>) {
+    /// Opens a connection and returns the client and server ends.
+    fn connect(network: &NetworkHandle, now: &mut u64, a: IpAddr, b: IpAddr) -> (Stream, Box<dyn simulation::Stream>) {
         let listener = network.listen(b, SocketAddr::new(b, 80)).unwrap();
         let mut connecting = Box::pin(network.clone().connect(a, SocketAddr::new(b, 80)));
         assert!((&mut connecting).now_or_never().is_none());
         pass(network, now, 10);
-        let stream = connecting.now_or_never().expect("it is connected").unwrap();
+        let stream = connecting.now_or_never().expect("the connection should be established").unwrap();
         let accepted = listener.poll_accept(&mut Context::from_waker(&noop_waker()));
-        let Poll::Ready(accepted) = accepted else { panic!("nobody connected") };
+        let Poll::Ready(accepted) = accepted else { panic!("expected an incoming connection") };
         (stream, accepted.unwrap())
     }
 
@@ -776,16 +780,16 @@ mod tests {
         server.write_all(b"one").now_or_never().unwrap().unwrap();
         client.write_all(b"two").now_or_never().unwrap().unwrap();
         pass(&network, &mut now, 5000);
-        assert!(read(&mut client).is_none(), "this way is cut");
+        assert!(read(&mut client).is_none(), "no data should arrive over the cut direction");
         let mut got = [0; 3];
-        server.read_exact(&mut got).now_or_never().expect("the other is not").unwrap();
+        server.read_exact(&mut got).now_or_never().expect("the other direction is still up").unwrap();
         assert_eq!(&got, b"two");
         network.set(b, a, Link::Up);
         pass(&network, &mut now, 5);
         assert_eq!(read(&mut client).unwrap().unwrap(), b"one");
         drop(server);
         pass(&network, &mut now, 5);
-        assert_eq!(read(&mut client).unwrap().unwrap(), b"", "it has ended");
+        assert_eq!(read(&mut client).unwrap().unwrap(), b"", "expected EOF");
     }
 
     #[test]

@@ -1,69 +1,72 @@
-//! The ways of calls from node to node: epochs rise along them, and they are short. (I8)
+//! Checks INV-4: a call's path between nodes is short, and the epoch increases with every hop.
 //!
-//! What a node says of a call's way counts only if it is so: a call begins where its caller has made it, and goes on from
-//! where another node has sent it, with what that one has said.
+//! The hop count and epoch that a node reports are verified rather than trusted. A path must start on the node that
+//! received the call, and each later hop must match what the previous node sent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
-use outpost::simulation::Hop;
+use outpost::simulation::ObservedHop;
 use serde::{Deserialize, Serialize};
 
 use crate::app::CALL;
 
-/// The longest way.
+/// Maximum number of hops in a path.
 const MAX_HOPS: u8 = 3;
 
-/// The sums of a run.
+/// Forwarding statistics for a run.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Hops {
-    /// Times that a node sent a call to another one.
+    /// Number of times a node sent a call to another node.
     pub made: u64,
-    /// Those that were not the first of their call's way.
+    /// Number of hops that were not the first in their path.
     pub onwards: u64,
-    /// Of the longest way.
+    /// Number of hops in the longest path.
     pub longest: u8,
 }
 
-/// What is known of calls.
+/// The observed paths of all calls.
 #[derive(Debug, Default)]
 pub struct Paths {
-    /// Where each was made.
+    /// Nodes on which each call originated.
     made: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// Where it was sent to, as a call of which module, with how many hops, and by which epoch.
+    /// Destination, module, hop count and epoch of every hop, by call.
     sent: BTreeMap<String, BTreeSet<(String, String, u8, u64)>>,
-    /// See there.
+    /// Forwarding statistics.
     pub hops: Hops,
 }
 
 impl Paths {
-    /// A client calls a node, or a module that runs there another one.
+    /// Records that a call originated on a node, either from a client or from a local module.
     pub fn made(&mut self, call: &str, at: IpAddr) {
         self.made.entry(call.to_owned()).or_default().insert(at);
     }
 
-    /// A node sends a call to another one. What is wrong with that.
-    pub fn goes_on(&mut self, node: &str, ip: IpAddr, hop: Hop<'_>) -> Option<String> {
-        let Hop { module, to, came, goes, metadata } = hop;
-        // Two nodes may know of different splits. The call of a reminder has no id.
+    /// Records a hop, and returns a description of the violation if the hop is invalid.
+    pub fn goes_on(&mut self, node: &str, ip: IpAddr, hop: ObservedHop<'_>) -> Option<String> {
+        let ObservedHop { module, to, incoming, outgoing, metadata } = hop;
+        // Ignore the shard, because two nodes may know about different splits. Reminder calls have no ID and are
+        // skipped.
         let module = module.split('/').next()?;
         let call = metadata.get(CALL)?.to_str().ok()?;
         let sent = self.sent.entry(call.to_owned()).or_default();
-        let is_so = match came {
+        let is_so = match incoming {
             (0, _) => self.made.get(call).is_some_and(|made| made.contains(&ip)),
             (hops, epoch) => sent.contains(&(node.to_owned(), module.to_owned(), hops, epoch)),
         };
-        sent.insert((to.to_owned(), module.to_owned(), goes.0, goes.1));
+        sent.insert((to.to_owned(), module.to_owned(), outgoing.0, outgoing.1));
         self.hops.made += 1;
-        self.hops.onwards += u64::from(came.0 > 0);
-        self.hops.longest = self.hops.longest.max(goes.0);
-        let way =
-            format!("{node} sends {call} for `{module}` to {to}: its hops and epoch were {came:?}, and are {goes:?}");
+        self.hops.onwards += u64::from(incoming.0 > 0);
+        self.hops.longest = self.hops.longest.max(outgoing.0);
+        let way = format!(
+            "{node} forwarded {call} for `{module}` to {to}, changing (hops, epoch) from {incoming:?} to {outgoing:?}"
+        );
         if !is_so {
-            Some(format!("{way}; and nobody has sent it there so"))
-        } else if goes.0 != came.0 + 1 || goes.0 > MAX_HOPS || (came.0 > 0 && goes.1 <= came.1) {
+            Some(format!("{way}, but never received the call with those values"))
+        } else if outgoing.0 != incoming.0 + 1 || outgoing.0 > MAX_HOPS || (incoming.0 > 0 && outgoing.1 <= incoming.1)
+        {
             Some(way)
         } else {
             None
@@ -79,18 +82,24 @@ mod tests {
 
     use super::*;
 
-    /// What a node says of a way: its hops, and the epoch of the last one.
+    /// The hop count and latest epoch reported by a node.
     type Way = (u8, u64);
 
-    /// Whether each of these hops is as it should be: from which node where to, and what it says of the way before and after.
+    /// Returns whether each hop is valid. A hop is given as `(from, to, incoming, outgoing)`.
     fn are_right(hops: &[(u8, u8, Way, Way)]) -> Vec<bool> {
         let ip = |node: u8| Ipv4Addr::new(10, 0, 0, node).into();
         let metadata = HeaderMap::from_iter([(CALL.parse().unwrap(), "c".parse().unwrap())]);
         let mut paths = Paths::default();
         paths.made("c", ip(1));
-        let mut is_right = |(node, to, came, goes): &(u8, u8, Way, Way)| {
+        let mut is_right = |(node, to, incoming, outgoing): &(u8, u8, Way, Way)| {
             let to = format!("n{to}");
-            let hop = Hop { module: "register", to: &to, came: *came, goes: *goes, metadata: &metadata };
+            let hop = ObservedHop {
+                module: "register",
+                to: &to,
+                incoming: *incoming,
+                outgoing: *outgoing,
+                metadata: &metadata,
+            };
             paths.goes_on(&format!("n{node}"), ip(*node), hop).is_none()
         };
         hops.iter().map(&mut is_right).collect()
@@ -100,15 +109,23 @@ mod tests {
     fn call_path_needs_rising_epochs_and_three_hops_at_most() {
         let way = [(1, 2, (0, 0), (1, 5)), (2, 3, (1, 5), (2, 6)), (3, 1, (2, 6), (3, 9)), (1, 2, (3, 9), (4, 10))];
         assert_eq!(are_right(&way), [true, true, true, false]);
-        assert_eq!(are_right(&[(1, 2, (0, 0), (1, 5)), (2, 1, (1, 5), (2, 5))]), [true, false], "the same epoch again");
+        assert_eq!(
+            are_right(&[(1, 2, (0, 0), (1, 5)), (2, 1, (1, 5), (2, 5))]),
+            [true, false],
+            "the epoch must increase"
+        );
     }
 
     #[test]
     fn wrong_hop_count_or_epoch_in_a_call_path_is_found() {
         let first = (1, 2, (0, 0), (1, 5));
-        assert_eq!(are_right(&[first, (2, 3, (0, 0), (1, 6))]), [true, false], "the call did not begin there");
-        assert_eq!(are_right(&[first, (2, 3, (1, 4), (2, 5))]), [true, false], "it came by another epoch");
-        assert_eq!(are_right(&[first, (2, 3, (1, 5), (1, 6))]), [true, false], "a hop is not counted");
-        assert_eq!(are_right(&[first, first]), [true; 2], "a call may be sent again");
+        assert_eq!(
+            are_right(&[first, (2, 3, (0, 0), (1, 6))]),
+            [true, false],
+            "a path must start at the call's origin"
+        );
+        assert_eq!(are_right(&[first, (2, 3, (1, 4), (2, 5))]), [true, false], "the epoch must match the previous hop");
+        assert_eq!(are_right(&[first, (2, 3, (1, 5), (1, 6))]), [true, false], "every hop must be counted");
+        assert_eq!(are_right(&[first, first]), [true; 2], "a call may be retried");
     }
 }

@@ -1,9 +1,9 @@
-//! Runs two modules that have several hosts at a time, calls them, and checks their calls.
+//! Modules that run on several hosts at once, along with their clients and checks.
 //!
 //! - `mirror` is replicated on two nodes.
-//! - `crew` is a pool, whose hosts come and go with its demand.
+//! - `crew` is a pool that scales with demand.
 //!
-//! Their calls are in the book like all others: each runs once at most, and has run if it was answered.
+//! Their calls are checked like any other: each runs at most once, and must have run if it was acknowledged.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
@@ -17,8 +17,8 @@ use tonic::{Request, Response, Status};
 use crate::{
     app::CALL,
     book,
-    clients::{self, Orders},
-    machine::{Board, turn},
+    clients::{self, ClientControl},
+    machine::{MachineEnv, turn},
     v1::{
         Appended, Entry,
         crew_client::CrewClient,
@@ -30,36 +30,36 @@ use crate::{
 
 const MIRROR: &str = "mirror";
 const CREW: &str = "crew";
-/// The number of calls that a host of the pool may run at a time.
-const SEATS: usize = 1;
-/// The number of clients. They are more than one host has seats for, so calls wait, and the pool grows.
+/// Maximum number of concurrent calls on each pool host.
+const CONCURRENCY: usize = 1;
+/// Number of clients. This exceeds the capacity of a single host, so that calls queue up and the pool grows.
 pub const CLIENTS: usize = 3;
 
 /// Returns the two modules.
 #[must_use]
 pub fn modules() -> [Module; 2] {
     let mirror = async || Ok::<_, BoxError>(MirrorServer::new(Replica));
-    let crew = async || Ok::<_, BoxError>(CrewServer::new(Worker { seats: Semaphore::new(SEATS) }));
+    let crew = async || Ok::<_, BoxError>(CrewServer::new(Worker { permits: Semaphore::new(CONCURRENCY) }));
     [Module::new(MIRROR, mirror).public().replicated(2), Module::new(CREW, crew).public().replicated(1)]
 }
 
 /// Returns the placement document that makes `crew` a pool.
 #[must_use]
 pub fn document() -> String {
-    format!("[module.{CREW}]\nkind = 'pool'\nmin = 1\nmax = 3\nidle_timeout = '2s'\nconcurrency = {SEATS}")
+    format!("[module.{CREW}]\nkind = 'pool'\nmin = 1\nmax = 3\nidle_timeout = '2s'\nconcurrency = {CONCURRENCY}")
 }
 
-/// Returns what the two modules lack to be well. `live` has the nodes that run.
+/// Describes why the two modules are not healthy yet, or returns `None` if they are. `live` contains the running nodes.
 #[must_use]
 pub fn missing(placement: &Placement, live: &BTreeMap<String, u64>) -> Option<String> {
     [(MIRROR, "replicated", 2..=2), (CREW, "pool", 1..=3)].into_iter().find_map(|(module, kind, count)| {
         let record = placement.records.get(module);
-        let is_well = record.is_some_and(|record| {
+        let is_healthy = record.is_some_and(|record| {
             record.kind == kind
                 && count.contains(&record.hosts.len())
                 && record.hosts.iter().all(|host| live.contains_key(host))
         });
-        (!is_well).then(|| format!("`{module}` is not {kind} on {count:?} nodes: {record:?}"))
+        (!is_healthy).then(|| format!("`{module}` is not {kind} on {count:?} nodes: {record:?}"))
     })
 }
 
@@ -73,18 +73,18 @@ impl Mirror for Replica {
 }
 
 struct Worker {
-    seats: Semaphore,
+    permits: Semaphore,
 }
 
 #[tonic::async_trait]
 impl Crew for Worker {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         let entry = request.into_inner();
-        let seat = self.seats.try_acquire();
-        if seat.is_err() {
+        let permit = self.permits.try_acquire();
+        if permit.is_err() {
             book::violation(
-                "a host has its seats",
-                format!("{} runs on a host whose {SEATS} seats are taken", entry.id),
+                "pool concurrency limit",
+                format!("{} ran on a host that was already at its limit of {CONCURRENCY}", entry.id),
             );
         }
         Ok(work(entry).await)
@@ -98,15 +98,15 @@ async fn work(Entry { id, work_ms }: Entry) -> Response<Appended> {
     Response::new(Appended { id, node, ..Appended::default() })
 }
 
-/// Calls the two modules at random nodes, one call after the other.
-pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) {
+/// Runs a client that calls the two modules sequentially on random nodes.
+pub async fn call(name: String, board: Arc<MachineEnv>, orders: Rc<RefCell<ClientControl>>) {
     let mut channels = BTreeMap::new();
     for number in (0_u64..).take_while(|_| !orders.borrow().stop) {
         let nodes = orders.borrow().nodes.clone();
         let calm = orders.borrow().calm;
         let node = nodes[rand::random_range(0..nodes.len())];
         let module = if rand::random() { MIRROR } else { CREW };
-        // A connection may have been lost unnoticed during the faults.
+        // Reconnect after recovery, because a connection may have been lost unnoticed during the faults.
         let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
         let id = format!("{module}-{name}-{number}");
         let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
@@ -115,21 +115,21 @@ pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) 
         let limit = Duration::from_millis(if calm { 5000 } else { rand::random_range(100..2000) });
         request.set_timeout(limit);
         book::sent(&id, node.ip());
-        orders.borrow_mut().under_way += 1;
+        orders.borrow_mut().in_flight += 1;
         let calling = timeout(limit, async {
             match module {
                 MIRROR => MirrorClient::new(channel).append(request).await,
                 _ => CrewClient::new(channel).append(request).await,
             }
         });
-        let response = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
-        orders.borrow_mut().under_way -= 1;
+        let response = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("client timed out")));
+        orders.borrow_mut().in_flight -= 1;
         match &response {
             Ok(response) if response.get_ref().id != id => {
-                book::violation("INV-5", format!("{id} got the answer of {}", response.get_ref().id));
+                book::violation("INV-5", format!("{id} received the response to {}", response.get_ref().id));
             }
             Err(status) if calm => {
-                book::violation("I11", format!("{id} at {node} failed although no fault is left: {status}"));
+                book::violation("INV-6", format!("{id} failed on {node} after the cluster had recovered: {status}"));
             }
             _ => {}
         }

@@ -1,5 +1,7 @@
-//! One run, from one seed: a cluster begins; things go wrong while clients call and an operator moves the register; then
-//! nothing goes wrong any more, and the cluster must get well.
+//! Runs the simulation for a single seed.
+//!
+//! After the cluster starts, faults are injected while clients make calls and an operator moves modules. The faults
+//! then stop, and the cluster must recover.
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::simulation::{self, Placement, Record, Rule, Watch};
+use outpost::simulation::{self, AssignmentRecord, Placement, ProbeHooks, SafetyRule};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde::{Deserialize, Serialize};
 
@@ -19,117 +21,117 @@ use crate::{
     app::{MODULES, MOVED, SERVICES},
     book::{self, Calls, Violation},
     chaos::{Chaos, Fault},
-    clients::{self, Habit, MAX_WAITING, Orders},
+    clients::{self, ClientControl, ClientStrategy, MAX_WAITING},
     interpose,
     machine::{Machine, Names, set_right_time},
-    network::{Counts, MS, Quality, Shared},
+    network::{Counts, MS, NetworkHandle, Quality},
     paths::Hops,
     pulse, replicas, shards,
-    site::{Ended, Seen, Site},
+    site::{Ended, NodeSample, SimNode},
     status,
 };
 
 /// A second, in nanoseconds.
 const SECOND: u64 = 1000 * MS;
-/// How long a cluster may take to begin.
+/// Time allowed for the cluster to start.
 const BEGIN: u64 = 60 * SECOND;
-/// How long it may take to get well. (I11)
+/// Time allowed for the cluster to recover (INV-6).
 const RECOVER: u64 = 30 * SECOND;
-/// How long it must be well for before it counts as that.
+/// Time for which the cluster must stay healthy to count as recovered.
 const WELL: u64 = 2 * SECOND;
-/// How long each call must be answered then.
+/// Duration of the phase after recovery in which every call must succeed.
 const CALM: u64 = 6 * SECOND;
-/// How long the last calls may take.
+/// Time allowed for the final calls to complete.
 const LAST: u64 = 8 * SECOND;
 
-/// A timer may be late by the milliseconds that it fires in.
+/// Tolerance for timers, which have millisecond granularity.
 const LATE: Duration = Duration::from_millis(2);
-/// No call has more time than this.
+/// Upper bound on the deadline of any call.
 const LONGEST_CALL: Duration = Duration::from_millis(8100);
 
-/// What to run.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Decides everything else.
+    /// Seed from which all random choices are derived.
     pub seed: u64,
-    /// How long things go wrong, in simulated seconds.
+    /// Duration of fault injection, in simulated seconds.
     pub seconds: u64,
-    /// A rule to break, to see whether it is noticed.
-    pub broken: Option<Rule>,
-    /// Kinds of faults beside the usual ones.
+    /// Safety rule to disable, in order to verify that the simulation detects it.
+    pub broken: Option<SafetyRule>,
+    /// Faults to enable in addition to the defaults.
     pub with: Vec<Fault>,
-    /// Whether the only fault is a module that holds all workers of each node.
+    /// Whether the only fault is a module that blocks all workers on every node.
     pub hog: bool,
 }
 
-/// What was seen of calls that wait for a module.
+/// Statistics on calls queued for a module.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Waits {
-    /// How many did at a time, at one node.
+    /// Largest number of calls queued at once on a single node.
     pub max: usize,
-    /// How long one did.
+    /// Longest time that a call spent queued.
     pub longest_ms: u64,
 }
 
-/// How it went.
+/// The results of a run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// A digest of all that has arrived at anybody, in order: two runs of one seed have the same.
+    /// Digest of all delivered traffic, in order. Runs with the same seed have the same digest.
     pub hash: u64,
-    /// How long it was, in simulated time.
+    /// Duration of the run, in simulated time.
     pub simulated_ms: u64,
-    /// How many nodes there were.
+    /// Number of nodes.
     pub nodes: usize,
-    /// How calls ended.
+    /// Call outcomes.
     pub calls: Calls,
-    /// How they went from node to node.
+    /// Forwarding statistics.
     pub hops: Hops,
-    /// Answers that were looked at.
+    /// Number of responses checked.
     pub responses: u64,
-    /// Outages of more than a lease, each of which `status` has reported.
+    /// Outages longer than a lease, all of which were reported by `status`.
     pub outages: status::Reported,
-    /// How calls waited.
+    /// Queueing statistics.
     pub waits: Waits,
-    /// Moves that an operator asked for.
+    /// Number of moves requested by the operator.
     pub moves_asked: u64,
-    /// Moves that an operator asked to give up, and those that were.
+    /// Number of aborts requested by the operator, and the number that succeeded.
     pub given_up: (u64, u64),
-    /// Moves that were made.
+    /// Number of completed moves.
     pub moves: u64,
-    /// Changes of the owner without a move.
+    /// Number of ownership changes that were not moves.
     pub failovers: u64,
-    /// Splits that were made.
+    /// Number of completed splits.
     pub splits: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
-    /// Faults that hit a move at a step.
+    /// Number of faults injected at a specific step of a move.
     pub sprung: u64,
-    /// Processes that were started.
+    /// Number of processes started.
     pub starts: u64,
-    /// How long it took to get well, in simulated time.
+    /// Time taken to recover, in simulated time.
     pub recovered_ms: u64,
-    /// What the network did.
+    /// Network statistics.
     pub network: Counts,
-    /// The promise that was not kept.
+    /// First invariant violation, if any.
     pub violation: Option<Violation>,
 }
 
-/// The first panic, of whomever.
+/// Message of the first panic in any task.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 struct World {
     now: u64,
-    network: Shared,
+    network: NetworkHandle,
     names: Names,
     random: StdRng,
-    sites: Vec<Site>,
+    sites: Vec<SimNode>,
     clients: Machine,
-    orders: Rc<RefCell<Orders>>,
+    orders: Rc<RefCell<ClientControl>>,
     starts: u64,
     leaders: BTreeMap<u64, usize>,
-    /// How long a call may wait for a module.
+    /// Maximum time that a call may wait for a module.
     max_call_wait: Duration,
     lease: Duration,
     waits: Waits,
@@ -144,17 +146,18 @@ impl World {
             max: if far { random.random_range(10.0..60.0) } else { random.random_range(0.5..5.0) },
             loss: if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..0.02) },
         };
-        let network = Shared::new(random.random(), usual);
+        let network = NetworkHandle::new(random.random(), usual);
         let names = Names::default();
         let lease = random.random_range(3..=8);
-        // Often a node is held to be dead long before its lease has ended, and then the lease is all that counts.
+        // With fast failure detection, a node is declared dead long before its lease expires, so safety depends on the
+        // lease alone.
         let (gossip_ms, phi) = match random.random_bool(0.6) {
             true => (random.random_range(100..=150), random.random_range(5..=8)),
             false => (random.random_range(100..=500), random.random_range(6..=16)),
         };
         let max_call_wait = random.random_range(1..6);
         let settings = [
-            ("cluster.seeds", Site::seeds(nodes)),
+            ("cluster.seeds", SimNode::seeds(nodes)),
             ("cluster.initial_voters", r#"["n1", "n2", "n3"]"#.to_owned()),
             ("cluster.gossip_interval", format!("{gossip_ms}ms")),
             ("cluster.phi_threshold", phi.to_string()),
@@ -170,9 +173,10 @@ impl World {
             ("node.stop_timeout", format!("{}s", random.random_range(2..20))),
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value));
-        let sites: Vec<Site> = (0..nodes).map(|index| Site::new(index, &network, &names, data, &settings)).collect();
+        let sites: Vec<SimNode> =
+            (0..nodes).map(|index| SimNode::new(index, &network, &names, data, &settings)).collect();
         let mut clients = Machine::new("clients", Ipv4Addr::new(10, 1, 0, 1).into(), &network, &names, SECOND);
-        let orders = Rc::new(RefCell::new(Orders::default()));
+        let orders = Rc::new(RefCell::new(ClientControl::default()));
         clients.start(std::future::pending::<()>);
         let random = StdRng::seed_from_u64(random.random());
         let max_call_wait = Duration::from_secs(max_call_wait);
@@ -182,13 +186,13 @@ impl World {
         Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, max_call_wait, lease, waits }
     }
 
-    fn call(&mut self, clients: usize, pause_ms: u64, favourite: &'static str) {
+    fn call(&mut self, clients: usize, pause_ms: u64, focus: &'static str) {
         for client in 0..=clients {
-            let habit = if client < clients { Habit::Roams } else { Habit::Insists };
+            let habit = if client < clients { ClientStrategy::Random } else { ClientStrategy::Persistent };
             let board = Arc::clone(&self.clients.board);
             let orders = Rc::clone(&self.orders);
             self.clients.spawn(shards::call(format!("k{client}"), habit, Arc::clone(&board), Rc::clone(&orders)));
-            self.clients.spawn(clients::call(format!("c{client}"), habit, board, orders, pause_ms, favourite));
+            self.clients.spawn(clients::call(format!("c{client}"), habit, board, orders, pause_ms, focus));
         }
         for client in 0..replicas::CLIENTS {
             let board = Arc::clone(&self.clients.board);
@@ -198,10 +202,10 @@ impl World {
         self.orders.borrow_mut().crowds = true;
         let board = Arc::clone(&self.clients.board);
         let orders = Rc::clone(&self.orders);
-        self.clients.spawn(clients::crowd(board, orders, favourite));
+        self.clients.spawn(clients::crowd(board, orders, focus));
     }
 
-    /// A millisecond passes.
+    /// Advances the simulation by one millisecond.
     fn tick(&mut self) {
         self.now += MS;
         book::at(self.now / MS);
@@ -210,7 +214,7 @@ impl World {
         for site in &mut self.sites {
             if site.start_when_due(self.now, &self.network, &self.names) {
                 self.starts += 1;
-                tracing::info!("{} starts", site.name);
+                tracing::info!("starting {}", site.name);
             }
         }
         let mut order: Vec<usize> = (0..=self.sites.len()).collect();
@@ -221,26 +225,26 @@ impl World {
                 continue;
             };
             let Some(ended) = site.tick(self.now) else { continue };
-            tracing::warn!("{} ended: {ended:?}", site.name);
+            tracing::warn!("{} exited: {ended:?}", site.name);
             self.network.note(&format!("{} ended", site.name));
             site.restart_at = Some(self.now + SECOND);
             match ended {
                 Ended::Stopped => {}
-                Ended::NotStarted(why) => book::violation("a node starts", format!("{}: {why}", site.name)),
-                Ended::Failed(why) => book::violation("a node goes on", format!("{}: {why}", site.name)),
+                Ended::NotStarted(why) => book::violation("node startup", format!("{}: {why}", site.name)),
+                Ended::Failed(why) => book::violation("no node failure", format!("{}: {why}", site.name)),
             }
         }
-        self.orders.borrow_mut().nodes = self.sites.iter().map(Site::ingress).collect();
+        self.orders.borrow_mut().nodes = self.sites.iter().map(SimNode::ingress).collect();
         self.check();
     }
 
-    /// What must be true at each millisecond.
+    /// Checks the invariants that must hold after every millisecond.
     fn check(&mut self) {
         let now = self.now;
         let mut admit: [Vec<usize>; SERVICES.len()] = Default::default();
         let mut hashes: [Vec<_>; 2] = Default::default();
         for site in &mut self.sites {
-            let stands = site.standing.is_some_and(|(until, _)| now < until);
+            let stands = site.pause.is_some_and(|(until, _)| now < until);
             let Some(seen) = site.see() else { continue };
             for (all, own) in hashes.iter_mut().zip(&seen.hashes).filter(|_| !stands) {
                 all.extend(own.iter().map(|(first, last)| (*first, *last, site.index + 1)));
@@ -254,18 +258,19 @@ impl World {
             self.waits.longest_ms = self.waits.longest_ms.max(seen.waited[0].as_millis() as u64);
             if seen.waiting > MAX_WAITING || seen.waited[0] > self.max_call_wait + LATE || seen.waited[1] > LONGEST_CALL
             {
-                let Seen { waiting, waited, .. } = seen;
+                let NodeSample { waiting, waited, .. } = seen;
                 let text = format!(
-                    "{waiting} calls wait at {} for a module, for {:?}, or {:?} for its start; {MAX_WAITING} may, for {:?}",
+                    "{waiting} calls are queued for a module on {} (longest wait {:?}, or {:?} during startup); the \
+                     limits are {MAX_WAITING} calls and {:?}",
                     site.name, waited[0], waited[1], self.max_call_wait
                 );
-                book::violation("I10", text);
+                book::violation("INV-4, wait queue", text);
             }
             let Some(term) = seen.leads_in else { continue };
             let leader = self.leaders.entry(term).or_insert(site.index);
             if *leader != site.index {
-                let text = format!("n{} and n{} lead in term {term}", *leader + 1, site.index + 1);
-                book::violation("one leader a term", text);
+                let text = format!("n{} and n{} are both leaders in term {term}", *leader + 1, site.index + 1);
+                book::violation("one leader per term", text);
             }
         }
         book::settle();
@@ -273,14 +278,14 @@ impl World {
         for (service, admit) in SERVICES.iter().zip(admit) {
             if admit.len() > 1 {
                 let names: Vec<&str> = admit.iter().map(|index| self.sites[*index].name.as_str()).collect();
-                book::violation("INV-1, I2", format!("{service} is served by {names:?} at once"));
+                book::violation("INV-1, two owners", format!("{service} is served by {names:?} at once"));
             }
         }
         for (service, mut ranges) in shards::SERVICES.iter().zip(hashes) {
             ranges.sort_unstable();
             if ranges.array_windows().any(|[(_, last, _), (first, ..)]| first <= last) {
                 book::violation(
-                    "INV-1, I2",
+                    "INV-1, two owners",
                     format!("a key of {service} has two owners; ranges and nodes: {ranges:?}"),
                 );
             }
@@ -291,15 +296,15 @@ impl World {
     }
 
     fn check_status(&mut self) {
-        let running = self.sites.iter().filter(|site| site.serves() && site.standing.is_none() && !site.stops);
-        let running: Vec<_> = running.map(Site::ingress).collect();
+        let running = self.sites.iter().filter(|site| site.serves() && site.pause.is_none() && !site.stops);
+        let running: Vec<_> = running.map(SimNode::ingress).collect();
         status::check(&running, self.lease, |node| {
             let site = self.sites.iter_mut().find(|site| site.ingress() == node);
             site.and_then(|site| site.look(|seen| seen.problems())).unwrap_or_default()
         });
     }
 
-    /// What is missing for the cluster to be well. (I11, I12)
+    /// Describes why the cluster is not healthy yet, or returns `None` if it is (INV-6).
     fn missing(&mut self) -> Option<String> {
         let mut live = BTreeMap::new();
         for site in &mut self.sites {
@@ -307,17 +312,17 @@ impl World {
                 return Some(format!("{} is about to stop", site.name));
             }
             let Some((name, generation)) = site.look(|seen| seen.incarnation()) else {
-                return Some(format!("{} does not run, or has not joined", site.name));
+                return Some(format!("{} is not running or has not joined", site.name));
             };
             live.insert(name, generation);
         }
         let placements: Vec<_> = self.sites.iter_mut().filter_map(|site| site.look(|seen| seen.placement())).collect();
-        // The hosts of a pool follow its demand, and so are never at rest while clients call.
+        // Only exclusive modules are compared, because a pool keeps scaling while clients are calling it.
         let differs = placements.iter().any(|placement| !exclusive(placement).eq(exclusive(&placements[0])));
         if differs {
             return Some(format!("nodes have applied different placements: {placements:?}"));
         }
-        // A call that begins at a host before that has heard of the pool takes no seat.
+        // A call that starts before its host has learned about the pool would bypass the concurrency limit.
         if let Some(missing) = placements.iter().find_map(|placement| replicas::missing(placement, &live)) {
             return Some(missing);
         }
@@ -341,27 +346,28 @@ impl World {
             for site in &mut self.sites {
                 let admits = site.look(|seen| seen.admits(service)) == Some(true);
                 if admits != (site.name == *owner) {
-                    return Some(format!("{} admits calls of `{module}`: {admits}, and {owner} owns it", site.name));
+                    return Some(format!("{} has admits={admits} for `{module}`, but the owner is {owner}", site.name));
                 }
             }
         }
         if let Some(module) = MOVED.into_iter().find(|module| !pulse::beats(module)) {
-            return Some(format!("the task of `{module}` does not run (INV-9)"));
+            return Some(format!("the task of `{module}` is not running (INV-9)"));
         }
         let leaders: BTreeSet<_> = self.sites.iter_mut().filter_map(|site| site.look(|seen| seen.leader())).collect();
         match leaders.iter().collect::<Vec<_>>().as_slice() {
             [Some(_)] => None,
-            others => Some(format!("nodes take these for the leader: {others:?}")),
+            others => Some(format!("nodes do not agree on a leader: {others:?}")),
         }
     }
 }
 
-fn exclusive(placement: &Placement) -> impl Iterator<Item = (&String, &Record)> {
+fn exclusive(placement: &Placement) -> impl Iterator<Item = (&String, &AssignmentRecord)> {
     placement.records.iter().filter(|(_, record)| record.kind == "exclusive")
 }
 
-/// Runs a plan on this thread, which should be a new one: what others did on it would show. Nodes keep their data below
-/// `data`.
+/// Runs a plan on the current thread, storing node data under `data`.
+///
+/// This should be called on a fresh thread, because existing thread-local state would affect the run.
 #[must_use]
 pub fn run(plan: &Plan, data: &Path) -> Report {
     interpose::seed(plan.seed ^ 0x6f75_7470_6f73_7421);
@@ -371,7 +377,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(panic.to_string());
     }));
     simulation::break_rule(plan.broken);
-    simulation::watch(Watch { calls: book::hops, responses: book::passes });
+    simulation::watch(ProbeHooks { calls: book::hops, responses: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut world = World::new(&mut random, data);
     for site in world.sites.iter_mut() {
@@ -381,7 +387,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     let mut chaos = Chaos::new(StdRng::seed_from_u64(random.random()), &plan.with);
     let mut report = Report { seed: plan.seed, nodes: world.sites.len(), ..Report::default() };
     let given_up = Rc::new(Cell::new(0_u64));
-    story(&mut world, &mut chaos, plan, &mut random, &mut report, &given_up);
+    scenario(&mut world, &mut chaos, plan, &mut random, &mut report, &given_up);
     let (moves, failovers) = book::changes();
     let violation = book::first_violation();
     let calls = book::calls();
@@ -410,15 +416,18 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     }
 }
 
-/// Lets a module compute on all workers of each node, ten seconds at a time. No node may lose its lease (INV-9).
+/// Blocks all workers on every node for ten seconds at a time, and checks that no node loses its lease (INV-9).
 fn hog(world: &mut World, seconds: u64) {
-    // The last node has its lease by then, and the first moves are over.
+    // By this time every node holds a lease and the initial moves have completed.
     const SETTLED_MS: u64 = 10_000;
     for ms in 0..SETTLED_MS + seconds * 1000 {
         for site in world.sites.iter_mut().filter(|_| ms >= SETTLED_MS) {
             site.machine.hogged = ms % 10_000 != 9_999;
             if site.look(|seen| seen.lease_holds()) != Some(true) {
-                return book::violation("INV-9", format!("{} has lost its lease to a module that computes", site.name));
+                return book::violation(
+                    "INV-9",
+                    format!("{} lost its lease while its workers were blocked", site.name),
+                );
             }
         }
         world.tick();
@@ -428,7 +437,7 @@ fn hog(world: &mut World, seconds: u64) {
     }
 }
 
-fn story(
+fn scenario(
     world: &mut World,
     chaos: &mut Chaos,
     plan: &Plan,
@@ -440,15 +449,15 @@ fn story(
     if plan.hog {
         hog(world, plan.seconds);
     }
-    world.call(random.random_range(2..=4), random.random_range(5..=60), chaos.favourite);
+    world.call(random.random_range(2..=4), random.random_range(5..=60), chaos.focus);
     book::lists(|lists| lists.slow = true);
     simulation::disturb_store(true);
-    // Things go wrong.
+    // Fault injection phase.
     let until = if plan.hog { world.now } else { world.now + plan.seconds * SECOND };
     while fine() && world.now < until {
         let World { now, sites, network, .. } = &mut *world;
         for order in chaos.step(*now, sites, network) {
-            tracing::info!("{} is asked: {order:?}", sites[order.at].name);
+            tracing::info!("operator request to {}: {order:?}", sites[order.at].name);
             let module = order.module;
             let gives_up = order.to.is_none();
             match gives_up {
@@ -462,7 +471,7 @@ fn story(
                     book::given_up(module, index);
                 }
                 Ok(_) => {}
-                Err(why) => tracing::info!("it was refused: {why}"),
+                Err(why) => tracing::info!("operator request rejected: {why}"),
             });
         }
         world.tick();
@@ -475,10 +484,10 @@ fn story(
     }
     world.orders.borrow_mut().stop = true;
     let until = world.now + LAST;
-    while fine() && world.orders.borrow().under_way > 0 {
+    while fine() && world.orders.borrow().in_flight > 0 {
         world.tick();
         if world.now >= until {
-            book::violation("INV-4", "a call does not end".to_owned());
+            book::violation("INV-4", "a call never completed".to_owned());
         }
     }
     let until = world.now + RECOVER;
@@ -491,13 +500,16 @@ fn story(
         for site in &mut world.sites {
             let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();
             if waiting > 0 {
-                book::violation("I10", format!("{waiting} calls wait at {} although nobody calls", site.name));
+                book::violation(
+                    "INV-4, wait queue",
+                    format!("{waiting} calls are still queued on {} after all clients stopped", site.name),
+                );
             }
         }
     }
 }
 
-/// Returns whether no promise is broken so far.
+/// Returns `true` if no invariant has been violated so far.
 fn fine() -> bool {
     book::first_violation().is_none()
 }
@@ -507,22 +519,22 @@ fn begin(world: &mut World) {
     let started_by = world.now + BEGIN;
     while fine() {
         world.tick();
-        // The log ignores a document that is in force, so the site may apply it again.
+        // Applying the current document again is a no-op, so it is safe to retry every second.
         if world.now.is_multiple_of(SECOND) && world.sites[0].serves() {
             world.sites[0].apply(replicas::document());
         }
         match world.missing() {
             None => break,
-            Some(missing) if world.now >= started_by => book::violation("a cluster begins", missing),
+            Some(missing) if world.now >= started_by => book::violation("cluster startup", missing),
             Some(_) => {}
         }
     }
-    tracing::info!("the cluster has begun");
+    tracing::info!("cluster started");
 }
 
-/// Ends all faults, and runs until the cluster is well.
+/// Reverts all faults and runs until the cluster has recovered.
 fn recover(world: &mut World, chaos: &mut Chaos, report: &mut Report) {
-    tracing::info!("no more faults");
+    tracing::info!("fault injection stopped");
     let World { now, sites, network, .. } = &mut *world;
     chaos.end(*now, sites, network);
     world.orders.borrow_mut().crowds = false;
@@ -543,10 +555,10 @@ fn recover(world: &mut World, chaos: &mut Chaos, report: &mut Report) {
             Some(missing) => {
                 well = None;
                 if world.now - ended >= RECOVER {
-                    book::violation("I11, I12", format!("30 s after the last fault: {missing}"));
+                    book::violation("INV-6", format!("30 s after the last fault: {missing}"));
                 }
             }
         }
     }
-    tracing::info!("the cluster is well");
+    tracing::info!("cluster recovered");
 }

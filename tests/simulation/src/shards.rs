@@ -1,8 +1,9 @@
-//! Runs two modules of entities, calls them, and checks each key. An entity is a list of the calls that it has had.
+//! Entity modules, along with their clients and per-key checks. Each entity is a list of the calls it has handled.
 //!
-//! - `tally` lives in memory. It begins whole, and an operator splits it.
-//! - `vault` is durable, and begins with shards. Its entities soon leave memory, and have reminders. While faults last, its
-//!   store loses requests and answers, and takes batches late. Each list has a twin, which its events keep up to date.
+//! - `tally` is in-memory. It starts with a single shard, which the operator splits.
+//! - `vault` is durable and starts with two shards. Its entities have reminders and are evicted quickly. During fault
+//!   injection, its store drops requests and responses and commits batches late. Each list has a twin that is kept in
+//!   sync through events.
 
 use std::{
     cell::RefCell,
@@ -21,8 +22,8 @@ use tonic::{Code, Request, Status};
 use crate::{
     app::CALL,
     book,
-    clients::{self, Habit, Orders},
-    machine::{Board, turn},
+    clients::{self, ClientControl, ClientStrategy},
+    machine::{MachineEnv, turn},
     status::{self, Target},
     v1::{
         KeyedEntry, Listed, Pushed,
@@ -37,24 +38,24 @@ const TALLY: &str = "tally";
 const VAULT: &str = "vault";
 /// The services of the two modules.
 pub const SERVICES: [&str; 2] = ["register.v1.Tally", "register.v1.Vault"];
-/// The number of keys. They are few, so that calls meet.
+/// Number of keys. This is kept small so that calls contend for the same entity.
 const KEYS: u32 = 6;
-/// The prefix of an entry that only a method which does not succeed leaves in its list.
+/// Prefix of entries written by a method that fails or is cancelled. Such entries must never be committed.
 const UNCOMMITTED: &str = "uncommitted-";
-/// The code of the errors that methods return on purpose.
+/// Status code of deliberately injected errors.
 const PLANNED: Code = Code::OutOfRange;
 
 type List = Vec<String>;
 
 #[derive(Debug, Default)]
 struct Notes {
-    /// The shard, the epoch and the key of each method that runs.
+    /// Shard, epoch and key of every running method.
     writers: BTreeSet<(String, u64, u32)>,
-    /// The answered calls of each module and key, with their epochs.
+    /// Acknowledged calls and their epochs, by module and key.
     responded: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
-    /// The answered calls that have set a reminder.
+    /// Reminders set by acknowledged calls.
     promised: Vec<KeyedEntry>,
-    /// The calls that were dropped although no move, restart or stop had begun, by their shard, epoch and key.
+    /// Calls that were dropped outside a move, restart or shutdown, by shard, epoch and key.
     torn: BTreeMap<(String, u64, u32), String>,
 }
 
@@ -77,17 +78,17 @@ pub fn modules() -> [Module; 2] {
     ]
 }
 
-/// Returns whether a name is one of the two modules, or a shard.
+/// Returns `true` if `name` refers to one of the two modules or to one of their shards.
 #[must_use]
 pub fn has_keys(name: &str) -> bool {
     name.starts_with(TALLY) || name.starts_with(VAULT)
 }
 
-/// A method that runs.
+/// A guard that tracks a running method.
 struct Writer<'a> {
     ctx: &'a Context,
     place: (String, u64, u32),
-    /// The id of the call, until the method has done its work.
+    /// ID of the call, cleared once the method has finished its work.
     unfinished: Option<String>,
 }
 
@@ -115,11 +116,11 @@ impl Shard {
         {
             book::violation("INV-8", format!("{id} writes key {key} in `{shard}`, which has another writer"));
         }
-        // A crash drops methods too, but its epoch ends with it.
+        // A crash also drops methods, but it ends the epoch, so it cannot trigger this check.
         if let Some(torn) = NOTES.with_borrow(|notes| notes.torn.get(&writer.place).cloned()) {
             book::violation(
                 "INV-8, torn",
-                format!("{id} follows {torn} in `{shard}`, which its caller has ended half-way"),
+                format!("{id} ran in `{shard}` after {torn} was cancelled midway by its caller"),
             );
         }
         check_committed(list);
@@ -131,7 +132,7 @@ impl Shard {
         }
         list.pop();
         if list.contains(&id) {
-            book::violation("I4", format!("{id} has its effect twice in `{shard}`"));
+            book::violation("INV-2, duplicate effect", format!("{id} took effect twice in `{shard}`"));
         }
         if let (None, Some(board)) = (list.idempotency_key(), turn()) {
             book::executed(&id, board.name(), 0);
@@ -141,10 +142,13 @@ impl Shard {
     }
 }
 
-/// Checks that a list has no change of a method that failed or was cut.
+/// Checks that a list contains no changes from a failed or cancelled method.
 fn check_committed(list: &List) {
     if let Some(entry) = list.iter().find(|entry| entry.starts_with(UNCOMMITTED)) {
-        book::violation("INV-15", format!("a list has {entry}, although that method did not succeed"));
+        book::violation(
+            "INV-15",
+            format!("a list contains {entry}, which was written by a method that did not succeed"),
+        );
     }
 }
 
@@ -166,7 +170,7 @@ impl KeyedVault for Vault {
 
     async fn append(&self, list: &mut Entity<List>, entry: KeyedEntry) -> Result<Listed, Status> {
         if entry.reminds {
-            // Wall clocks jump here, so the reminder is due at any time.
+            // Wall clocks jump in the simulation, so use a time that is always in the past.
             list.remind(&entry.id, VaultCall::append(&echo(&entry)).at(UNIX_EPOCH))?;
         }
         let id = if entry.fails { format!("{UNCOMMITTED}{}", entry.id) } else { entry.id.clone() };
@@ -185,26 +189,26 @@ impl KeyedVault for Vault {
     }
 }
 
-/// Returns the request of a call's reminder.
+/// Returns the request that a call's reminder will send.
 fn echo(entry: &KeyedEntry) -> KeyedEntry {
     let prefix = if entry.fails { UNCOMMITTED } else { "" };
     KeyedEntry { id: format!("{prefix}echo-{}", entry.id), reminds: false, fails: false, ..*entry }
 }
 
-/// Calls random keys at random nodes. Each answer must have all calls that were answered before its own began (I3).
-pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefCell<Orders>>) {
+/// Calls random keys on random nodes, checking that each response includes every previously acknowledged call (INV-3).
+pub async fn call(name: String, habit: ClientStrategy, board: Arc<MachineEnv>, orders: Rc<RefCell<ClientControl>>) {
     let mut channels = BTreeMap::new();
     let mut failing: Option<(SocketAddr, &str, u32)> = None;
     for number in (0_u64..).take_while(|_| !orders.borrow().stop) {
         let nodes = orders.borrow().nodes.clone();
         let calm = orders.borrow().calm;
-        // A node may have come back under another address.
+        // The node may have restarted with a different address.
         failing.take_if(|(node, ..)| !nodes.contains(node));
         let (node, module, key) = failing.unwrap_or_else(|| {
             let module = if rand::random() { TALLY } else { VAULT };
             (nodes[rand::random_range(0..nodes.len())], module, rand::random_range(0..KEYS))
         });
-        // A connection may have been lost unnoticed during the faults.
+        // Reconnect after recovery, because a connection may have been lost unnoticed during the faults.
         let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
         let id = format!("{name}-{number}");
         let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
@@ -214,28 +218,31 @@ pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefC
         request.metadata_mut().insert(CALL, id.parse().expect("an id is ASCII"));
         let limit = match habit {
             _ if calm => Duration::from_secs(5),
-            Habit::Roams => Duration::from_millis(rand::random_range(50..900)),
-            Habit::Insists => status::FAIR_DEADLINE,
+            ClientStrategy::Random => Duration::from_millis(rand::random_range(50..900)),
+            ClientStrategy::Persistent => status::FAIR_DEADLINE,
         };
         request.set_timeout(limit);
         let earlier = NOTES.with_borrow(|notes| notes.responded.get(&(module, key)).cloned()).unwrap_or_default();
         book::sent(&id, node.ip());
-        orders.borrow_mut().under_way += 1;
+        orders.borrow_mut().in_flight += 1;
         let calling = timeout(limit, async {
             match module {
                 TALLY => TallyClient::new(channel).append(request).await,
                 _ => VaultClient::new(channel).append(request).await,
             }
         });
-        let response = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
-        orders.borrow_mut().under_way -= 1;
+        let response = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("client timed out")));
+        orders.borrow_mut().in_flight -= 1;
         let outcome = response.map(|listed| responded(module, entry, listed.get_ref(), &earlier));
         book::ended(&id, clients::end_of(&outcome));
         let error = outcome.as_ref().err().filter(|status| status.code() != PLANNED);
         let is_outage = status::call_ended(Target { node, module, key: Some(key) }, limit, error);
-        failing = (habit == Habit::Insists && is_outage).then_some((node, module, key));
+        failing = (habit == ClientStrategy::Persistent && is_outage).then_some((node, module, key));
         if let (Err(status), true) = (outcome, calm) {
-            book::violation("I11", format!("{id} of `{module}` at {node} failed although no fault is left: {status}"));
+            book::violation(
+                "INV-6",
+                format!("{id} to `{module}` failed on {node} after the cluster had recovered: {status}"),
+            );
         }
         sleep(Duration::from_millis(rand::random_range(0..60))).await;
     }
@@ -247,10 +254,13 @@ fn responded(
     Listed { ids, shard, epoch }: &Listed,
     earlier: &[(String, u64)],
 ) {
-    // A take-over may lose what was only in memory.
+    // In-memory state may be lost in a failover.
     let kept_since = book::truth(shard).filter(|_| module == TALLY).map_or(0, |record| record.fence);
     if let Some((lost, at)) = earlier.iter().find(|(id, at)| *at >= kept_since && !ids.contains(id)) {
-        book::violation("I3", format!("{lost} was answered at epoch {at}, and `{shard}` lacks it at epoch {epoch}"));
+        book::violation(
+            "INV-3, lost update",
+            format!("{lost} was acknowledged at epoch {at}, but is missing from `{shard}` at epoch {epoch}"),
+        );
     }
     NOTES.with_borrow_mut(|notes| {
         notes.responded.entry((module, entry.key)).or_default().push((entry.id.clone(), *epoch));
@@ -258,13 +268,13 @@ fn responded(
     });
 }
 
-/// Returns whether each event is delivered, or waits for an operator.
+/// Returns `true` if every event has been delivered or is blocked by a dead letter.
 #[must_use]
 pub fn is_delivered() -> bool {
     (0..KEYS).all(|key| simulation::first_entry(VAULT, &Key::new(&key)) != Some(simulation::FirstEntry::Due))
 }
 
-/// Checks that each twin has the entries of its list, once and in their order.
+/// Checks that each twin contains the entries of its list exactly once and in order.
 fn check_twins() {
     let list = |key: u32| -> List {
         let (state, _) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
@@ -285,7 +295,7 @@ fn check_twins() {
     }
 }
 
-/// Checks the twins, and that each reminder has fired, or is a dead letter since it was under way at two crashes.
+/// Checks the twins, and that every reminder either fired or was dead-lettered after being interrupted by two crashes.
 pub fn last_check() {
     check_twins();
     NOTES.with_borrow(|notes| {
@@ -293,12 +303,13 @@ pub fn last_check() {
             let (state, reminders) = simulation::stored_entity(VAULT, &Key::new(key)).unwrap_or_default();
             let is_dead_letter = || {
                 let reminders = String::from_utf8_lossy(&reminders);
-                // The reason follows the request, before the next reminder's method.
+                // In the encoded list, a reminder's error comes after its request and before the next reminder's method
+                // name. The text comes from `count_crash` in `node/src/delivery/attempts.rs`.
                 let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
                 own.is_some_and(|own| own.contains("two crashes"))
             };
             if !serde_json::from_slice::<List>(&state).unwrap_or_default().contains(id) && !is_dead_letter() {
-                book::violation("a reminder fires", format!("key {key} lacks {id}"));
+                book::violation("reminders fire", format!("key {key} is missing {id}"));
             }
         }
     });

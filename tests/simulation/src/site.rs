@@ -1,4 +1,4 @@
-//! A place for a node: its machine, its data, and the process that runs there, ends, and is started again.
+//! A simulated node across restarts, including its machine, its data directory and its current process.
 
 use std::{
     cell::RefCell,
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{ConfigSources, simulation::Observer};
+use outpost::{ConfigSources, simulation::NodeInspector};
 use outpost_proto::admin::v1::{
     AbortMoveRequest, ApplyRequest, Document, MoveRequest, SplitRequest, admin_client::AdminClient,
 };
@@ -17,108 +17,108 @@ use tokio::sync::Notify;
 
 use crate::{
     app, book,
-    chaos::Order,
+    chaos::OperatorRequest,
     clients,
     machine::{Machine, Names},
-    network::{MS, Shared},
+    network::{MS, NetworkHandle},
     shards,
 };
 
-/// The port for clients.
+/// The ingress port.
 pub const INGRESS: u16 = 7000;
 const ADMIN: u16 = 7001;
 const CLUSTER: u16 = 7002;
 
-/// Why a process does not run just now, although its machine goes on.
+/// The reason a process is temporarily not being scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// It was stopped, as by SIGSTOP.
+pub enum PauseKind {
+    /// The process is paused, as if by `SIGSTOP`.
     Stopped,
-    /// The whole machine is suspended; its monotonic clock stands still.
+    /// The whole machine is suspended, and its monotonic clock is stopped.
     Suspended,
 }
 
-/// How a process ended by itself.
+/// The reason a process exited without being killed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
-    /// It was told to stop, and did.
+    /// The node shut down on request.
     Stopped,
-    /// It could not start.
+    /// The node failed to start.
     NotStarted(String),
-    /// It said that it can't go on.
+    /// The node reported a fatal error.
     Failed(String),
 }
 
-/// What is checked each millisecond.
+/// The node state that is sampled every millisecond.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
-    /// The ranges of hashes whose calls would be let in, for each service with keys.
+pub struct NodeSample {
+    /// Hash ranges for which calls would be admitted, for each keyed service.
     pub hashes: [Vec<(u16, u16)>; 2],
-    /// Whether a call of each of the services would be let in.
+    /// Whether each service would admit a call.
     pub admits: [bool; app::SERVICES.len()],
-    /// The term that the node leads in.
+    /// Current Raft term, if the node is the leader.
     pub leads_in: Option<u64>,
-    /// The most calls that wait for one module.
+    /// Largest number of calls queued for a single module.
     pub waiting: usize,
-    /// For how long the first of those waits; and of those that wait for a start on the node.
+    /// Longest wait among ordinary queued calls, and among calls waiting for a local module to start.
     pub waited: [Duration; 2],
 }
 
 #[derive(Debug, Default)]
 struct Running {
-    observer: RefCell<Option<Observer>>,
+    observer: RefCell<Option<NodeInspector>>,
     ended: RefCell<Option<Ended>>,
     stop: Notify,
 }
 
-/// See the module.
-pub struct Site {
+/// A simulated node, which outlives the processes that run it.
+pub struct SimNode {
     /// The node's name.
     pub name: String,
-    /// Its place among the sites.
+    /// Index of this node in the cluster.
     pub index: usize,
-    /// What it is on now.
+    /// Machine that the node is currently running on.
     pub machine: Machine,
-    /// When it is started again.
+    /// Time at which the process will be restarted.
     pub restart_at: Option<u64>,
-    /// It was told to stop.
+    /// Whether a shutdown has been requested.
     pub stops: bool,
-    /// It is started again under another address.
-    pub moves_house: bool,
-    /// Its data are gone when it is started again.
+    /// Whether the node will restart with a different address.
+    pub changes_address: bool,
+    /// Whether the data directory will be wiped on restart.
     pub loses_data: bool,
-    /// It does not run until then.
-    pub standing: Option<(u64, Standing)>,
+    /// End time and kind of the current pause, if any.
+    pub pause: Option<(u64, PauseKind)>,
     running: Rc<Running>,
     data_dir: PathBuf,
-    houses: u8,
+    address_changes: u8,
     settings: Vec<(String, String)>,
-    /// The newest entry that was looked at.
+    /// Index of the latest log entry that has been recorded.
     seen: u64,
 }
 
-impl fmt::Debug for Site {
+impl fmt::Debug for SimNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Site").field("name", &self.name).field("machine", &self.machine).finish_non_exhaustive()
     }
 }
 
-fn address(index: usize, house: u8) -> IpAddr {
-    Ipv4Addr::new(10, 0, house, u8::try_from(index + 1).unwrap_or(u8::MAX)).into()
+fn address(index: usize, subnet: u8) -> IpAddr {
+    Ipv4Addr::new(10, 0, subnet, u8::try_from(index + 1).unwrap_or(u8::MAX)).into()
 }
 
-impl Site {
-    /// A place for node number `index`, with the settings that all nodes share.
+impl SimNode {
+    /// Creates the node with the given `index`, using the settings shared by all nodes.
     #[must_use]
     pub fn new(
         index: usize,
-        network: &Shared,
+        network: &NetworkHandle,
         names: &Names,
         data: &std::path::Path,
         settings: &[(String, String)],
     ) -> Self {
         let name = format!("n{}", index + 1);
-        // Machines were not switched on at the same time.
+        // Give each machine a different uptime.
         let clock = (1 + rand::random_range(0..1_000_000_u64)) * MS;
         Self {
             machine: Machine::new(&name, address(index, 0), network, names, clock),
@@ -127,30 +127,30 @@ impl Site {
             index,
             restart_at: Some(0),
             stops: false,
-            moves_house: false,
+            changes_address: false,
             loses_data: false,
-            standing: None,
+            pause: None,
             running: Rc::default(),
-            houses: 0,
+            address_changes: 0,
             settings: settings.to_vec(),
             seen: 0,
         }
     }
 
-    /// Its address.
+    /// Returns the node's IP address.
     #[must_use]
     pub fn ip(&self) -> IpAddr {
         self.machine.board.ip()
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     #[must_use]
     pub fn ingress(&self) -> SocketAddr {
         SocketAddr::new(self.ip(), INGRESS)
     }
 
-    /// Starts the process, if it is time to.
-    pub fn start_when_due(&mut self, now: u64, network: &Shared, names: &Names) -> bool {
+    /// Starts the process if a restart is due, and returns whether it did.
+    pub fn start_when_due(&mut self, now: u64, network: &NetworkHandle, names: &Names) -> bool {
         if self.machine.runs() || self.restart_at.is_none_or(|at| now < at) {
             return false;
         }
@@ -159,14 +159,14 @@ impl Site {
         if std::mem::take(&mut self.loses_data)
             && let Err(error) = std::fs::remove_dir_all(&self.data_dir)
         {
-            tracing::warn!("{} had no data to lose: {error}", self.name);
+            tracing::warn!("failed to wipe the data directory of {}: {error}", self.name);
         }
-        if std::mem::take(&mut self.moves_house) {
+        if std::mem::take(&mut self.changes_address) {
             network.switch_off(self.ip());
-            self.houses = self.houses.wrapping_add(1);
+            self.address_changes = self.address_changes.wrapping_add(1);
             let clock = (1 + rand::random_range(0..1_000_000_u64)) * MS;
             let rate = self.machine.rate();
-            self.machine = Machine::new(&self.name, address(self.index, self.houses), network, names, clock);
+            self.machine = Machine::new(&self.name, address(self.index, self.address_changes), network, names, clock);
             self.machine.set_rate(rate);
         }
         network.switch_on(self.ip());
@@ -217,34 +217,34 @@ impl Site {
         self.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value))
     }
 
-    /// Where all nodes of a cluster are to be found.
+    /// Returns the `cluster.seeds` value for a cluster of the given size.
     #[must_use]
     pub fn seeds(nodes: usize) -> String {
         let seeds: Vec<String> = (1..=nodes).map(|index| format!("\"n{index}:{CLUSTER}\"")).collect();
         format!("[{}]", seeds.join(", "))
     }
 
-    /// Whether the process runs, and has joined.
+    /// Returns `true` if the process is running and has joined the cluster.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.machine.runs() && self.running.observer.borrow().is_some()
     }
 
-    /// Lets a millisecond pass. How the process ended, if it did.
+    /// Advances by one millisecond. If the process exited, returns the reason.
     pub fn tick(&mut self, now: u64) -> Option<Ended> {
-        match self.standing {
-            Some((until, standing)) if now < until => {
-                match standing {
-                    Standing::Stopped => self.machine.stand(),
-                    Standing::Suspended => self.machine.sleep(),
+        match self.pause {
+            Some((until, pause)) if now < until => {
+                match pause {
+                    PauseKind::Stopped => self.machine.stand(),
+                    PauseKind::Suspended => self.machine.sleep(),
                 }
                 return None;
             }
-            Some((_, Standing::Stopped)) => {
-                self.standing = None;
-                self.machine.go_on();
+            Some((_, PauseKind::Stopped)) => {
+                self.pause = None;
+                self.machine.resume();
             }
-            Some((_, Standing::Suspended)) => self.standing = None,
+            Some((_, PauseKind::Suspended)) => self.pause = None,
             None => {}
         }
         if !self.machine.tick() {
@@ -252,47 +252,47 @@ impl Site {
         }
         let ended = self.running.ended.take();
         self.kill();
-        Some(ended.unwrap_or_else(|| Ended::Failed("its main task panicked".to_owned())))
+        Some(ended.unwrap_or_else(|| Ended::Failed("the main task panicked".to_owned())))
     }
 
-    /// Ends the process at once.
+    /// Kills the process immediately.
     pub fn kill(&mut self) {
-        self.standing = None;
-        // What looks into the process keeps its files.
+        self.pause = None;
+        // The inspector keeps the process's files open, so it must be dropped too.
         let observer = self.running.observer.take();
         self.machine.look(|| drop(observer));
         self.machine.end();
     }
 
-    /// Tells the process to stop.
+    /// Requests a graceful shutdown.
     pub fn stop(&mut self) {
         self.stops = true;
         self.running.stop.notify_one();
     }
 
-    /// Looks into the process.
-    pub fn look<T>(&mut self, look: impl FnOnce(&Observer) -> T) -> Option<T> {
+    /// Runs a closure with the node's inspector, or returns `None` if the node is not running.
+    pub fn look<T>(&mut self, look: impl FnOnce(&NodeInspector) -> T) -> Option<T> {
         let running = Rc::clone(&self.running);
         let observer = running.observer.borrow();
         let observer = observer.as_ref()?;
         self.machine.look(|| look(observer))
     }
 
-    /// Whether a call of the module would be let in.
+    /// Returns `true` if the node would admit a call to `module`.
     pub fn admits(&mut self, module: &str) -> bool {
         let service = app::MODULES.iter().zip(app::SERVICES).find(|(known, _)| **known == module);
         service.is_some_and(|(_, service)| self.look(|seen| seen.admits(service)) == Some(true))
     }
 
-    /// Looks at all that is checked each millisecond, and writes down what the node has applied since the last time.
-    pub fn see(&mut self) -> Option<Seen> {
+    /// Samples the node's state and records any placement changes it has applied since the last sample.
+    pub fn see(&mut self) -> Option<NodeSample> {
         let before = self.seen;
         let (seen, news) = self.look(|observer| {
             let news = (observer.index() != before).then(|| observer.placement());
             let admits = app::SERVICES.map(|service| observer.admits(service));
-            let leads_in = observer.leads().then(|| observer.term());
+            let leads_in = observer.is_leader().then(|| observer.term());
             let hashes = shards::SERVICES.map(|service| observer.admitted_hashes(service));
-            let mut seen = Seen { hashes, admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2] };
+            let mut seen = NodeSample { hashes, admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2] };
             for waits in app::SERVICES.map(|service| observer.waits(service)) {
                 seen.waiting = seen.waiting.max(waits.len());
                 for (waited, starts) in waits {
@@ -313,7 +313,7 @@ impl Site {
         Some(seen)
     }
 
-    /// Has an operator at this node apply a placement document.
+    /// Applies a placement document through this node's admin API.
     pub fn apply(&mut self, text: String) {
         let board = std::sync::Arc::clone(&self.machine.board);
         self.machine.spawn(async move {
@@ -321,14 +321,13 @@ impl Site {
             let document = Some(Document { text, format: "toml".to_owned(), name: String::new() });
             let request = ApplyRequest { document, ..ApplyRequest::default() };
             if let Err(status) = AdminClient::new(clients::channel(&board, address)).apply(request).await {
-                tracing::warn!("the placement was not applied: {}", status.message());
+                tracing::warn!("failed to apply placement: {}", status.message());
             }
         });
     }
 
-    /// Has an operator at this node ask for a move, or give up the one that is under way. The answer is the index of the
-    /// entry that did it.
-    pub fn ask(&mut self, order: Order, responded: impl FnOnce(Result<u64, String>) + 'static) {
+    /// Sends an operator request to this node's admin API, and passes the resulting log index or error to `responded`.
+    pub fn ask(&mut self, order: OperatorRequest, responded: impl FnOnce(Result<u64, String>) + 'static) {
         let board = std::sync::Arc::clone(&self.machine.board);
         self.machine.spawn(async move {
             let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), ADMIN);
@@ -347,7 +346,7 @@ impl Site {
             responded(match tokio::time::timeout(Duration::from_secs(15), asking).await {
                 Ok(Ok(index)) => Ok(index),
                 Ok(Err(status)) => Err(status.message().to_owned()),
-                Err(_) => Err("no answer in time".to_owned()),
+                Err(_) => Err("timed out waiting for a response".to_owned()),
             });
         });
     }

@@ -1,12 +1,13 @@
-//! Modules with state, one of each class whose state travels; and what must be true of what they hold.
+//! One stateful module for each state class, along with the checks on their contents.
 //!
 //! ```text
-//! pad      ephemeral, copied before it moves     empty after a crash of its owner
-//! shelf    checkpointed                          after a crash, what the newest checkpoint has
-//! ledger   durable, in a store with a fence      whatever happens, all that was acknowledged, and nothing of another cluster
+//! pad      ephemeral, pre-copied before a move   empty after its owner crashes
+//! shelf    checkpointed                          restored from the latest checkpoint after a crash
+//! ledger   durable, in a fenced store            keeps every acknowledged entry, and none from another cluster
 //! ```
-//! Each holds a list of the entries that were added. What a list must be at an epoch is known when the placement's records
-//! of that epoch are: so what is noted amid a millisecond is checked at its end.
+//!
+//! Each module holds a list of appended entries. The expected contents at an epoch depend on that epoch's assignment,
+//! which may not have been recorded yet, so checks are deferred to the end of each millisecond.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +22,7 @@ use futures_util::TryFutureExt as _;
 use outpost::{
     BoxError, Context, Snapshot, SnapshotReader, SnapshotWriter, State,
     fence::{Fence, FenceError},
-    simulation::{self, Record},
+    simulation::{self, AssignmentRecord},
 };
 use tokio::{sync::oneshot, time::sleep};
 use tonic::{Request, Response, Status};
@@ -40,28 +41,28 @@ use crate::{
 
 /// The ephemeral module.
 pub const PAD: &str = "pad";
-/// The checkpointed one.
+/// The checkpointed module.
 pub const SHELF: &str = "shelf";
-/// The durable one.
+/// The durable module.
 pub const LEDGER: &str = "ledger";
-/// The id of the second cluster.
+/// ID of the second cluster.
 const RIVAL: &str = "rival";
-/// How long something is usually on its way to the store at the most, in milliseconds.
-const WAY: u64 = 40;
-/// And if it has to be sent again and again: longer than a lease, and than callers wait.
-const LONG_WAY: u64 = 15_000;
+/// Maximum latency of a typical store request, in milliseconds.
+const MAX_LATENCY_MS: u64 = 40;
+/// Maximum latency of a request that is repeatedly retransmitted. This exceeds both the lease and client deadlines.
+const SLOW_LATENCY_MS: u64 = 15_000;
 
 fn me() -> String {
     turn().map(|board| board.name().to_owned()).unwrap_or_default()
 }
 
-/// A list in memory. The `TRACKS` one is copied before it moves.
+/// An in-memory list. If `TRACKS` is `true`, it tracks changes so that it can be pre-copied.
 #[derive(Debug, Default)]
 pub struct List<const TRACKS: bool> {
     entries: Mutex<Vec<String>>,
-    /// The first entry since tracking began.
+    /// Index of the first entry added since tracking started.
     tracked: Mutex<usize>,
-    /// Whether a factory has got the list.
+    /// Whether the list has been passed to a module factory.
     has_instance: AtomicBool,
 }
 
@@ -87,7 +88,7 @@ impl<const TRACKS: bool> Snapshot for List<TRACKS> {
     async fn restore(&self, from: &mut SnapshotReader) -> Result<(), BoxError> {
         let entries = serde_json::from_slice(&from.rest().await?)?;
         *self.entries() = entries;
-        // The writer of a checkpoint reads it back, into a list that no instance has.
+        // The checkpoint writer verifies a checkpoint by restoring it into a scratch list, which must not be recorded.
         if !TRACKS && self.has_instance.load(Ordering::Relaxed) {
             book::lists(|lists| lists.read(SHELF));
         }
@@ -114,7 +115,7 @@ impl<const TRACKS: bool> Snapshot for List<TRACKS> {
         if entries.len() < since {
             return Err("the copy is older than the changes".into());
         }
-        // The copy may have some of them.
+        // The pre-copy may already include some of the new entries.
         entries.truncate(since);
         entries.extend(new);
         book::lists(|lists| lists.read(PAD));
@@ -122,23 +123,23 @@ impl<const TRACKS: bool> Snapshot for List<TRACKS> {
     }
 }
 
-/// What serves a list in memory.
-struct Listing<const TRACKS: bool> {
+/// A service backed by an in-memory list.
+struct ListService<const TRACKS: bool> {
     ctx: Context,
     list: State<List<TRACKS>>,
     name: &'static str,
-    /// The last epoch at which it was called.
+    /// Epoch of the most recent call.
     called: AtomicU64,
 }
 
-impl<const TRACKS: bool> Listing<TRACKS> {
+impl<const TRACKS: bool> ListService<TRACKS> {
     async fn add(&self, Entry { id, work_ms }: Entry) -> Appended {
-        // Some calls go on after their effect.
+        // Half of the calls do their work after taking effect rather than before.
         let (before, after) = if rand::random_bool(0.5) { (work_ms, 0) } else { (0, work_ms) };
         if before > 0 {
             sleep(Duration::from_millis(before.into())).await;
         }
-        // An owner that goes on does so with the calls inside.
+        // Read the epoch after sleeping, because in-flight calls carry over when an owner continues in a new epoch.
         let epoch = self.ctx.epoch();
         if self.called.swap(epoch, Ordering::Relaxed) != epoch {
             let entries = self.list.entries().clone();
@@ -159,31 +160,37 @@ impl<const TRACKS: bool> Listing<TRACKS> {
 }
 
 #[tonic::async_trait]
-impl pad_server::Pad for Listing<true> {
+impl pad_server::Pad for ListService<true> {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         Ok(Response::new(self.add(request.into_inner()).await))
     }
 }
 
 #[tonic::async_trait]
-impl shelf_server::Shelf for Listing<false> {
+impl shelf_server::Shelf for ListService<false> {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         Ok(Response::new(self.add(request.into_inner()).await))
     }
 }
 
+/// Creates the `pad` module.
+///
 /// # Errors
-/// None.
+///
+/// This function never fails.
 pub async fn pad(
     admit: Admit,
     ctx: Context,
     list: State<List<true>>,
 ) -> Result<Watched<PadServer<impl pad_server::Pad>>, BoxError> {
-    Ok(PadServer::with_interceptor(Listing { ctx, list, name: PAD, called: AtomicU64::new(0) }, admit))
+    Ok(PadServer::with_interceptor(ListService { ctx, list, name: PAD, called: AtomicU64::new(0) }, admit))
 }
 
+/// Creates the `shelf` module.
+///
 /// # Errors
-/// None.
+///
+/// This function never fails.
 pub async fn shelf(
     admit: Admit,
     ctx: Context,
@@ -193,31 +200,31 @@ pub async fn shelf(
     let opened = list.clone();
     ctx.on_activate(move |epoch| {
         let entries = opened.entries().clone();
-        // Before this owner writes one.
+        // Read the latest checkpoint now, before this owner writes a new one.
         let newest = simulation::checkpoints().into_iter().rev().find(|(name, _)| name.contains("/shelf/"));
         let newest = newest.and_then(|(_, content)| simulation::state_of(content));
         let newest = newest.and_then(|state| serde_json::from_slice(&state).ok()).unwrap_or_default();
         book::lists(|lists| lists.opened(SHELF, epoch, entries, Some(newest)));
         async { Ok::<_, BoxError>(()) }
     });
-    Ok(ShelfServer::with_interceptor(Listing { ctx, list, name: SHELF, called: AtomicU64::new(0) }, admit))
+    Ok(ShelfServer::with_interceptor(ListService { ctx, list, name: SHELF, called: AtomicU64::new(0) }, admit))
 }
 
-/// A server that notes which calls were let in.
+/// A server that records the calls it admits.
 type Watched<S> = tonic::service::interceptor::InterceptedService<S, Admit>;
 
-struct Booking {
+struct LedgerService {
     ctx: Context,
 }
 
 #[tonic::async_trait]
-impl ledger_server::Ledger for Booking {
+impl ledger_server::Ledger for LedgerService {
     async fn append(&self, request: Request<Entry>) -> Result<Response<Appended>, Status> {
         let Entry { id, work_ms } = request.into_inner();
         let epoch = self.ctx.epoch();
         let cluster = cluster_of(&self.ctx.fence().token());
         sleep(Duration::from_millis(work_ms.into())).await;
-        let place = at_the_store(cluster, epoch, Some(id.clone())).await;
+        let place = store_request(cluster, epoch, Some(id.clone())).await;
         let place = place.map_err(|fenced| Status::aborted(fenced.to_string()))?;
         Ok(Response::new(Appended { id, node: me(), generation: 0, epoch, place, is_first_hand: true }))
     }
@@ -227,57 +234,61 @@ impl ledger_server::Ledger for Booking {
     }
 }
 
+/// Creates the `ledger` module.
+///
 /// # Errors
-/// None.
+///
+/// This function never fails.
 pub async fn ledger(admit: Admit, ctx: Context) -> Result<Watched<LedgerServer<impl ledger_server::Ledger>>, BoxError> {
     let cluster = cluster_of(&ctx.fence().token());
-    ctx.on_activate(move |epoch| at_the_store(cluster.clone(), epoch, None).map_ok(drop));
-    Ok(LedgerServer::with_interceptor(Booking { ctx }, admit))
+    ctx.on_activate(move |epoch| store_request(cluster.clone(), epoch, None).map_ok(drop));
+    Ok(LedgerServer::with_interceptor(LedgerService { ctx }, admit))
 }
 
 fn cluster_of(token: &str) -> String {
     token.split(' ').next().unwrap_or_default().to_owned()
 }
 
-/// Plays a second cluster that was started on the ledger's store by mistake. Its epochs climb over those of the first.
+/// Simulates a second cluster that was accidentally pointed at the ledger's store, and whose epochs overtake ours.
 pub async fn rival() {
     for epoch in 1_u64.. {
         sleep(Duration::from_millis(rand::random_range(100..2000))).await;
         if book::lists(|lists| lists.fence.is_none()) {
             continue;
         }
-        // A refusal shows in the token.
-        let _ = at_the_store(RIVAL.to_owned(), epoch * 10, None).await;
+        // The result can be ignored, because the stored token shows whether the fence was raised.
+        let _ = store_request(RIVAL.to_owned(), epoch * 10, None).await;
         if book::lists(|lists| lists.token().is_some_and(|token| cluster_of(token) == RIVAL)) {
-            // The store itself notices such a write.
-            let _ = at_the_store(RIVAL.to_owned(), epoch * 10, Some(format!("{RIVAL}-{epoch}"))).await;
+            // The simulated store reports a violation if it accepts this write.
+            let _ = store_request(RIVAL.to_owned(), epoch * 10, Some(format!("{RIVAL}-{epoch}"))).await;
         }
     }
 }
 
-/// Sends an entry to the store, or only the epoch. What was sent arrives, whatever becomes of the sender.
-async fn at_the_store(cluster: String, epoch: u64, id: Option<String>) -> Result<u64, FenceError> {
-    // The node's own fence would report to its supervisor, from the store's thread of events.
+/// Sends an entry to the store, or only raises the fence if `id` is `None`. The request arrives even if the sender
+/// dies.
+async fn store_request(cluster: String, epoch: u64, id: Option<String>) -> Result<u64, FenceError> {
+    // Use a detached fence, because the node's own fence would notify its supervisor from outside the node's turn.
     let fence = Fence::detached(LEDGER, &cluster, epoch).expect("the names are valid");
     let (done, response) = oneshot::channel();
     let long = id.is_some() && rand::random_ratio(1, 16);
     let now_ms = book::now_ms();
     book::lists(|lists| {
-        let way = if long && lists.slow { LONG_WAY } else { WAY };
+        let way = if long && lists.slow { SLOW_LATENCY_MS } else { MAX_LATENCY_MS };
         let at = now_ms + rand::random_range(1..way);
-        lists.under_way.push(Sent { at, fence, epoch, id, node: me(), done });
+        lists.in_flight.push(Sent { at, fence, epoch, id, node: me(), done });
     });
     match response.await {
         Ok(response) => response,
-        // The store never drops one.
+        // The store never drops a request without responding.
         Err(_) => std::future::pending().await,
     }
 }
 
-/// What is on its way to the store of the ledger.
+/// An in-flight request to the ledger's store.
 #[derive(Debug)]
 struct Sent {
-    /// When it arrives, in milliseconds.
+    /// Arrival time, in milliseconds.
     at: u64,
     fence: Fence,
     epoch: u64,
@@ -286,13 +297,13 @@ struct Sent {
     done: oneshot::Sender<Result<u64, FenceError>>,
 }
 
-/// What an instance began to serve with.
+/// The state with which an instance started serving.
 #[derive(Debug)]
 struct Opened {
     module: &'static str,
     epoch: u64,
     entries: Vec<String>,
-    /// Of the newest checkpoint.
+    /// Entries in the latest checkpoint.
     checkpoint: Option<Vec<String>>,
 }
 
@@ -303,30 +314,30 @@ struct Owned {
     taken_over: bool,
 }
 
-/// An answer: the epoch, the node and the place in the list.
+/// The epoch, node and list position reported in a response.
 type Observed = (u64, String, u64);
 
-/// What is known of the lists, and the store of the ledger.
+/// The history of the lists, together with the ledger's simulated store.
 #[derive(Debug, Default)]
 pub struct Lists {
-    /// What was wrong first, and is not told yet.
+    /// First violation that has not been reported yet.
     pub wrong: Option<(&'static str, String)>,
-    /// What was written as the state of a module.
+    /// Snapshots written by each module.
     sealed: BTreeMap<&'static str, BTreeSet<Vec<String>>>,
     opened: Vec<Opened>,
-    /// The list of each epoch of a module, as far as it has come.
+    /// Latest contents of the list, by module and epoch.
     left: BTreeMap<(String, u64), Vec<String>>,
-    /// Who owns each epoch of a module, since when that one has had it, and whether it got it by a take-over.
+    /// Ownership information, by module and epoch.
     owned: BTreeMap<(String, u64), Owned>,
     now_ms: u64,
-    /// Who has read the last of a module's state, and when.
+    /// Node that most recently finished reading each module's state, and the time at which it did.
     read: BTreeMap<&'static str, (String, u64)>,
-    /// The first answer that each call got.
+    /// Response received for each call.
     responses: BTreeMap<String, (&'static str, Observed)>,
-    /// Whether some of what is sent to the store is on its way for long.
+    /// Whether some store requests are heavily delayed.
     pub slow: bool,
-    /// The store: what is on its way to it, its epoch, and what it holds.
-    under_way: Vec<Sent>,
+    /// In-flight store requests. The next two fields hold the store's fence and contents.
+    in_flight: Vec<Sent>,
     fence: Option<(String, u64)>,
     stored: Vec<String>,
 }
@@ -336,28 +347,28 @@ impl Lists {
         self.wrong.get_or_insert((invariant, text));
     }
 
-    /// The node whose turn it is has read the last of a module's state.
+    /// Records that the current node has finished reading a module's state.
     fn read(&mut self, module: &'static str) {
         self.read.insert(module, (me(), self.now_ms));
     }
 
-    /// Whether a node has, since then. Of a module without such a state there is nothing to read.
+    /// Returns `true` if `node` has read the module's state since `since_ms`, or if there is no state to transfer.
     #[must_use]
     pub fn is_read_by(&self, module: &str, node: &str, since_ms: u64) -> bool {
         let travels = [PAD, SHELF].contains(&module);
         !travels || self.read.get(module).is_some_and(|(by, at)| by == node && *at >= since_ms)
     }
 
-    /// A record tells of an owner.
-    pub fn owned(&mut self, module: &str, record: &Record, owner: &(String, u64)) {
+    /// Records the owner specified by an assignment.
+    pub fn owned(&mut self, module: &str, record: &AssignmentRecord, owner: &(String, u64)) {
         let since = record.since;
         let taken_over = record.epoch == record.fence;
         let owned = || Owned { owner: owner.clone(), since, taken_over };
         self.owned.entry((module.to_owned(), record.epoch)).or_insert_with(owned);
     }
 
-    /// Whether what was there at one epoch may have been lost until another one: somebody took over who had not had the module
-    /// at the first.
+    /// Returns `true` if the state at epoch `after` may have been lost by epoch `until`, due to a failover to a node
+    /// that did not hold that state.
     fn lost(&self, module: &str, after: u64, until: u64) -> bool {
         if after >= until {
             return false;
@@ -367,14 +378,14 @@ impl Lists {
         later.any(|(_, owned)| owned.taken_over && (owned.since > after || Some(&owned.owner) != had))
     }
 
-    /// Whether an owner goes on with a list that it had at an earlier epoch.
+    /// Returns `true` if the owner is continuing with a list that it held at an earlier epoch.
     fn goes_on(&self, module: &str, epoch: u64, entries: &[String]) -> bool {
         let Some(owned) = self.owned.get(&(module.to_owned(), epoch)) else { return false };
         let mut earlier = self.left.range((module.to_owned(), owned.since)..(module.to_owned(), epoch));
         earlier.any(|(_, list)| list.starts_with(entries))
     }
 
-    /// A module writes its state, for another node or a checkpoint.
+    /// Records a snapshot taken for a move or a checkpoint.
     fn sealed(&mut self, module: &'static str, entries: &[String]) {
         self.sealed.entry(module).or_default().insert(entries.to_vec());
     }
@@ -387,43 +398,49 @@ impl Lists {
         self.opened.push(Opened { module, epoch, entries, checkpoint });
     }
 
-    /// An entry was added.
+    /// Records that an entry was appended.
     pub fn appended(&mut self, module: &str, epoch: u64, id: &str) {
         let list = self.left.entry((module.to_owned(), epoch)).or_default();
         let again = list.iter().any(|known| known == id);
         list.push(id.to_owned());
         if again {
-            self.violated("I4", format!("{id} was added twice to `{module}`, the second time at epoch {epoch}"));
+            self.violated(
+                "INV-2, duplicate effect",
+                format!("{id} was added twice to `{module}`, the second time at epoch {epoch}"),
+            );
         }
     }
 
-    /// A call has been answered.
+    /// Records a successful response.
     pub fn responded(&mut self, module: &'static str, appended: &Appended) {
         let response: Observed = (appended.epoch, appended.node.clone(), appended.place);
         let Some((_, first)) = self.responses.get(&appended.id).cloned() else {
             self.responses.insert(appended.id.clone(), (module, response));
             if module == LEDGER && self.stored.iter().filter(|id| **id == appended.id).count() != 1 {
-                self.violated("I3", format!("{} was acknowledged by the ledger, and is not there once", appended.id));
+                self.violated(
+                    "INV-3, lost update",
+                    format!("{} was acknowledged by the ledger but is not stored exactly once", appended.id),
+                );
             }
             return;
         };
         let one = first.0.min(response.0);
         let other = first.0.max(response.0);
         if first != response && !self.lost(module, one, other) {
-            let text = format!("{} was answered {first:?}, and then {response:?}, by `{module}`", appended.id);
-            self.violated("I4", text);
+            let text = format!("{} received {first:?} and then {response:?} from `{module}`", appended.id);
+            self.violated("INV-2, duplicate effect", text);
         }
-        // The entry is the later one's.
+        // From now on, the entry is checked against the later response.
         self.responses.insert(appended.id.clone(), (module, response));
     }
 
-    /// Whether a call is one of a list: those are checked here.
+    /// Returns `true` if the call targets an in-memory list, in which case this type checks it for duplicates.
     #[must_use]
     pub fn is_of_one(&self, call: &str) -> bool {
         call.starts_with(PAD) || call.starts_with(SHELF)
     }
 
-    /// All that was noted in a millisecond is checked.
+    /// Checks the instances that started serving during the last millisecond.
     pub fn settle(&mut self) {
         for opened in std::mem::take(&mut self.opened) {
             self.check(&opened);
@@ -437,40 +454,39 @@ impl Lists {
         let carried = before.is_some_and(|before| !self.lost(module, before, *epoch));
         let count = entries.len();
         let sealed = self.sealed.get(module).is_some_and(|sealed| sealed.contains(entries));
-        // One that had the word when the other was lost goes on with what it was given.
+        // A target that had already received the release when the source died continues with the transferred state.
         let given = self.owned.get(&(module.to_string(), *epoch)).is_some_and(|owned| owned.since < *epoch);
         if self.goes_on(module, *epoch, entries) || (sealed && (carried || given)) {
-            // With what it had, or with all that was there.
+            // The instance kept its own state or received a complete snapshot.
         } else if carried {
-            let text = format!("`{module}` has {count} entries at epoch {epoch}, and nobody sealed such a state");
-            self.violated("I9", text);
+            let text = format!("`{module}` has {count} entries at epoch {epoch}, which match no snapshot");
+            self.violated("INV-3, wrong state", text);
         } else if *entries != checkpoint.clone().unwrap_or_default() {
             let text = format!(
-                "`{module}` was taken over at epoch {epoch} with {count} entries, which are not those of its last checkpoint"
+                "`{module}` failed over at epoch {epoch} with {count} entries, which do not match its latest checkpoint"
             );
-            self.violated("I9", text);
+            self.violated("INV-3, wrong state", text);
         }
         if let Some(before) = before {
             self.acknowledged(module, before, *epoch, entries);
         }
     }
 
-    /// What was acknowledged up to an epoch is in the list of a later one, once. (I3)
+    /// Checks that every entry acknowledged up to epoch `before` appears exactly once in the list at `epoch` (INV-3).
     fn acknowledged(&mut self, module: &str, before: u64, epoch: u64, entries: &[String]) {
         let there: BTreeSet<&String> = entries.iter().collect();
         let missing = self.responses.iter().find(|(id, (of, response))| {
             *of == module && response.0 <= before && !self.lost(module, response.0, epoch) && !there.contains(id)
         });
         if let Some((id, (_, response))) = missing {
-            let text =
-                format!("{id} was acknowledged by `{module}` as {response:?}, and is not there at epoch {epoch}");
-            self.violated("I3", text);
+            let text = format!("{id} was acknowledged by `{module}` as {response:?}, but is missing at epoch {epoch}");
+            self.violated("INV-3, lost update", text);
         } else if there.len() != entries.len() {
-            self.violated("I3", format!("`{module}` has an entry twice at epoch {epoch}"));
+            self.violated("INV-3, lost update", format!("`{module}` has a duplicate entry at epoch {epoch}"));
         }
     }
 
-    /// When nobody calls any more.
+    /// Runs the final checks, after the clients have stopped.
     pub fn last_check(&mut self) {
         self.settle();
         for module in [PAD, SHELF] {
@@ -483,19 +499,19 @@ impl Lists {
         self.acknowledged(LEDGER, u64::MAX, 0, &stored);
     }
 
-    /// What has arrived at the store by now: transactions, in some order. Returns the entries that were added.
+    /// Executes the store requests that have arrived by `now_ms`, and returns the entries that were added.
     pub fn arrive(&mut self, now_ms: u64) -> Vec<(String, String)> {
         self.now_ms = now_ms;
         let mut added = Vec::new();
         for Sent { fence, epoch, id, node, done, .. } in
-            self.under_way.extract_if(.., |sent| sent.at <= now_ms).collect::<Vec<_>>()
+            self.in_flight.extract_if(.., |sent| sent.at <= now_ms).collect::<Vec<_>>()
         {
             let response = match &id {
                 Some(id) => self.write(&fence, epoch, id),
                 None => self.raise(&fence, epoch).map(|()| 0),
             };
             added.extend(id.filter(|_| response.is_ok()).map(|id| (id, node)));
-            // Whoever sent it may have ended.
+            // The sender may have been killed in the meantime.
             let _ = done.send(response);
         }
         added
@@ -512,17 +528,23 @@ impl Lists {
         fence.check(self.token())
     }
 
-    /// A transaction of the store.
+    /// Appends an entry in a store transaction that checks the fence.
     fn write(&mut self, fence: &Fence, epoch: u64, id: &str) -> Result<u64, FenceError> {
         fence.check(self.token())?;
         if self.fence.as_ref().is_some_and(|(_, stored)| epoch < *stored) {
-            let text = format!("the store took {id} at epoch {epoch}, and its fence is at {:?}", self.fence);
-            self.violated("I6", text);
+            let text = format!("the store accepted {id} at epoch {epoch}, but its fence is at {:?}", self.fence);
+            self.violated("INV-12, fencing", text);
         } else if cluster_of(&fence.token()) == RIVAL {
-            self.violated("I6, INV-12", format!("the store took {id}, which a second cluster wrote at epoch {epoch}"));
+            self.violated(
+                "INV-12, fencing across clusters",
+                format!("the store accepted {id}, which a second cluster wrote at epoch {epoch}"),
+            );
         }
         if self.stored.iter().any(|known| known == id) {
-            self.violated("INV-2, I4", format!("the store has {id}, and got it again at epoch {epoch}"));
+            self.violated(
+                "INV-2, duplicate execution",
+                format!("the store accepted a duplicate of {id} at epoch {epoch}"),
+            );
         }
         self.stored.push(id.to_owned());
         Ok(self.stored.len() as u64)

@@ -1,5 +1,6 @@
-//! Checks INV-17: when the calls of a node to a module keep failing for longer than a lease, `status` at that node has a
-//! problem for the module. Each key of a sharded module is checked by itself, so a healthy shard does not hide a failing one.
+//! Checks INV-17: if a node's calls to a module keep failing for longer than the lease duration, `status` on that node
+//! must report a problem for the module. Each key of a sharded module is checked separately, so that a healthy shard
+//! cannot mask a failing one.
 
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -12,15 +13,15 @@ use crate::{
     book,
 };
 
-/// Fewer failures in a row may each have a cause of their own.
+/// Minimum number of consecutive failures in an outage. Fewer failures could have unrelated causes.
 const MIN_FAILURES: u32 = 3;
-/// After this long without a call, nobody knows whether the module has worked in between.
+/// Maximum gap between two failures of the same outage. After a longer gap, the module may have recovered unobserved.
 const MAX_GAP_MS: u64 = 3000;
-/// A call with a shorter deadline may time out although nothing is wrong.
+/// Shortest deadline for which a timeout counts as a failure. Shorter deadlines can expire on a healthy cluster.
 pub const FAIR_DEADLINE: Duration = Duration::from_secs(1);
-/// The time that a node has to publish what it has seen.
+/// Time allowed for a node to report a problem once an outage qualifies.
 const REPORT_MS: u64 = 1000;
-/// The interval at which `status` is read while it owes a problem.
+/// Interval at which `status` is polled while a report is outstanding.
 const POLL_MS: u64 = 100;
 
 /// The destination of a client's call.
@@ -34,12 +35,12 @@ pub struct Target {
     pub key: Option<u32>,
 }
 
-/// The outages of more than a lease that `status` has reported.
+/// Counts of the outages longer than a lease that `status` reported.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Reported {
-    /// Outages with a line that names the module.
+    /// Outages reported by a problem that mentions the module.
     pub by_module: u64,
-    /// Outages that only the lack of a leader explains.
+    /// Outages explained only by the absence of a leader.
     pub by_leader: u64,
 }
 
@@ -49,7 +50,7 @@ struct Outage {
     first_ms: u64,
     last_ms: u64,
     failures: u32,
-    /// The time since which `status` owes a problem.
+    /// Time since which `status` has been required to report a problem.
     owed_since_ms: Option<u64>,
     is_reported: bool,
     error: String,
@@ -65,7 +66,9 @@ thread_local! {
     static OUTAGES: RefCell<Outages> = RefCell::default();
 }
 
-/// Records the end of a client's call. `error` is `None` for a success. Returns whether the cluster has failed the call.
+/// Records the result of a client call, where `error` is `None` on success.
+///
+/// Returns `true` if the call failed because of the cluster.
 pub fn call_ended(target: Target, deadline: Duration, error: Option<&Status>) -> bool {
     let now = book::now_ms();
     OUTAGES.with_borrow_mut(|outages| {
@@ -90,12 +93,15 @@ pub fn call_ended(target: Target, deadline: Duration, error: Option<&Status>) ->
     })
 }
 
-/// Checks the outages of the `running` nodes. `status` returns the problems at a node. Must be called each millisecond.
+/// Checks the outages on the `running` nodes, using `status` to fetch a node's problems.
+///
+/// This must be called once per simulated millisecond.
 pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(SocketAddr) -> Vec<String>) {
     let now = book::now_ms();
     OUTAGES.with_borrow_mut(|Outages { present, reported }| {
         present.retain(|Target { node, module, key }, outage| {
-            // A node that is down, frozen or stopping fails calls by itself, and can't be asked.
+            // Calls to a node that is down, frozen or shutting down are expected to fail, and its status cannot be
+            // queried.
             if !running.contains(node) {
                 return false;
             }
@@ -118,8 +124,8 @@ pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(Soc
             } else if owed_ms >= REPORT_MS {
                 let Outage { first_ms, failures, error, .. } = outage;
                 let text = format!(
-                    "{failures} calls to `{module}` (key: {key:?}) have failed at {node} since {first_ms} ms, the last \
-                     with {error:?}; status has {problems:?}"
+                    "{failures} calls to `{module}` (key: {key:?}) have failed on {node} since {first_ms} ms (last \
+                     error: {error:?}), but status only reports {problems:?}"
                 );
                 book::violation("INV-17", text);
             }
@@ -128,19 +134,20 @@ pub fn check(running: &[SocketAddr], lease: Duration, mut status: impl FnMut(Soc
     });
 }
 
-/// Returns how many outages `status` has reported.
+/// Returns the number of outages that `status` has reported.
 #[must_use]
 pub fn reported() -> Reported {
     OUTAGES.with_borrow(|outages| outages.reported)
 }
 
-/// Returns whether a line of `status` explains failing calls to a module.
+/// Returns `true` if a `status` problem explains why calls to `module` are failing.
 fn names(problem: &str, module: &str) -> bool {
     let (subjects, _) = problem.split_once(": ").unwrap_or_default();
     let mut named = subjects.split(", ").filter_map(|name| name.split('/').next());
     named.any(|name| name == module || (module == DESK && name == REGISTER))
 }
 
+/// Returns `true` for the messages produced by `no_leader` in `node/src/server/admin/render.rs`.
 fn lacks_leader(problem: &str) -> bool {
-    problem.starts_with("nobody leads") || problem.contains("has not found the leader yet")
+    problem.starts_with("the cluster has no leader") || problem.contains("has not found the leader yet")
 }

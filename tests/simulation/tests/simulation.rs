@@ -1,14 +1,14 @@
-//! The simulation itself, and the seeds that every change has to pass. To be run with `--release`.
+//! Tests for the simulator itself, and the seeds that every change must pass. Run these with `--release`.
 #![expect(clippy::unwrap_used, reason = "these are tests")]
 
 use std::{path::Path, process::Output};
 
-/// For each change: a minute or two on two cores. `.ci/slow` goes on with seeds that nobody has seen.
+/// Seeds to run for every change, which takes a minute or two on two cores. `.ci/slow` also runs fresh seeds.
 const FEW: &str = "20";
-/// Enough to find most of the rules that can be broken.
+/// Number of seeds needed to detect most disabled rules.
 const SEEDS: &str = "60";
-/// For what takes a crash at one moment of a move to show, or a process that is stopped amid a call until somebody else has
-/// taken over: about one seed in sixty to eighty does. The run ends with the first.
+/// Seeds for rules whose violation needs a precisely timed crash or pause, which only about one in 60 to 80 seeds
+/// produces. The run stops at the first violation.
 const MANY: &str = "500";
 
 fn simulate(arguments: &[&str]) -> Output {
@@ -19,17 +19,17 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// All else rests on this.
+/// Every other simulation test depends on runs being deterministic.
 #[test]
 fn same_seed_replays_the_same_run() {
     for seed in ["1", "2", "3"] {
         let first = simulate(&["replay", seed, "--json"]);
         let second = simulate(&["replay", seed, "--json"]);
         assert!(text(&first).contains("\"hash\":"), "{}", text(&first));
-        assert_eq!(text(&first), text(&second), "seed {seed} is not the same the second time");
+        assert_eq!(text(&first), text(&second), "seed {seed} should be deterministic");
     }
     let [one, two] = ["1", "2"].map(|seed| text(&simulate(&["replay", seed, "--json"])));
-    assert_ne!(one, two, "two seeds are the same");
+    assert_ne!(one, two, "different seeds should produce different runs");
 }
 
 #[test]
@@ -39,9 +39,9 @@ fn invariants_hold_under_random_faults() {
     assert!(output.status.success(), "{}", text(&output));
 }
 
-/// `.ci/slow hog` does the same for an hour.
+/// `.ci/slow hog` runs the same scenario for an hour.
 #[test]
-fn module_that_holds_all_workers_costs_no_lease() {
+fn blocked_workers_do_not_expire_leases() {
     let output = simulate(&["replay", "1", "--hog", "--seconds", "70"]);
     assert!(output.status.success(), "{}", text(&output));
 }
@@ -60,34 +60,34 @@ fn regression_seeds_pass() {
     }
 }
 
-/// A simulation that finds nothing may not look. Each of these breaks a rule of the node.
+/// Verifies that the checks are effective by disabling each safety rule in turn and expecting a violation.
 #[test]
-#[ignore = "takes a quarter of an hour or more: a step of `.ci/slow`"]
+#[ignore = "takes 15 minutes or more; run by `.ci/slow`"]
 fn simulation_detects_each_broken_rule() {
     let rules = [
-        // A call is let in, or one that was already inside is answered.
-        ("early-failover", SEEDS, ["INV-1", "I5"]),
-        ("no-lease-check", SEEDS, ["INV-1", "I5"]),
-        // A node also stops the tasks of a module by this check, so the simulation may notice a task first.
-        ("late-response", MANY, ["INV-1", "I5"]),
-        // Usually nobody waits for an answer for so long that somebody else has taken over.
-        ("no-caller-fence --with mute", SEEDS, ["I5"; 2]),
-        // Which call is seen first to be made again: one that has an answer by then, or one that was said not to have run.
-        ("second-attempt", SEEDS, ["INV-2", "I7"]),
-        ("early-seal", SEEDS, ["I3"; 2]),
-        ("forgotten-responses", SEEDS, ["I4"; 2]),
-        ("no-fence", SEEDS, ["I6"; 2]),
-        // Its node takes it for one that somebody else serves, and lets nobody in; or somebody is let in.
-        ("unsealed-copy", MANY, ["I9", "I11"]),
-        ("old-route", SEEDS, ["I8"; 2]),
-        ("crowd", SEEDS, ["I10"; 2]),
-        ("endless-wait", SEEDS, ["I10"; 2]),
-        ("early-split", SEEDS, ["I3"; 2]),
-        ("early-eviction", SEEDS, ["INV-8", "I3"]),
-        ("blind-repeat --with mute", SEEDS, ["INV-2, I4"; 2]),
+        // The old owner either admits a new call or responds to one that was already in flight.
+        ("early-failover", SEEDS, ["INV-1"; 2]),
+        ("no-lease-check", SEEDS, ["INV-1"; 2]),
+        // The same check also stops a module's tasks, so a running task may be detected first.
+        ("late-response", MANY, ["INV-1"; 2]),
+        // With the default deadlines, clients rarely wait long enough to see a failover.
+        ("no-caller-fence --with mute", SEEDS, ["INV-1, stale response"; 2]),
+        // The duplicate may be of an acknowledged call or of one that was reported as not executed.
+        ("second-attempt", SEEDS, ["INV-2, duplicate execution", "INV-2, wrong outcome"]),
+        ("early-seal", SEEDS, ["INV-3, lost update"; 2]),
+        ("forgotten-responses", SEEDS, ["INV-2, duplicate"; 2]),
+        ("no-fence", SEEDS, ["INV-12, fencing"; 2]),
+        // The node either serves the incomplete copy, or assumes that another node is serving and admits no calls.
+        ("unsealed-copy", MANY, ["INV-3, wrong state", "INV-6"]),
+        ("old-route", SEEDS, ["INV-4, hops"; 2]),
+        ("crowd", SEEDS, ["INV-4, wait queue"; 2]),
+        ("endless-wait", SEEDS, ["INV-4, wait queue"; 2]),
+        ("early-split", SEEDS, ["INV-3, lost update"; 2]),
+        ("early-eviction", SEEDS, ["INV-8", "INV-3, lost update"]),
+        ("blind-repeat --with mute", SEEDS, ["INV-2, duplicate execution"; 2]),
         ("torn-entity", SEEDS, ["INV-8, torn"; 2]),
         ("committed-error", FEW, ["INV-15"; 2]),
-        ("two-clusters", SEEDS, ["INV-12", "I11"]),
+        ("two-clusters", SEEDS, ["INV-12, fencing across clusters", "INV-6"]),
         ("doubled-event", SEEDS, ["INV-13"; 2]),
         ("overtaken-event", SEEDS, ["INV-13"; 2]),
         ("silent-status", FEW, ["INV-17"; 2]),
@@ -95,12 +95,12 @@ fn simulation_detects_each_broken_rule() {
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();
         let output = simulate(&[&["run", "--seeds", seeds, "--break"], options.as_slice()].concat());
-        assert_eq!(output.status.code(), Some(1), "nobody noticed {broken}: {}", text(&output));
+        assert_eq!(output.status.code(), Some(1), "{broken} was not detected: {}", text(&output));
         let found = text(&output);
         assert!(
             noticed.iter().any(|noticed| found.contains(noticed)),
-            "{broken} was noticed as something else: {found}"
+            "{broken} violated an unexpected invariant: {found}"
         );
-        assert!(found.contains(&format!("--break {broken}")), "the command does not show it again: {found}");
+        assert!(found.contains(&format!("--break {broken}")), "the replay command is missing the flag: {found}");
     }
 }

@@ -1,35 +1,35 @@
-//! Runs a node of one of the test applications, for scenarios with processes. `TEST_APP` selects the application:
+//! The node binary for multi-process tests. `TEST_APP` selects the application:
 //!
-//! - `fleet`, or nothing: two modules with one host at a time, and one module on every node;
-//! - `kinds`: only the first two of these modules;
-//! - `library`: these two, and a module with each type of field and with HTTP rules;
-//! - `resources`: resources, a command, and modules without a service;
-//! - `wallets`: the example;
-//! - `post`: a publisher of events, and two subscribers;
-//! - `job`: a module on every node, with a job that keeps logging and never ends;
-//! - `counter`: a durable number for each key, in four shards;
-//! - `whole`, `precopied`, `checkpointed`, or the address of a database: module `store` with that kind of state.
-//!   With `TEST_SHARDED`, a `whole` store is registered as sharded.
+//! - `fleet` (default): two exclusive modules and one module that runs on every node
+//! - `kinds`: only the two exclusive modules
+//! - `library`: the two exclusive modules, plus a module that covers every field type and HTTP rules
+//! - `resources`: resources, a custom command and worker modules
+//! - `wallets`: the wallets example
+//! - `post`: an event publisher and two subscribers
+//! - `job`: a module on every node with a job that logs forever
+//! - `counter`: durable counters in four shards
+//! - `whole`, `precopied`, `checkpointed` or a database address: the `store` module with that kind of state. If
+//!   `TEST_SHARDED` is set, a `whole` store is registered as sharded.
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use outpost::{App, BoxError, Context, Cron, Module, Shards, StateClass};
 use outpost_tests::{
-    Obedient, app, database, fleet,
+    ScriptedService, app, database, fleet,
     keyed::counter,
     store::{PreCopied, Whole, durable, shards, store},
 };
 
-/// The time between two checkpoints of a `checkpointed` store.
+/// Checkpoint interval of the `checkpointed` store.
 const CHECKPOINTS: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
-    // The process id distinguishes two processes of one node.
+    // The process ID distinguishes successive runs of the same node.
     let process = std::process::id().to_string();
     let module = match std::env::var("TEST_APP").unwrap_or_default().as_str() {
         "" | "fleet" => return fleet().main(),
-        "kinds" => return app(Obedient::default()).main(),
-        "library" => return outpost_tests::library::app(Obedient::default()).main(),
+        "kinds" => return app(ScriptedService::default()).main(),
+        "library" => return outpost_tests::library::app(ScriptedService::default()).main(),
         "resources" => return outpost_tests::resources::app().main(),
         "post" => return outpost_tests::post::app(&Arc::default()).main(),
         "wallets" => return wallets::app().main(),
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
         address => match database::endpoint(address) {
             Ok(database) => durable(&process, &database),
             Err(error) => {
-                eprintln!("error: `TEST_APP={address}` is no application, nor the address of a database: {error}");
+                eprintln!("error: `TEST_APP={address}` is not a known application or a database address: {error}");
                 return ExitCode::FAILURE;
             }
         },

@@ -1,6 +1,6 @@
-// Shows the page that the address names, and keeps it current while it is visible.
+// Renders the page selected by the URL fragment, and refreshes it while it is visible.
 
-import { ask, followEvents, logIn } from "./api.js";
+import { fetchJson, followEvents, logIn } from "./api.js";
 import { clusterPage } from "./cluster.js";
 import { graphPage } from "./graph.js";
 import { modulePage } from "./module.js";
@@ -8,20 +8,20 @@ import { events, h, patch } from "./view.js";
 
 const eventsPage = (all, matches) => [h("h1", {}, "Events"), events(all.filter((it) => matches(Object.values(it).join(" "))))];
 const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, events: eventsPage };
-// The time between two updates, in milliseconds.
-const PERIOD = 1000;
-const KEPT_EVENTS = 5000;
+// Refresh interval in milliseconds.
+const REFRESH_INTERVAL = 1000;
+const MAX_EVENTS = 5000;
 
 const [main, filter, pause, error] = ["main", "#filter", "#pause", "#error"].map((name) => document.querySelector(name));
-let watching = new AbortController();
+let controller = new AbortController();
 
 function show(page, data) {
   filter.oninput = () => patch(main, page(data, (text) => text.toLowerCase().includes(filter.value.trim().toLowerCase())));
   filter.oninput();
   error.hidden = true;
   const { application, seen_by, window } = data.head ?? {};
-  const span = window ? `the last ${Math.round(window)} s` : "the time since each node started";
-  document.querySelector("#window").textContent = data.head ? `Figures of ${span}, by ${seen_by}` : "";
+  const span = window ? `over the last ${Math.round(window)} s` : "since node startup";
+  document.querySelector("#window").textContent = data.head ? `Metrics ${span}, via ${seen_by}` : "";
   if (data.head) document.querySelector("#application").textContent = document.title = `Outpost: ${application}`;
 }
 
@@ -29,20 +29,20 @@ async function load(signal) {
   logIn();
   const path = /^#(graph|events|module\/[\w-]+)$/.exec(location.hash)?.[1] ?? "cluster";
   for (const tab of document.querySelectorAll("nav a")) tab.ariaCurrent = tab.hash === `#${path}`;
-  const seen = (data) => signal.aborted || show(PAGES[path.split("/")[0]], data);
-  if (path !== "events") return seen(await ask(path));
+  const render = (data) => signal.aborted || show(PAGES[path.split("/")[0]], data);
+  if (path !== "events") return render(await fetchJson(path));
   let all = [];
-  await followEvents(signal, (more) => seen((all = [...all, ...more].slice(-KEPT_EVENTS))));
+  await followEvents(signal, (more) => render((all = [...all, ...more].slice(-MAX_EVENTS))));
 }
 
-// Ends the updates of the page before, and begins those of this one.
+// Cancels the previous refresh loop and starts one for the current page.
 async function watch() {
-  watching.abort();
-  const { signal } = (watching = new AbortController());
+  controller.abort();
+  const { signal } = (controller = new AbortController());
   while (!signal.aborted && !document.hidden && pause.ariaPressed !== "true") {
-    const period = new Promise((wake) => setTimeout(wake, PERIOD));
+    const period = new Promise((resolve) => setTimeout(resolve, REFRESH_INTERVAL));
     await load(signal).catch(({ message }) => {
-      if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `No current data: ${message}` });
+      if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `Failed to refresh: ${message}` });
     });
     await period;
   }

@@ -1,12 +1,12 @@
-// The page of the cluster: what is wrong, the slowest module, modules by nodes, and the load of the nodes.
+// The cluster page: current problems, the slowest module, module placement and node load.
 
-import { ROWS, bar, byName, count, figures, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
+import { MAX_ROWS, bar, byName, count, statColumns, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
 
-// With more nodes than this, one column names the hosts.
-const COLUMNS = 8;
+// Maximum number of per-node columns. Larger clusters get a single "Hosts" column instead.
+const MAX_NODE_COLUMNS = 8;
 
 function hostColumns(nodes) {
-  if (nodes.length > COLUMNS) return [["Hosts", (module) => hosts(module.hosts)]];
+  if (nodes.length > MAX_NODE_COLUMNS) return [["Hosts", (module) => hosts(module.hosts)]];
   const text = (host) => (host.state !== "serving" ? host.state : host.shards ? count(host.shards, "shard") : "●");
   const cell = (module, node) => module.hosts.filter((it) => it.node === node.name).map((it) => state(it.state, text(it)));
   return nodes.map((node) => [node.name, (module) => cell(module, node)]);
@@ -14,7 +14,7 @@ function hostColumns(nodes) {
 
 function slowest({ slowest, modules }) {
   const module = modules.find((it) => it.name === slowest?.name);
-  const title = module ? ["Slowest by its own time: ", link(module.name), ` on ${hosts(module.hosts)}`] : "No calls to time";
+  const title = module ? ["Slowest module by self time: ", link(module.name), ` on ${hosts(module.hosts)}`] : "No latency data";
   return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.explanation.map((text) => h("p", {}, text)));
 }
 
@@ -26,8 +26,8 @@ function node({ name, state: word, role, cordoned, version, modules, cpu }) {
 
 export function clusterPage(data, matches) {
   const modules = data.modules.filter((it) => matches(it.name) || it.hosts.some((host) => matches(host.node)));
-  // A table that is cut off must show the modules that matter.
-  const own = (module) => (modules.length > ROWS ? (module.profile?.own ?? 0) : 0);
+// Long tables are truncated, so sort modules with problems first, followed by the slowest ones.
+  const own = (module) => (modules.length > MAX_ROWS ? (module.profile?.own ?? 0) : 0);
   modules.sort((a, b) => !a.problems.length - !b.problems.length || own(b) - own(a));
   const shown = new Set(modules.flatMap((it) => it.hosts.map((host) => host.node)));
   const nodes = data.nodes.filter((it) => matches(it.name) || shown.has(it.name));
@@ -37,15 +37,15 @@ export function clusterPage(data, matches) {
     ["Module", (it) => link(it.name)],
     ["State", (it) => state(it.state)],
     ...hostColumns(data.nodes),
-    ...figures((it) => it.profile),
-    ["Where the time goes", (it) => bar(it.profile, longest, 150)],
+    ...statColumns((it) => it.profile),
+    ["Latency breakdown", (it) => bar(it.profile, longest, 150)],
   ];
   return [
     h("h1", {}, `${count(data.modules.length, "module")} on ${count(data.nodes.length, "node")}`),
     problems(data.problems),
     slowest(data),
-    table(columns, modules, { none: "No module matches the filter." }),
-    quiet("Time in:", legend(), ". Figures with ~ are estimated from a sample of direct calls. Streams have no time."),
+    table(columns, modules, { none: "No modules match the filter." }),
+    quiet("Time spent in:", legend(), ". Values marked ~ are estimated by sampling direct calls. Streaming calls are not timed."),
     h("h2", {}, "Nodes"),
     h("div", { class: "nodes" }, nodes.map(node)),
     h("section", { hidden: data.notes.length ? null : "" }, h("h2", {}, "Recent history"), data.notes.map((text) => quiet(text))),

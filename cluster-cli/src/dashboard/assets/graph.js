@@ -1,14 +1,15 @@
-// The page of the call graph. Callers stand left of their callees (K. Sugiyama, S. Tagawa and M. Toda, 1981).
+// The call graph page. It uses a layered layout with callers to the left of their callees (K. Sugiyama, S. Tagawa and
+// M. Toda, 1981).
 
-import { calls, figures, h, hosts, href, link, quiet, rate, seconds, svg, table } from "./view.js";
+import { calls, statColumns, h, hosts, href, link, quiet, rate, seconds, svg, table } from "./view.js";
 
-// The most edges in the picture.
-const EDGES = 60;
+// Maximum number of edges drawn in the diagram.
+const MAX_EDGES = 60;
 const [WIDTH, HEIGHT, COLUMN, LANE, GAP] = [150, 44, 340, 18, 14];
 
 const load = (edge) => edge.measured?.calls_per_second ?? 0;
 
-// Returns the column of each name: the length of the longest chain of its callers. A circle ends where it closes.
+// Assigns each module a column equal to the length of its longest caller chain. Edges that close a cycle are ignored.
 function columnsOf(edges) {
   const columns = new Map();
   const column = (name) => {
@@ -22,41 +23,42 @@ function columnsOf(edges) {
   return columns;
 }
 
-// Places a box for each name, and a lane for an edge in each column that it crosses. A way is the places of one edge.
+// Positions a box for each module, and reserves a lane in every column that an edge crosses. Each edge gets a route,
+// which is the list of vertices (boxes and lanes) that it passes through.
 function layOut(edges) {
   const boxes = new Map([...columnsOf(edges)].map(([name, column]) => [name, { name, column, before: [] }]));
-  const places = [...boxes.values()];
-  const ways = edges.map((edge) => {
-    const [way, last] = [[boxes.get(edge.from)], boxes.get(edge.to)];
-    while (way.at(-1).column + 1 < last.column) way.push({ column: way.at(-1).column + 1, before: [way.at(-1)] });
-    places.push(...way.slice(1));
-    last.before.push(way.at(-1));
-    return [...way, last];
+  const vertices = [...boxes.values()];
+  const routes = edges.map((edge) => {
+    const [route, last] = [[boxes.get(edge.from)], boxes.get(edge.to)];
+    while (route.at(-1).column + 1 < last.column) route.push({ column: route.at(-1).column + 1, before: [route.at(-1)] });
+    vertices.push(...route.slice(1));
+    last.before.push(route.at(-1));
+    return [...route, last];
   });
-  const pull = (place) => place.before.reduce((sum, it) => sum + (it.y ?? 0), 0) / (place.before.length || 1);
+  const barycenter = (vertex) => vertex.before.reduce((sum, it) => sum + (it.y ?? 0), 0) / (vertex.before.length || 1);
   let height = 0;
-  for (const column of Object.values(Object.groupBy(places, (place) => place.column))) {
-    for (const place of column) place.height = place.name ? Math.max(HEIGHT, LANE * place.before.length) : 0;
-    const total = column.reduce((sum, place) => sum + place.height + GAP, 0);
+  for (const column of Object.values(Object.groupBy(vertices, (vertex) => vertex.column))) {
+    for (const vertex of column) vertex.height = vertex.name ? Math.max(HEIGHT, LANE * vertex.before.length) : 0;
+    const total = column.reduce((sum, vertex) => sum + vertex.height + GAP, 0);
     let top = -total / 2;
-    for (const place of column.sort((a, b) => pull(a) - pull(b))) {
-      Object.assign(place, { x: place.column * COLUMN, y: top + (place.height + GAP) / 2 });
-      top += place.height + GAP;
+    for (const vertex of column.sort((a, b) => barycenter(a) - barycenter(b))) {
+      Object.assign(vertex, { x: vertex.column * COLUMN, y: top + (vertex.height + GAP) / 2 });
+      top += vertex.height + GAP;
     }
     height = Math.max(height, total);
   }
   for (const box of boxes.values()) box.before.sort((a, b) => a.y - b.y);
-  return { boxes, ways, height: height + GAP, width: Math.max(...places.map((place) => place.x)) + WIDTH + GAP };
+  return { boxes, routes, height: height + GAP, width: Math.max(...vertices.map((vertex) => vertex.x)) + WIDTH + GAP };
 }
 
-function arrow(edge, way) {
-  const [measured, last] = [edge.measured, way.at(-1)];
-  const y = last.y + LANE * (last.before.indexOf(way.at(-2)) - (last.before.length - 1) / 2);
-  const curves = way.slice(1).map((to, index) => {
-    const [from, end] = [way[index], to === last ? y : to.y];
+function arrow(edge, route) {
+  const [measured, last] = [edge.measured, route.at(-1)];
+  const y = last.y + LANE * (last.before.indexOf(route.at(-2)) - (last.before.length - 1) / 2);
+  const curves = route.slice(1).map((to, index) => {
+    const [from, end] = [route[index], to === last ? y : to.y];
     return `H${from.x + WIDTH} C${from.x + WIDTH + 40} ${from.y} ${to.x - 150} ${end} ${to.x - 110} ${end}`;
   });
-  const d = `M${way[0].x + WIDTH} ${way[0].y} ${curves.join(" ")} H${last.x - 6}`;
+  const d = `M${route[0].x + WIDTH} ${route[0].y} ${curves.join(" ")} H${last.x - 6}`;
   const label = { class: measured?.errors_per_second ? "label bad" : "label", x: last.x - 10, y: y - 5, "text-anchor": "end" };
   return svg(
     "g",
@@ -81,28 +83,28 @@ function box({ name, x, y, height }, where) {
   );
 }
 
-function picture(edges, where) {
-  const { boxes, ways, width, height } = layOut(edges);
+function diagram(edges, where) {
+  const { boxes, routes, width, height } = layOut(edges);
   const frame = { class: "graph", width, height, viewBox: `${-GAP / 2} ${-height / 2} ${width} ${height}` };
-  const arrows = edges.map((edge, index) => arrow(edge, ways[index]));
+  const arrows = edges.map((edge, index) => arrow(edge, routes[index]));
   const named = [...boxes.values()].map((it) => box(it, where[it.name]));
   return svg("svg", frame, svg("g", {}, arrows), svg("g", {}, named));
 }
 
 export function graphPage({ graph, hosts: where }, matches) {
   const edges = graph.edges.filter((edge) => matches(edge.from) || matches(edge.to));
-  const busiest = new Set(edges.toSorted((a, b) => load(b) - load(a)).slice(0, EDGES));
+  const busiest = new Set(edges.toSorted((a, b) => load(b) - load(a)).slice(0, MAX_EDGES));
   const drawn = edges.filter((edge) => busiest.has(edge) && edge.from !== edge.to);
-  const key = { local: "━━ within a node", remote: "╍╍ between nodes, at least in part", idle: "┈┈ declared, and idle" };
+  const key = { local: "━━ same node", remote: "╍╍ cross-node (some or all calls)", idle: "┈┈ declared but idle" };
   return [
     h("h1", {}, "Call graph"),
     quiet(
       Object.entries(key).map(([kind, text]) => h("span", { class: kind }, `${text}\u2003`)),
-      "Labels: calls a second and mean time, red with errors.",
-      edges.length > EDGES && ` The busiest ${EDGES} of ${rate(edges.length)} edges; the filter finds the others.`,
-      graph.cycles.slice(0, 3).map((cycle) => h("span", { class: "warn" }, ` Circle: ${cycle.join(" → ")}.`)),
+      "Labels show calls per second and mean latency, in red if there are errors.",
+      edges.length > MAX_EDGES && ` Showing the busiest ${MAX_EDGES} of ${rate(edges.length)} edges. Use the filter to see others.`,
+      graph.cycles.slice(0, 3).map((cycle) => h("span", { class: "warn" }, ` Cycle: ${cycle.join(" → ")}.`)),
     ),
-    h("div", { class: "scroll" }, drawn.length > 0 && picture(drawn, where)),
-    table([["From", (it) => link(it.from)], ["To", (it) => link(it.to)], ...figures((it) => it.measured)], edges, { none: "No edges." }),
+    h("div", { class: "scroll" }, drawn.length > 0 && diagram(drawn, where)),
+    table([["From", (it) => link(it.from)], ["To", (it) => link(it.to)], ...statColumns((it) => it.measured)], edges, { none: "No edges." }),
   ];
 }

@@ -1,10 +1,10 @@
-// The page of a module: its time, its calls, why it is where it is, its supervision and its events.
+// The module page: latency, calls, deliveries, placement, supervision and events.
 
-import { offerMove } from "./move.js";
-import { bar, byName, count, events, figures, h, hosts, legend, link, problems, quiet, rate, seconds, state, table, time } from "./view.js";
+import { openMoveDialog } from "./move.js";
+import { bar, byName, count, events, statColumns, h, hosts, legend, link, problems, quiet, rate, seconds, state, table, time } from "./view.js";
 
-// The most nodes in the table of the placement. The tables below it must stay within reach.
-const NODES = 10;
+// Maximum number of rows in the placement table, so that it doesn't push the sections below it too far down.
+const MAX_NODES = 10;
 
 const lines = (items) => items.map((item) => h("div", {}, item));
 
@@ -12,38 +12,39 @@ function callTable(title, side, rows) {
   const columns = [
     ["Method", (it) => it.method],
     [title, (it) => link(it[side])],
-    ...figures((it) => it.measured),
+    ...statColumns((it) => it.measured),
     ["Errors", (it) => lines(Object.entries(it.errors).map(([code, errors]) => `${code} ${rate(errors)}/s`)), "bad"],
-    ["A slow trace", (it) => h("code", {}, it.trace ?? "–")],
+    ["Slow trace", (it) => h("code", {}, it.trace ?? "–")],
   ];
   return table(columns, rows);
 }
 
 function placement({ module, rules, nodes }, matches) {
-  const mayMove = (it) => it.eligible && module.hosts.some((host) => host.node !== it.node);
-  const button = (it) => h("button", { onclick: () => offerMove(module.name, it.node) }, `Move to ${it.node}…`);
+  const canMove = (it) => it.eligible && module.hosts.some((host) => host.node !== it.node);
+  const button = (it) => h("button", { onclick: () => openMoveDialog(module.name, it.node) }, `Move to ${it.node}…`);
   const columns = [
     ["Node", (it) => it.node],
     ["Host", (it) => (it.host ? state("serving", "yes") : "no")],
-    ["Why", (it) => it.reason],
-    ["Action", (it) => mayMove(it) && button(it), "number"],
+    ["Reason", (it) => it.reason],
+    ["Action", (it) => canMove(it) && button(it), "number"],
   ];
-  // The filter comes first: it must find each node, even if the module has many hosts.
+// Nodes that match the filter sort first, so that any node can be found even if the module has many hosts.
   const rows = nodes.filter((it) => it.host || matches(it.node));
   rows.sort((a, b) => matches(b.node) - matches(a.node) || b.host - a.host || byName(a.node, b.node));
-  return [quiet(`Rules: ${rules.join("; ")}`), table(columns, rows, { most: NODES })];
+  return [quiet(`Rules: ${rules.join("; ")}`), table(columns, rows, { max: MAX_NODES })];
 }
 
 function supervision(all) {
   const task = (it) => [it.name, " ", state(it.state), it.restarts > 0 && `, ${count(it.restarts, "restart")}: ${it.last_error}`];
-  const counts = ["Restarts", "Panics", "Queued", "Refused", "Shed"];
+  // The lowercased title of each of these columns is also the name of its field.
+  const counts = ["Restarts", "Panics", "Queued", "Rejected", "Shed"];
   const columns = [
     ["Node", (it) => it.node],
     ["State", (it) => state(it.state)],
     ...counts.map((title) => [title, (it) => it[title.toLowerCase()], "number"]),
     ["Budget", (it) => lines(it.budget)],
     ["Tasks", (it) => lines(it.tasks.map(task))],
-    ["Last incidents", (it) => lines(it.history.slice(-3).map((incident) => [time(incident.at_ms), " ", incident.text]))],
+    ["Recent incidents", (it) => lines(it.history.slice(-3).map((incident) => [time(incident.at_ms), " ", incident.text]))],
   ];
   return table(columns, all.map(([node, module]) => ({ node, ...module })));
 }
@@ -54,7 +55,7 @@ function deliveries(all) {
     ["Kind", (it) => it.kind],
     ["Target", (it) => (it.kind === "call" ? link(it.target) : it.target || "–")],
     ["Node", (it) => it.node],
-    ["Waiting", (it) => rate(it.waiting), "number"],
+    ["Pending", (it) => rate(it.waiting), "number"],
     ["Dead letters", (it) => (it.dead_letters > 0 ? state("failed", it.dead_letters) : 0), "number"],
     ["Lag", (it) => seconds(it.lag_ms == null ? null : it.lag_ms / 1000), "number"],
     ["Last error", (it) => it.error, "bad"],
@@ -71,12 +72,12 @@ export function modulePage(data, matches) {
     quiet(state(module.state), move && ` to ${move.to} (${move.phase})`, `; ${kind}, state: ${module.class}, epoch ${epoch}`),
     problems(module.problems),
     quiet(module.loss ?? ""),
-    h("section", { class: "card" }, (spent || ["No calls to time."]).map((text) => h("p", {}, text))),
+    h("section", { class: "card" }, (spent || ["No latency data."]).map((text) => h("p", {}, text))),
     Object.entries({
-      "Calls that it serves": callTable("From", "from", calls("to")),
-      "Calls that it makes": callTable("To", "to", calls("from")),
+      "Incoming calls": callTable("From", "from", calls("to")),
+      "Outgoing calls": callTable("To", "to", calls("from")),
       Deliveries: deliveries(data.supervised ?? []),
-      "Why it is where it is": placement(data, matches),
+      Placement: placement(data, matches),
       Supervision: supervision(data.supervised ?? []),
       Events: events(data.events),
     }).map(([title, content]) => content && h("section", {}, h("h2", {}, title), content)),

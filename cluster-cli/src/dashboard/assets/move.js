@@ -1,11 +1,11 @@
-// The dialog of a move: first the plan, and after a confirmation the phases as they happen.
+// The move dialog. It shows the plan and, once the user confirms, the progress of the move.
 
-import { ask, followEvents } from "./api.js";
+import { fetchJson, followEvents } from "./api.js";
 import { h, patch, quiet } from "./view.js";
 
 const dialog = document.querySelector("dialog");
-// The pause between two questions whether the move is over, in milliseconds.
-const PAUSE = 250;
+// Interval in milliseconds at which to check whether the move has finished.
+const POLL_INTERVAL = 250;
 
 function content({ module, node, plan, phases, since, end, error }, confirm) {
   const own = phases?.filter((event) => event.index >= since && event.module.split("/")[0] === module).slice(-12);
@@ -14,7 +14,7 @@ function content({ module, node, plan, phases, since, end, error }, confirm) {
     h("div", {}, plan && h("p", {}, `From ${plan.from.join(", ")}. ${plan.refusal ? "" : plan.state}`)),
     h("ol", { "aria-live": "polite" }, own?.map((event) => h("li", {}, h("code", {}, event.kind), ` ${event.text}`))),
     h("p", { role: "status", class: error ? "bad lines" : "good" }, error ?? end),
-    quiet(phases && !end && !error && "The move goes on if you close this."),
+    quiet(phases && !end && !error && "Closing this dialog does not cancel the move."),
     h(
       "footer",
       {},
@@ -24,32 +24,33 @@ function content({ module, node, plan, phases, since, end, error }, confirm) {
   ];
 }
 
-async function carryOut(move, show, signal) {
+async function executeMove(move, show, signal) {
   const { module, node, plan } = move;
   show({ phases: [] });
   dialog.querySelector("button").focus();
-  // Most phases take milliseconds, and nodes tell them only to those who follow already.
-  await new Promise((following, failed) => {
-    followEvents(signal, (events) => following(show({ phases: [...move.phases, ...events] }))).catch(failed);
+  // Subscribe before starting the move. Most phases last only milliseconds, and nodes report them only to clients that
+  // are already subscribed.
+  await new Promise((resolve, reject) => {
+    followEvents(signal, (events) => resolve(show({ phases: [...move.phases, ...events] }))).catch(reject);
   });
-  const { index } = await ask(["move", module, node, plan.check_index ?? []].flat().join("/"), "POST");
+  const { index } = await fetchJson(["move", module, node, plan.check_index ?? []].flat().join("/"), "POST");
   show({ since: index });
   while (!signal.aborted) {
-    const { state, hosts } = (await ask(`module/${module}`)).module;
-    if (["serving", "impaired"].includes(state) && hosts.every((host) => host.node === node)) return show({ end: `${module} is served by ${node}.` });
+    const { state, hosts } = (await fetchJson(`module/${module}`)).module;
+    if (["serving", "impaired"].includes(state) && hosts.every((host) => host.node === node)) return show({ end: `${module} is now running on ${node}.` });
     const aborted = move.phases.find((it) => it.index > index && it.kind === "move-aborted" && it.module.split("/")[0] === module);
-    if (aborted) throw new Error(`The move was given up: ${aborted.text}`);
-    await new Promise((wake) => setTimeout(wake, PAUSE));
+    if (aborted) throw new Error(`The move was aborted: ${aborted.text}`);
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
   }
 }
 
-export function offerMove(module, node) {
+export function openMoveDialog(module, node) {
   const [move, closed] = [{ module, node }, new AbortController()];
   const fail = (error) => show({ error: error.message });
-  const confirm = () => carryOut(move, show, closed.signal).catch(fail);
-  const show = (news) => closed.signal.aborted || patch(dialog, content(Object.assign(move, news), confirm));
+  const confirm = () => executeMove(move, show, closed.signal).catch(fail);
+  const show = (update) => closed.signal.aborted || patch(dialog, content(Object.assign(move, update), confirm));
   show({});
   dialog.onclose = () => dialog.open || closed.abort();
   dialog.showModal();
-  ask(`plan/${module}/${node}`).then((plan) => show({ plan, error: plan.refusal }), fail);
+  fetchJson(`plan/${module}/${node}`).then((plan) => show({ plan, error: plan.refusal }), fail);
 }

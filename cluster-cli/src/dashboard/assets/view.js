@@ -1,10 +1,10 @@
-// Builds and updates elements, and has the pieces that several pages show. Text from the cluster is never parsed as HTML.
+// DOM helpers and components shared between pages. Text from the cluster is never parsed as HTML.
 
 const SVG = "http://www.w3.org/2000/svg";
-// The most rows of a table. The filter finds the others.
-export const ROWS = 100;
+// Default maximum number of rows in a table. Further rows can be reached with the filter.
+export const MAX_ROWS = 100;
 
-// node-2 comes before node-10.
+// Compares names in natural order, so that node-2 sorts before node-10.
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 const present = (children) => children.flat(Infinity).filter((child) => child != null && child !== false);
@@ -21,7 +21,7 @@ function fill(element, attributes, children) {
 export const h = (tag, attributes, ...children) => fill(document.createElement(tag), attributes, children);
 export const svg = (tag, attributes, ...children) => fill(document.createElementNS(SVG, tag), attributes, children);
 
-// Gives `parent` new children, and keeps the elements that stay. So focus and selection outlive an update.
+// Updates the children of `parent` in place, reusing existing elements so that focus and selection are preserved.
 export function patch(parent, children) {
   const next = present(children);
   next.forEach((child, index) => {
@@ -51,7 +51,7 @@ export function seconds(value) {
   return value < 1e-3 ? `${rate(value * 1e6)} µs` : value < 1 ? `${rate(value * 1e3)} ms` : `${rate(value)} s`;
 }
 
-// Callers in brackets are no modules, and a shard has the page of its module.
+// Callers in parentheses, such as "(clients)", are not modules and have no page. Shards link to their module.
 export const href = (name) => (/^\w/.test(name) ? `#module/${name.split("/")[0]}` : null);
 export const link = (name) => (href(name) ? h("a", { href: href(name) }, name) : name);
 
@@ -60,20 +60,20 @@ export function state(word, text = word) {
   return h("span", { class: ["serving", "ready", "running"].includes(word) ? "good" : isBad ? "bad" : "warn" }, text);
 }
 
-export function hosts(all, most = 3) {
-  return all.length > most ? count(all.length, "node") : all.map((host) => host.node).join(", ") || "no node";
+export function hosts(all, max = 3) {
+  return all.length > max ? count(all.length, "node") : all.map((host) => host.node).join(", ") || "no node";
 }
 
-// A column is a title, a function from a row to its cell, and an optional class.
-export function table(columns, rows, { none = "None.", most = ROWS } = {}) {
+// Renders a table. Each column is a tuple of a title, a function that renders a row's cell, and an optional CSS class.
+export function table(columns, rows, { none = "None.", max = MAX_ROWS } = {}) {
   const line = (row) => h("tr", {}, columns.map(([, cell, kind]) => h("td", { class: kind }, cell(row))));
   const head = h("thead", {}, h("tr", {}, columns.map(([title, , kind]) => h("th", { class: kind }, title))));
-  const body = rows.length ? h("table", {}, head, h("tbody", {}, rows.slice(0, most).map(line))) : quiet(none);
-  return h("div", { class: "scroll" }, body, rows.length > most && quiet(`The first ${most} of ${rate(rows.length)}; the filter finds the others.`));
+  const body = rows.length ? h("table", {}, head, h("tbody", {}, rows.slice(0, max).map(line))) : quiet(none);
+  return h("div", { class: "scroll" }, body, rows.length > max && quiet(`Showing ${max} of ${rate(rows.length)} rows. Use the filter to see others.`));
 }
 
-// Returns the columns for the figures that `of` finds in a row.
-export function figures(of) {
+// Returns the call statistics columns. `of` extracts the statistics from a row.
+export function statColumns(of) {
   return [
     ["Calls/s", calls],
     ["Errors/s", (it) => h("span", { class: it.errors_per_second ? "bad" : "quiet" }, rate(it.errors_per_second))],
@@ -83,35 +83,35 @@ export function figures(of) {
   ].map(([title, cell]) => [title, (row) => (of(row) ? cell(of(row)) : "–"), "number"]);
 }
 
-const PARTS = Object.entries({ own: "the module itself", store: "its store", callees: "other modules", network: "between nodes" });
+const PARTS = Object.entries({ own: "module", store: "store", callees: "other modules", network: "network" });
 export const legend = () => PARTS.map(([part, text]) => [h("span", { class: part }, " ■ "), text]);
 
-// Draws where the time of a call goes. The full width stands for `most` seconds.
-export function bar(profile, most, width) {
+// Draws the latency breakdown as a stacked bar whose full width represents `max` seconds.
+export function bar(profile, max, width) {
   if (!profile?.mean_seconds) return "";
   const label = PARTS.map(([part, text]) => `${text}: ${seconds(profile[part])}`).join(", ");
   let end = 0;
   const parts = PARTS.map(([part]) => {
     const x = end;
-    end += (width * profile[part]) / most;
+    end += (width * profile[part]) / max;
     return svg("rect", { class: part, x, width: end - x, height: 10 });
   });
   return svg("svg", { class: "bar", width, height: 10, role: "img" }, svg("title", {}, label), parts);
 }
 
-// The element is there without problems too, so that the elements after it keep their places.
+// The section is rendered even when empty, because `patch` matches the elements that follow it by position.
 export function problems(items) {
-  const shown = [...items.slice(0, 10), ...(items.length > 10 ? [`and ${items.length - 10} more: see outpost status`] : [])];
-  return h("section", { class: "card bad", hidden: items.length ? null : "" }, h("h2", {}, "What is wrong"), list(shown));
+  const shown = [...items.slice(0, 10), ...(items.length > 10 ? [`and ${items.length - 10} more (see outpost status)`] : [])];
+  return h("section", { class: "card bad", hidden: items.length ? null : "" }, h("h2", {}, "Problems"), list(shown));
 }
 
 export function events(all) {
   const columns = [
     ["Time", (it) => time(it.at_ms)],
     ["Event", (it) => h("code", {}, it.kind)],
-    ["About", (it) => (it.module ? link(it.module) : it.node)],
-    ["What, and why", (it) => it.text],
-    ["By", (it) => it.author],
+    ["Object", (it) => (it.module ? link(it.module) : it.node)],
+    ["Message", (it) => it.text],
+    ["Author", (it) => it.author],
   ];
   return table(columns, all.toReversed());
 }

@@ -1,4 +1,4 @@
-# Clients that have to show certificates, no tokens; a policy that is tried out.
+# Required client certificates without JWT validation, and an authorization policy in audit mode.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 trust: {secret: {name: shop-trust}}
 ingress: {tls: {secretName: shop-tls, clientCA: {secretName: shop-clients, key: clients.pem, required: true}}}

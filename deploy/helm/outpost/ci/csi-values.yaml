@@ -1,4 +1,4 @@
-# Everything: cert-manager, a placement, stateless nodes that scale, operators, callers, settings.
+# Enables most features: cert-manager, placement, autoscaled stateless nodes, operators, auth and custom settings.
 fullnameOverride: shop
 image:
   repository: registry.example.org/shop

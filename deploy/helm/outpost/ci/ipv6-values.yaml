@@ -1,4 +1,4 @@
-# IPv6, one voter, volumes that go with the pods, stateless nodes of a fixed number, no certificates.
+# IPv6 with a single voter, emptyDir volumes, a fixed number of stateless nodes and no TLS.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 replicas: 2
 cluster: {initialVoters: 1, ipFamily: IPv6, domain: k8s.example.org}

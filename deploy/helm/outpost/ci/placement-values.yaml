@@ -1,4 +1,4 @@
-# A placement, with the certificate of its operator in a Secret of its own.
+# Placement Job with the operator certificate in a separate Secret.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 cli: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 cluster: {name: shop}

@@ -1,4 +1,4 @@
-# Two pools, one of them on machines with a GPU.
+# Two pools, one of which runs on GPU nodes.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 trust:
   mode: csi

@@ -1,4 +1,4 @@
-# The usual: certificates in a Secret, TLS for clients.
+# Typical setup: node certificates from a Secret, and TLS for clients.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 cli: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 trust: {secret: {name: shop-trust}}

@@ -1,6 +1,8 @@
-# What an operator should hear of. Each says what it means, and what to look at first. docs/metrics.md has the metrics;
-# deploy/check/alerts.test.yaml, on what each fires and on what not. The labels `job`, `instance` and `namespace` are those
-# that Prometheus gives to what it finds; where it finds no namespaces, that one is empty.
+# Prometheus alerting rules for Outpost. The metrics are documented in docs/metrics.md, and the rules are tested in
+# deploy/check/alerts.test.yaml.
+#
+# The rules rely on the `job`, `instance` and `namespace` target labels that Prometheus attaches when scraping. They
+# also work without a `namespace` label, for example outside Kubernetes.
 groups:
   - name: outpost
     rules:
@@ -9,85 +11,105 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} modules are nowhere: no node may host them, or none is left"
-          description: Calls of them wait, and then fail. `outpost status` names them, `outpost module describe MODULE` says why.
+          summary: One or more modules are not placed on any node.
+          description: >-
+            {{ $value }} module(s) cannot be placed because no eligible node is available. Calls to these modules will
+            wait and then fail. Run `outpost status` to list the affected modules and `outpost module describe MODULE`
+            to find the cause.
       - alert: OutpostModuleDegraded
         expr: max by (job, namespace) (outpost_cluster_modules{state="degraded"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} modules lack hosts"
+          summary: One or more modules have fewer hosts than desired.
           description: >-
-            A module that one node hosts at a time is not served at all: its node is dead, and no other takes it. One with
-            several hosts has fewer than it should. `outpost status` names them, `outpost module describe MODULE` says why.
-      - alert: OutpostNotJoined
+            {{ $value }} module(s) are degraded. Either an exclusive module is down because its host died and failover
+            has not happened, or a replicated module is missing replicas. Run `outpost status` to list the affected
+            modules and `outpost module describe MODULE` to find the cause.
+      - alert: OutpostNodeNotJoined
         expr: outpost_joined == 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has not joined its cluster"
+          summary: Node has not joined the cluster.
           description: >-
-            It serves nothing. Its log says what it waits for: nodes that it can't find, or a quorum of the voters, which
-            it can't tell of before it has joined.
+            Node {{ $labels.instance }} has not joined the cluster after 10 minutes and is not serving traffic. It may
+            be unable to discover its peers, or the cluster may have lost quorum. Check the node logs.
       - alert: OutpostNoLeader
         expr: max by (job, namespace) (outpost_placement_has_leader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: no node knows who leads the placement log
+          summary: Cluster has no leader.
           description: >-
-            Most voters are gone. Modules that one node hosts at a time are served no more once leases have ended, and
-            nothing can be moved. Bring voters back: docs/kubernetes.md, Lose the quorum.
+            No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
+            voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire. See
+            docs/kubernetes.md for how to restore quorum.
       - alert: OutpostLeaseLost
         expr: outpost_lease_held == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost touch with the cluster, and serves no module that one node hosts at a time"
-          description: It can't reach the leader, or its clock or its threads stood still. Look at its log, and at the network.
+          summary: Node has lost its lease.
+          description: >-
+            Node {{ $labels.instance }} has not held a valid lease for more than 1 minute and is not serving exclusive
+            modules. It may be unable to reach the leader, or its clock or threads may have stalled. Check the node logs
+            and network connectivity.
       - alert: OutpostVoterUnreachable
         expr: max by (job, namespace) (outpost_placement_voters{state="unreachable"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} voters can't be reached"
-          description: One more may cost the quorum. `outpost cluster voters` names them.
+          summary: One or more voters are unreachable.
+          description: >-
+            {{ $value }} voter(s) have been unreachable for more than 10 minutes. The cluster may lose quorum if another
+            voter fails. Run `outpost cluster voters` to list the affected nodes.
       - alert: OutpostModuleFailed
         expr: max by (job, namespace, instance, module) (outpost_module_instance{state="failed"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "module {{ $labels.module }} does not start on {{ $labels.instance }}"
-          description: Its factory fails again and again. The node's log has the error, and so has `outpost status`.
+          summary: Module is failing to start.
+          description: >-
+            Module {{ $labels.module }} has been failing to start on {{ $labels.instance }} for more than 5 minutes.
+            Check the node logs or run `outpost status` to see the error from its factory.
       - alert: OutpostModuleImpaired
         expr: max by (job, namespace, module, kind) (outpost_module_problems{kind!~"dead-letters|backlog"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "module {{ $labels.module }} has a problem: {{ $labels.kind }}"
-          description: Its state is not saved or can't be used. `outpost status` has the error.
+          summary: Module is reporting a problem.
+          description: >-
+            Module {{ $labels.module }} has been reporting a problem of kind {{ $labels.kind }} for more than 2 minutes
+            and may be unable to save or load its state. Run `outpost status` to see the error.
       - alert: OutpostDeadLetters
         expr: max by (job, namespace, module, kind, target) (outpost_deliveries_dead_letters) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "module {{ $labels.module }} has dead letters of kind {{ $labels.kind }}"
-          description: They wait for an operator. `outpost delivery list MODULE --dead-letters` has the errors.
-      - alert: OutpostDeliveriesLate
+          summary: Module has dead letters.
+          description: >-
+            Module {{ $labels.module }} has dead-lettered {{ $labels.kind }} deliveries that must be retried or
+            discarded manually. Run `outpost delivery list {{ $labels.module }} --dead-letters` to see the errors.
+      - alert: OutpostDeliveryLagHigh
         expr: max by (job, namespace, module, kind, target) (outpost_deliveries_lag_seconds{kind!="job"}) > 60
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "module {{ $labels.module }} has late deliveries of kind {{ $labels.kind }}"
-          description: The receiver fails, is missing or is too slow. `outpost delivery list` has the last error.
+          summary: Deliveries are falling behind.
+          description: >-
+            The oldest {{ $labels.kind }} delivery for module {{ $labels.module }} is more than 1 minute overdue. The
+            receiver may be failing, unavailable or too slow. Run `outpost delivery list` to see the most recent error.
       - alert: OutpostJobFailing
         expr: max by (job, namespace, module, target) (outpost_deliveries_lag_seconds{kind="job"}) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "job {{ $labels.target }} of module {{ $labels.module }} is failing"
-          description: This lasts until a run succeeds. `outpost delivery list MODULE` has the last error.
-      - alert: OutpostModuleErrors
+          summary: Scheduled job is failing.
+          description: >-
+            Job {{ $labels.target }} in module {{ $labels.module }} is failing. This alert will resolve after the next
+            successful run. Run `outpost delivery list {{ $labels.module }}` to see the most recent error.
+      - alert: OutpostModuleHighErrorRate
         expr: >-
           sum by (job, namespace, module) (
             rate(outpost_module_call_errors_total{code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE|DEADLINE_EXCEEDED"}[5m])
@@ -95,47 +117,56 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of module {{ $labels.module }} fail"
-      - alert: OutpostPanics
+          summary: Module has a high error rate.
+          description: >-
+            {{ $value | humanizePercentage }} of calls to module {{ $labels.module }} are failing with server errors.
+      - alert: OutpostModulePanics
         expr: sum by (job, namespace, module) (increase(outpost_module_panics_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "calls of module {{ $labels.module }} panic"
-          description: Each is in the node's log, with its text.
+          summary: Module is panicking.
+          description: >-
+            Module {{ $labels.module }} has panicked while handling a call in the last 15 minutes. Check the node logs
+            for the panic message.
       - alert: OutpostMoveStuck
         expr: max by (job, namespace) (outpost_cluster_moves{phase="sealed"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: callers have waited for a minute for a module that moves
-          description: "`outpost status` names it; `outpost move MODULE --abort` leaves it where it is."
+          summary: Module move is stuck.
+          description: >-
+            A module move has been blocking calls for more than 1 minute. Run `outpost status` to identify the module,
+            and `outpost move MODULE --abort` to keep it on its current node.
       - alert: OutpostCertificateNotRenewed
         expr: time() - outpost_certificate_renewal_timestamp_seconds > 3600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            the {{ $labels.certificate }} certificate of {{ $labels.instance }} should have been replaced
-            {{ $value | humanizeDuration }} ago
+          summary: Certificate is overdue for renewal.
           description: >-
-            Two thirds of its time are over. The new files are taken up without a restart: docs/security.md.
-      - alert: OutpostCertificateExpires
+            The {{ $labels.certificate }} certificate on {{ $labels.instance }} was due for renewal
+            {{ $value | humanizeDuration }} ago and has less than a third of its lifetime remaining. Renewed
+            certificates are reloaded without a restart. See docs/security.md.
+      - alert: OutpostCertificateExpiringSoon
         expr: outpost_certificate_expiry_timestamp_seconds - time() < 6 * 3600
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "the {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: Certificate is about to expire.
           description: >-
-            One that is issued for a day should have been replaced by now. The new files are taken up without a restart:
-            docs/security.md.
-      - alert: OutpostFilesUnusable
+            The {{ $labels.certificate }} certificate on {{ $labels.instance }} expires in
+            {{ $value | humanizeDuration }}. Even a 24-hour certificate should have been renewed by now. Renewed
+            certificates are reloaded without a restart. See docs/security.md.
+      - alert: OutpostTrustFilesInvalid
         expr: outpost_trust_invalid_files > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} can't use changed certificates, keys or policies"
-          description: What was in force stays, until the node restarts and does not start. Its log says what is wrong.
-      - alert: OutpostGossipForged
+          summary: Node failed to reload certificates, keys or policies.
+          description: >-
+            Node {{ $labels.instance }} failed to reload updated certificate, key or policy files. It is still using the
+            previous versions, but will fail to start if it is restarted. Check the node logs for the error.
+      - alert: OutpostGossipAuthFailures
         expr: >-
           sum by (job, namespace, instance) (
             rate(outpost_gossip_dropped_datagrams_total{reason=~"auth_failed|unknown_key|unencrypted"}[10m])
@@ -143,5 +174,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gets gossip that nobody with a key of the cluster has sealed"
-          description: A node has other keys (`outpost node list -o wide` shows whose), or somebody tries.
+          summary: Node is receiving unauthenticated gossip.
+          description: >-
+            Node {{ $labels.instance }} is dropping gossip packets that are not encrypted with a known key. Another node
+            may have the wrong keys, or the packets may be forged. Run `outpost node list -o wide` to compare the keys
+            on each node.

@@ -1,11 +1,11 @@
-{{/* What pods of the operator's tool have in common. */}}
-{{- define "outpost.cliPod" -}}
-serviceAccountName: {{ include "outpost.serviceAccount" . }}
-{{ include "outpost.plainPod" . }}
+{{/* Common pod spec fields for pods that run the CLI. */}}
+{{- define "outpost.cliPodSpec" -}}
+serviceAccountName: {{ include "outpost.serviceAccountName" . }}
+{{ include "outpost.jobPodSpec" . }}
 {{- end -}}
 
-{{/* What all pods that run once have in common. */}}
-{{- define "outpost.plainPod" -}}
+{{/* Common pod spec fields for pods that run to completion (Jobs and the test pod). */}}
+{{- define "outpost.jobPodSpec" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}

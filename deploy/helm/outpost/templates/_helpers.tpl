@@ -2,7 +2,10 @@
 {{- default .Chart.Name .Values.nameOverride | replace "." "-" | trunc 36 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* The name of a node is that of its pod, and a DNS label: no dots, and room for what a Deployment adds. */}}
+{{/*
+Base name for all resources. Nodes are named after their pods, so this must be a valid DNS label (no dots) that is short
+enough to leave space for the suffixes that a Deployment appends.
+*/}}
 {{- define "outpost.fullname" -}}
 {{- default .Release.Name .Values.fullnameOverride | replace "." "-" | trunc 36 | trimSuffix "-" -}}
 {{- end -}}
@@ -11,20 +14,20 @@
 {{- default (include "outpost.fullname" .) .Values.cluster.name -}}
 {{- end -}}
 
-{{- define "outpost.nodesHost" -}}
+{{- define "outpost.headlessServiceHost" -}}
 {{- printf "%s-nodes.%s.svc.%s" (include "outpost.fullname" .) .Release.Namespace .Values.cluster.domain -}}
 {{- end -}}
 
-{{/* The nodes of the release, as a seed. */}}
+{{/* Default seed address, which points to the release's headless Service. */}}
 {{- define "outpost.seed" -}}
 {{- if eq .Values.cluster.discovery "endpointslices" -}}
 {{- printf "kubernetes://%s-nodes.%s:7002" (include "outpost.fullname" .) .Release.Namespace -}}
 {{- else -}}
-{{- printf "%s:7002" (include "outpost.nodesHost" .) -}}
+{{- printf "%s:7002" (include "outpost.headlessServiceHost" .) -}}
 {{- end -}}
 {{- end -}}
 
-{{- define "outpost.serviceAccount" -}}
+{{- define "outpost.serviceAccountName" -}}
 {{- if .Values.serviceAccount.create -}}
 {{- default (include "outpost.fullname" .) .Values.serviceAccount.name -}}
 {{- else -}}
@@ -32,14 +35,14 @@
 {{- end -}}
 {{- end -}}
 
-{{/* What a selector asks for. Never a version: a selector can't change. */}}
-{{- define "outpost.selector" -}}
+{{/* Selector labels. Selectors are immutable, so these must not include a version. */}}
+{{- define "outpost.selectorLabels" -}}
 app.kubernetes.io/name: {{ include "outpost.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
 {{- define "outpost.labels" -}}
-{{ include "outpost.selector" . }}
+{{ include "outpost.selectorLabels" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- with .Values.commonLabels }}
@@ -47,7 +50,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end -}}
 
-{{/* Of an image: a digest, or a tag. */}}
+{{/* Renders an image reference, preferring the digest over the tag. */}}
 {{- define "outpost.image" -}}
 {{- if .digest -}}
 {{- printf "%s@%s" .repository .digest -}}
@@ -56,47 +59,53 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{- define "outpost.gossipSecret" -}}
-{{- $given := .Values.trust.gossipKeys.secretName -}}
-{{- if eq .Values.trust.mode "secret" -}}{{ default .Values.trust.secret.name $given }}{{- else -}}{{ $given }}{{- end -}}
+{{- define "outpost.gossipSecretName" -}}
+{{- $secretName := .Values.trust.gossipKeys.secretName -}}
+{{- if eq .Values.trust.mode "secret" -}}{{ default .Values.trust.secret.name $secretName }}{{- else -}}{{ $secretName }}{{- end -}}
 {{- end -}}
 
-{{/* An address to listen on: of all interfaces, or of loopback. */}}
-{{- define "outpost.any" -}}
+{{/* Wildcard and loopback listen addresses for the configured IP family. */}}
+{{- define "outpost.wildcardAddress" -}}
 {{- if eq .Values.cluster.ipFamily "IPv6" -}}[::]{{- else -}}0.0.0.0{{- end -}}
 {{- end -}}
-{{- define "outpost.loopback" -}}
+{{- define "outpost.loopbackAddress" -}}
 {{- if eq .Values.cluster.ipFamily "IPv6" -}}[::1]{{- else -}}127.0.0.1{{- end -}}
 {{- end -}}
 
-{{/* A value in TOML. What is a whole number stays one, which `toToml` would not do. JSON's texts are TOML's. */}}
+{{/*
+Renders a single TOML value. We avoid `toToml` because it would turn integers into floats. Scalars are rendered with
+`toJson`, since JSON strings are also valid TOML strings.
+*/}}
 {{- define "outpost.toml.value" -}}
 {{- if kindIs "map" . -}}
-{ {{- range $at, $key := keys . | sortAlpha }}{{ if $at }},{{ end }} {{ $key | toJson }} = {{ include "outpost.toml.value" (get $ $key) }}{{ end }} }
+{ {{- range $i, $key := keys . | sortAlpha }}{{ if $i }},{{ end }} {{ $key | toJson }} = {{ include "outpost.toml.value" (get $ $key) }}{{ end }} }
 {{- else if kindIs "slice" . -}}
-[{{ range $at, $value := . }}{{ if $at }}, {{ end }}{{ include "outpost.toml.value" $value }}{{ end }}]
+[{{ range $i, $value := . }}{{ if $i }}, {{ end }}{{ include "outpost.toml.value" $value }}{{ end }}]
 {{- else -}}
 {{ . | toJson }}
 {{- end -}}
 {{- end -}}
 
-{{/* A map as TOML: a line for each key, with dots. A list of the path and the map. */}}
+{{/* Renders a map as TOML, with one dotted key per line. Usage: include "outpost.toml" (list PREFIX MAP) */}}
 {{- define "outpost.toml" -}}
 {{- $path := index . 0 -}}
 {{- $map := index . 1 -}}
 {{- range $key := keys $map | sortAlpha -}}
 {{- $value := get $map $key -}}
 {{- $name := ternary $key ($key | toJson) (regexMatch "^[A-Za-z0-9_-]+$" $key) -}}
-{{- $whole := ternary (printf "%s.%s" $path $name) $name (ne $path "") -}}
+{{- $dottedKey := ternary (printf "%s.%s" $path $name) $name (ne $path "") -}}
 {{- if and (kindIs "map" $value) $value -}}
-{{ include "outpost.toml" (list $whole $value) }}
+{{ include "outpost.toml" (list $dottedKey $value) }}
 {{- else if not (kindIs "invalid" $value) -}}
-{{ $whole }} = {{ include "outpost.toml.value" $value }}
+{{ $dottedKey }} = {{ include "outpost.toml.value" $value }}
 {{ end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The volume that cert-manager's driver fills: a list of the root, "node" or "operator", and a name. */}}
+{{/*
+Volume source for the cert-manager CSI driver. KIND is "node" or "operator".
+Usage: include "outpost.csiVolume" (list $ KIND NAME)
+*/}}
 {{- define "outpost.csiVolume" -}}
 {{- $root := index . 0 -}}
 {{- $csi := $root.Values.trust.csi -}}
@@ -121,8 +130,8 @@ volumeAttributes:
   {{- toYaml (mergeOverwrite $attributes (deepCopy $csi.attributes)) | nindent 2 }}
 {{- end -}}
 
-{{/* Where a pod of the release finds the operator's certificate: files for the context. */}}
-{{- define "outpost.contexts" -}}
+{{/* Contents of the CLI's contexts.toml, which points to the admin API and the mounted operator certificate. */}}
+{{- define "outpost.cliContexts" -}}
 current = "release"
 
 [contexts.release]
@@ -150,33 +159,43 @@ secret:
 {{- end }}
 {{- end -}}
 
-{{/* Whether the release's pods can ask the admin API. */}}
+{{/* Returns a non-empty string if an operator identity is configured, so that Jobs can call the admin API. */}}
 {{- define "outpost.hasOperator" -}}
 {{- if and (ne .Values.trust.mode "none") .Values.operator.name (or (eq .Values.trust.mode "csi") .Values.operator.secretName) -}}yes{{- end -}}
 {{- end -}}
 
-{{/* Whether nodes check clients' tokens: any of what is required, and `outpost.checks` sees to the rest. */}}
-{{- define "outpost.hasTokens" -}}
+{{/*
+Returns a non-empty string if JWT validation is enabled, meaning that any of its required values is set.
+`outpost.validateValues` verifies that the others are set as well.
+*/}}
+{{- define "outpost.jwtEnabled" -}}
 {{- with .Values.auth.jwt -}}
 {{- if or .issuer .audiences .keys.configMapName -}}yes{{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The first clients in a policy that begin with one of some words, and where: a list of the policy and the words. */}}
-{{- define "outpost.firstNamed" -}}
-{{- $words := index . 1 -}}
+{{/*
+Finds the first `clients` entry in an authorization policy that has one of the given kinds (the part before the colon),
+and describes it for use in an error message. Returns an empty string if there is no such entry.
+Usage: include "outpost.findPolicyClient" (list POLICY KINDS)
+*/}}
+{{- define "outpost.findPolicyClient" -}}
+{{- $kinds := index . 1 -}}
 {{- $found := list -}}
 {{- range $module, $rules := index . 0 -}}
-{{- $all := get $rules "clients" | default list -}}
-{{- range get $rules "methods" | default dict -}}{{- $all = concat $all (get . "clients" | default list) -}}{{- end -}}
-{{- range $client := $all -}}
-{{- if has (index (splitList ":" $client) 0) $words -}}{{- $found = append $found (printf "module `%s` names `%s`" $module $client) -}}{{- end -}}
+{{- $clients := get $rules "clients" | default list -}}
+{{- range get $rules "methods" | default dict -}}{{- $clients = concat $clients (get . "clients" | default list) -}}{{- end -}}
+{{- range $client := $clients -}}
+{{- if has (index (splitList ":" $client) 0) $kinds -}}{{- $found = append $found (printf "`%s` for module `%s`" $client $module) -}}{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- with $found -}}{{ index . 0 }}{{- end -}}
 {{- end -}}
 
-{{/* Gives the nodes a Role: a list of the root and the end of the Role's name. */}}
+{{/*
+Binds the Role FULLNAME-SUFFIX to the nodes' service account.
+Usage: include "outpost.roleBinding" (list $ SUFFIX)
+*/}}
 {{- define "outpost.roleBinding" -}}
 {{- $root := index . 0 -}}
 {{- $role := index . 1 -}}
@@ -192,17 +211,20 @@ roleRef:
   name: {{ include "outpost.fullname" $root }}-{{ $role }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "outpost.serviceAccount" $root }}
+    name: {{ include "outpost.serviceAccountName" $root }}
     namespace: {{ $root.Release.Namespace }}
 {{- end -}}
 
-{{/* The Service's port for HTTP/1.1. */}}
+{{/* Service port for HTTP/1.1 traffic. This is 80, unless the main Service port is already 80. */}}
 {{- define "outpost.webPort" -}}
 {{- ternary 8080 80 (eq (int .Values.service.port) 80) -}}
 {{- end -}}
 
-{{/* The metadata of a part of the migration: a list of the root, its weight, and perhaps more annotations. */}}
-{{- define "outpost.migrationHook" -}}
+{{/*
+Labels and hook annotations for the migration resources. The extra annotations are optional.
+Usage: include "outpost.migrationHookMetadata" (list $ WEIGHT ANNOTATIONS)
+*/}}
+{{- define "outpost.migrationHookMetadata" -}}
 labels:
   {{- include "outpost.labels" (first .) | nindent 2 }}
   app.kubernetes.io/component: migration
@@ -211,7 +233,7 @@ annotations:
   helm.sh/hook-weight: {{ index . 1 | quote }}
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
   helm.sh/hook-output-log-policy: hook-failed
-  {{- range $more := slice . 2 | compact }}
-  {{- toYaml $more | nindent 2 }}
+  {{- range $annotations := slice . 2 | compact }}
+  {{- toYaml $annotations | nindent 2 }}
   {{- end }}
 {{- end -}}

@@ -1,21 +1,24 @@
-{{/* The pod of a node, for the StatefulSet and the Deployments: a list of the root and "node", "stateless" or "pool-MODULE". */}}
-{{- define "outpost.pod" -}}
+{{/*
+Pod template shared by the StatefulSet and the Deployments. COMPONENT is "node", "stateless" or "pool-MODULE".
+Usage: include "outpost.podTemplate" (list $ COMPONENT)
+*/}}
+{{- define "outpost.podTemplate" -}}
 {{- $root := index . 0 -}}
 {{- $component := index . 1 -}}
 {{- $stateless := ne $component "node" -}}
 {{- $values := $root.Values -}}
 {{- $module := ternary (trimPrefix "pool-" $component) "" (hasPrefix "pool-" $component) -}}
-{{- /* The values that a Deployment has for itself. */ -}}
-{{- $own := ternary $values.stateless (get $values.pools $module | default dict) (eq $component "stateless") -}}
-{{- $scales := and (not $stateless) (not (empty $values.pools)) -}}
-{{- $full := include "outpost.fullname" $root -}}
-{{- $any := include "outpost.any" $root -}}
-{{- $trusted := ne $values.trust.mode "none" -}}
-{{- $tokens := include "outpost.hasTokens" $root -}}
-{{- $disk := and (not $stateless) (ne $values.persistence.mode "none") -}}
+{{- /* Per-Deployment values, which take precedence over the top-level ones. */ -}}
+{{- $overrides := ternary $values.stateless (get $values.pools $module | default dict) (eq $component "stateless") -}}
+{{- $scalesPools := and (not $stateless) (not (empty $values.pools)) -}}
+{{- $fullname := include "outpost.fullname" $root -}}
+{{- $wildcard := include "outpost.wildcardAddress" $root -}}
+{{- $mtls := ne $values.trust.mode "none" -}}
+{{- $jwtEnabled := include "outpost.jwtEnabled" $root -}}
+{{- $hasDataDir := and (not $stateless) (ne $values.persistence.mode "none") -}}
 metadata:
   labels:
-    {{- include "outpost.selector" $root | nindent 4 }}
+    {{- include "outpost.selectorLabels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ $component }}
     outpost-member: "true"
     {{- with $values.podLabels }}
@@ -35,9 +38,9 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  serviceAccountName: {{ include "outpost.serviceAccount" $root }}
-  automountServiceAccountToken: {{ or $scales (eq $values.cluster.discovery "endpointslices") }}
-  # Variables for each Service of the namespace, which a node would have to tell from settings.
+  serviceAccountName: {{ include "outpost.serviceAccountName" $root }}
+  automountServiceAccountToken: {{ or $scalesPools (eq $values.cluster.discovery "endpointslices") }}
+  # Service link variables can start with OUTPOST_, which is also the prefix for node settings.
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ add (int $values.stopTimeoutSeconds) (int $values.preStopSleepSeconds) 15 }}
   {{- with $values.imagePullSecrets }}
@@ -47,7 +50,7 @@ spec:
   {{- with $values.priorityClassName }}
   priorityClassName: {{ . }}
   {{- end }}
-  {{- with $own.runtimeClassName | default $values.runtimeClassName }}
+  {{- with $overrides.runtimeClassName | default $values.runtimeClassName }}
   runtimeClassName: {{ . }}
   {{- end }}
   securityContext:
@@ -56,13 +59,13 @@ spec:
     - name: node
       image: {{ include "outpost.image" $values.image | quote }}
       imagePullPolicy: {{ $values.image.pullPolicy }}
-      {{- /* These keys may have a dash, which the name of a variable can't. */}}
+      {{- /* These settings are passed as flags because their keys can contain hyphens, unlike variable names. */}}
       {{- $args := list }}
       {{- if $module }}
       {{- $args = append $args (printf "--set=node.labels.outpost-only=%s" $module) }}
-      {{- else if $scales }}
+      {{- else if $scalesPools }}
       {{- range $name, $_ := $values.pools }}
-      {{- $args = append $args (printf "--set=pools.%s.deployment=%s-pool-%s" $name $full $name) }}
+      {{- $args = append $args (printf "--set=pools.%s.deployment=%s-pool-%s" $name $fullname $name) }}
       {{- end }}
       {{- end }}
       {{- with concat $values.extraArgs $args }}
@@ -86,7 +89,7 @@ spec:
             fieldRef:
               fieldPath: metadata.labels['topology.kubernetes.io/zone']
         {{- end }}
-        {{- range $key, $value := $own.labels }}
+        {{- range $key, $value := $overrides.labels }}
         - name: OUTPOST_NODE__LABELS__{{ upper $key }}
           value: {{ $value | toString | quote }}
         {{- end }}
@@ -94,7 +97,7 @@ spec:
           value: /etc/outpost/settings/outpost.toml
         - name: OUTPOST_NODE__NAME
           value: $(POD_NAME)
-        {{- if $disk }}
+        {{- if $hasDataDir }}
         - name: OUTPOST_NODE__DATA_DIR
           value: /var/lib/outpost
         {{- end }}
@@ -103,27 +106,27 @@ spec:
         - name: OUTPOST_CLUSTER__NAME
           value: {{ include "outpost.clusterName" $root | quote }}
         - name: OUTPOST_CLUSTER__LISTEN
-          value: {{ printf "%s:7002" $any | quote }}
+          value: {{ printf "%s:7002" $wildcard | quote }}
         - name: OUTPOST_CLUSTER__ADVERTISE
           value: {{ ternary "[$(POD_IP)]:7002" "$(POD_IP):7002" (eq $values.cluster.ipFamily "IPv6") | quote }}
-        {{- if or $stateless $disk $values.cluster.seeds }}
+        {{- if or $stateless $hasDataDir $values.cluster.seeds }}
         - name: OUTPOST_CLUSTER__SEEDS
           value: {{ default (list (include "outpost.seed" $root)) $values.cluster.seeds | toJson | squote }}
         {{- end }}
-        {{- if $disk }}
+        {{- if $hasDataDir }}
         {{- $voters := list }}
-        {{- range $at := until (int $values.cluster.initialVoters) }}
-        {{- $voters = append $voters (printf "%s-%d" $full $at) }}
+        {{- range $i := until (int $values.cluster.initialVoters) }}
+        {{- $voters = append $voters (printf "%s-%d" $fullname $i) }}
         {{- end }}
         - name: OUTPOST_CLUSTER__INITIAL_VOTERS
           value: {{ $voters | toJson | squote }}
         {{- end }}
-        {{- if not $trusted }}
+        {{- if not $mtls }}
         - name: OUTPOST_CLUSTER__ALLOW_PLAINTEXT
           value: "true"
         {{- end }}
         - name: OUTPOST_INGRESS__LISTEN
-          value: {{ printf "%s:7000" $any | quote }}
+          value: {{ printf "%s:7000" $wildcard | quote }}
         {{- if $values.ingress.tls.secretName }}
         - name: OUTPOST_INGRESS__TLS__CERTIFICATE
           value: /etc/outpost/ingress/tls.crt
@@ -155,7 +158,7 @@ spec:
         - name: OUTPOST_AUTH__POLICY
           value: /etc/outpost/auth/policy.toml
         {{- end }}
-        {{- if $tokens }}
+        {{- if $jwtEnabled }}
         {{- with $values.auth.jwt }}
         - name: OUTPOST_AUTH__JWT__KEYS
           value: /etc/outpost/token-keys/keys.json
@@ -174,20 +177,20 @@ spec:
         {{- end }}
         {{- end }}
         - name: OUTPOST_ADMIN__LISTEN
-          value: {{ printf "%s:7001" (ternary $any (include "outpost.loopback" $root) $trusted) | quote }}
+          value: {{ printf "%s:7001" (ternary $wildcard (include "outpost.loopbackAddress" $root) $mtls) | quote }}
         {{- if $values.operators }}
         - name: OUTPOST_ADMIN__OPERATORS
           value: /etc/outpost/operators/operators.toml
         {{- end }}
         - name: OUTPOST_HEALTH__LISTEN
-          value: {{ printf "%s:7003" $any | quote }}
+          value: {{ printf "%s:7003" $wildcard | quote }}
         {{- if $values.metrics.enabled }}
         - name: OUTPOST_METRICS__LISTEN
-          value: {{ printf "%s:7004" $any | quote }}
+          value: {{ printf "%s:7004" $wildcard | quote }}
         - name: OUTPOST_METRICS__ALLOW_PLAINTEXT
           value: "true"
         {{- end }}
-        {{- if $trusted }}
+        {{- if $mtls }}
         {{- $csi := eq $values.trust.mode "csi" }}
         - name: OUTPOST_TRUST__CERTIFICATE
           value: /etc/outpost/trust/{{ ternary "tls.crt" "$(POD_NAME).pem" $csi }}
@@ -220,7 +223,7 @@ spec:
         - name: ingress
           containerPort: 7000
           protocol: TCP
-        {{- if $trusted }}
+        {{- if $mtls }}
         - name: admin
           containerPort: 7001
           protocol: TCP
@@ -262,16 +265,16 @@ spec:
       {{- end }}
       terminationMessagePolicy: FallbackToLogsOnError
       resources:
-        {{- toYaml ($own.resources | default $values.resources) | nindent 8 }}
+        {{- toYaml ($overrides.resources | default $values.resources) | nindent 8 }}
       volumeMounts:
         - name: settings
           mountPath: /etc/outpost/settings
           readOnly: true
-        {{- if $disk }}
+        {{- if $hasDataDir }}
         - name: data
           mountPath: /var/lib/outpost
         {{- end }}
-        {{- if $trusted }}
+        {{- if $mtls }}
         - name: trust
           mountPath: /etc/outpost/trust
           readOnly: true
@@ -314,7 +317,7 @@ spec:
           mountPath: /etc/outpost/auth
           readOnly: true
         {{- end }}
-        {{- if $tokens }}
+        {{- if $jwtEnabled }}
         - name: token-keys
           mountPath: /etc/outpost/token-keys
           readOnly: true
@@ -325,13 +328,13 @@ spec:
   volumes:
     - name: settings
       configMap:
-        name: {{ $full }}-settings
-    {{- if and $disk (eq $values.persistence.mode "emptyDir") }}
+        name: {{ $fullname }}-settings
+    {{- if and $hasDataDir (eq $values.persistence.mode "emptyDir") }}
     - name: data
       emptyDir:
         sizeLimit: {{ $values.persistence.size }}
     {{- end }}
-    {{- if $trusted }}
+    {{- if $mtls }}
     - name: trust
       {{- if eq $values.trust.mode "csi" }}
       csi:
@@ -343,7 +346,7 @@ spec:
       {{- end }}
     - name: gossip
       secret:
-        secretName: {{ include "outpost.gossipSecret" $root | quote }}
+        secretName: {{ include "outpost.gossipSecretName" $root | quote }}
         defaultMode: 0440
         items:
           - key: {{ $values.trust.gossipKeys.key | quote }}
@@ -363,7 +366,7 @@ spec:
     {{- if $values.operators }}
     - name: operators
       configMap:
-        name: {{ $full }}-operators
+        name: {{ $fullname }}-operators
     {{- end }}
     {{- with $values.store.ca }}
     {{- if .secretName }}
@@ -407,9 +410,9 @@ spec:
     {{- if $values.auth.policy }}
     - name: auth
       configMap:
-        name: {{ $full }}-auth
+        name: {{ $fullname }}-auth
     {{- end }}
-    {{- if $tokens }}
+    {{- if $jwtEnabled }}
     - name: token-keys
       configMap:
         name: {{ $values.auth.jwt.keys.configMapName | quote }}
@@ -428,15 +431,15 @@ spec:
       whenUnsatisfiable: {{ index $constraint 1 }}
       labelSelector:
         matchLabels:
-          {{- include "outpost.selector" $root | nindent 10 }}
+          {{- include "outpost.selectorLabels" $root | nindent 10 }}
           app.kubernetes.io/component: {{ $component }}
     {{- end }}
   {{- end }}
-  {{- with $own.nodeSelector | default $values.nodeSelector }}
+  {{- with $overrides.nodeSelector | default $values.nodeSelector }}
   nodeSelector:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with $own.tolerations | default $values.tolerations }}
+  {{- with $overrides.tolerations | default $values.tolerations }}
   tolerations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

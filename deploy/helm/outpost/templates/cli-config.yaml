@@ -1,5 +1,5 @@
 {{- if include "outpost.hasOperator" . }}
-# For the pods of this release that ask the admin API.
+# CLI configuration for the pods in this release that call the admin API.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -8,7 +8,7 @@ metadata:
     {{- include "outpost.labels" . | nindent 4 }}
 data:
   contexts.toml: |
-    {{- include "outpost.contexts" . | nindent 4 }}
+    {{- include "outpost.cliContexts" . | nindent 4 }}
 {{- end }}
 {{- if .Values.placement.enabled }}
 ---

@@ -6,7 +6,7 @@ metadata:
     {{- include "outpost.labels" . | nindent 4 }}
 data:
   outpost.toml: |
-    # What the chart itself decides is in the pods' environment, which wins.
+    # Settings that the chart manages are passed as environment variables, which override this file.
     {{- include "outpost.toml" (list "" .Values.settings) | nindent 4 }}
 {{- if .Values.operators }}
 ---

@@ -1,5 +1,6 @@
 {{- if .Values.metrics.enabled }}
-# Where Prometheus finds every node. Those that are not ready are what it should see most of all.
+# Headless Service for scraping metrics. It includes pods that are not ready, since those are the most important ones to
+# monitor.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +13,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
-    {{- include "outpost.selector" . | nindent 4 }}
+    {{- include "outpost.selectorLabels" . | nindent 4 }}
     outpost-member: "true"
   ports:
     - name: metrics
@@ -34,13 +35,13 @@ metadata:
 spec:
   selector:
     matchLabels:
-      {{- include "outpost.selector" $ | nindent 6 }}
+      {{- include "outpost.selectorLabels" $ | nindent 6 }}
       app.kubernetes.io/component: metrics
   endpoints:
     - port: metrics
       path: /metrics
       interval: {{ .interval }}
-      # A pod's name is its node's.
+      # Nodes are named after their pods, so the pod name can be used as the `node` label.
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: node

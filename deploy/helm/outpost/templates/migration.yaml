@@ -1,14 +1,15 @@
 {{- if .Values.migration.args }}
 {{- $name := printf "%s-migration" (include "outpost.fullname" .) }}
-# The job runs before the release's own objects exist or change. So it has a copy of the new settings, and an account of its own.
+# The migration Job runs before the rest of the release is created or updated, so it needs its own copy of the new
+# settings and its own service account.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  {{- include "outpost.migrationHook" (list . "-1") | nindent 2 }}
+  {{- include "outpost.migrationHookMetadata" (list . "-1") | nindent 2 }}
 data:
   outpost.toml: |
-    # A command reads the settings of its resources.
+    # Application commands only need the resource and logging settings.
     {{- include "outpost.toml" (list "" (pick .Values.settings "resources" "log")) | nindent 4 }}
 {{- if .Values.serviceAccount.create }}
 ---
@@ -16,7 +17,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  {{- include "outpost.migrationHook" (list . "-1" .Values.serviceAccount.annotations) | nindent 2 }}
+  {{- include "outpost.migrationHookMetadata" (list . "-1" .Values.serviceAccount.annotations) | nindent 2 }}
 automountServiceAccountToken: false
 {{- end }}
 ---
@@ -24,20 +25,20 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}
-  {{- include "outpost.migrationHook" (list . "0") | nindent 2 }}
+  {{- include "outpost.migrationHookMetadata" (list . "0") | nindent 2 }}
 spec:
-  # A person should look at a migration that has failed.
+  # Do not retry. A failed migration should be investigated before it is run again.
   backoffLimit: 0
   activeDeadlineSeconds: {{ int .Values.migration.deadlineSeconds }}
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
       labels:
-        {{- include "outpost.selector" . | nindent 8 }}
+        {{- include "outpost.selectorLabels" . | nindent 8 }}
         app.kubernetes.io/component: migration
     spec:
-      serviceAccountName: {{ ternary $name (include "outpost.serviceAccount" .) .Values.serviceAccount.create }}
-      {{- include "outpost.plainPod" . | nindent 6 }}
+      serviceAccountName: {{ ternary $name (include "outpost.serviceAccountName" .) .Values.serviceAccount.create }}
+      {{- include "outpost.jobPodSpec" . | nindent 6 }}
       restartPolicy: Never
       containers:
         - name: migrate

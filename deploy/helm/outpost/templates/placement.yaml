@@ -1,5 +1,5 @@
 {{- if .Values.placement.enabled }}
-# Applies the placement once the nodes answer. What is in force already changes nothing.
+# Applies the placement once the nodes are reachable. This is a no-op if the placement has not changed.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -18,7 +18,7 @@ spec:
   ttlSecondsAfterFinished: 86400
   podFailurePolicy:
     rules:
-      # The cluster refuses the document, or the tool its arguments: another attempt would end the same way.
+      # Exit code 2 means that the document or the arguments are invalid, so retrying would not help.
       - action: FailJob
         onExitCodes:
           containerName: apply
@@ -27,10 +27,10 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "outpost.selector" . | nindent 8 }}
+        {{- include "outpost.selectorLabels" . | nindent 8 }}
         app.kubernetes.io/component: placement
     spec:
-      {{- include "outpost.cliPod" . | nindent 6 }}
+      {{- include "outpost.cliPodSpec" . | nindent 6 }}
       restartPolicy: Never
       containers:
         - name: apply

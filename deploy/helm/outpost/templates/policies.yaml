@@ -10,7 +10,7 @@ spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
   selector:
     matchLabels:
-      {{- include "outpost.selector" . | nindent 6 }}
+      {{- include "outpost.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: node
 ---
 {{- end }}
@@ -24,11 +24,11 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      {{- include "outpost.selector" . | nindent 6 }}
+      {{- include "outpost.selectorLabels" . | nindent 6 }}
       outpost-member: "true"
   policyTypes: [Ingress]
   ingress:
-    # Clients.
+    # Client traffic.
     - ports:
         - port: ingress
           protocol: TCP
@@ -36,19 +36,19 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-    # Probes come from the machine, which no selector can name.
+    # Health probes come from the kubelet, which cannot be matched by a selector.
     - ports:
         - port: health
           protocol: TCP
     {{- if .Values.metrics.enabled }}
-    # Prometheus.
+    # Prometheus scrapes.
     - ports:
         - port: metrics
           protocol: TCP
       from:
         {{- toYaml .Values.networkPolicy.metricsFrom | nindent 8 }}
     {{- end }}
-    # Nodes.
+    # Traffic between nodes.
     - ports:
         - port: cluster
           protocol: TCP
@@ -57,20 +57,20 @@ spec:
       from:
         - podSelector:
             matchLabels:
-              {{- include "outpost.selector" . | nindent 14 }}
+              {{- include "outpost.selectorLabels" . | nindent 14 }}
               outpost-member: "true"
         {{- with .Values.networkPolicy.clusterFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     {{- if ne .Values.trust.mode "none" }}
-    # Operators, and the release's jobs.
+    # Admin API access for operators and for the Jobs in this release.
     - ports:
         - port: admin
           protocol: TCP
       from:
         - podSelector:
             matchLabels:
-              {{- include "outpost.selector" . | nindent 14 }}
+              {{- include "outpost.selectorLabels" . | nindent 14 }}
         {{- with .Values.networkPolicy.adminFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -78,11 +78,11 @@ spec:
 ---
 {{- end }}
 {{- if .Values.serviceAccount.create }}
-# Only pods that say so themselves get its token.
+# The token is not mounted by default. Pods that need the Kubernetes API opt in individually.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "outpost.serviceAccount" . }}
+  name: {{ include "outpost.serviceAccountName" . }}
   labels:
     {{- include "outpost.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
@@ -93,7 +93,7 @@ automountServiceAccountToken: false
 {{- end }}
 {{- if eq .Values.cluster.discovery "endpointslices" }}
 ---
-# Where nodes are, and nothing else.
+# Allows nodes to discover their peers by watching EndpointSlices.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

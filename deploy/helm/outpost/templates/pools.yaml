@@ -1,29 +1,29 @@
-{{- $full := include "outpost.fullname" . }}
+{{- $fullname := include "outpost.fullname" . }}
 {{- range $module, $_ := .Values.pools }}
 ---
-# The machines of a pool. The Deployment has no `replicas`: the node that leads the cluster sets them.
+# Dedicated nodes for a pool. `replicas` is omitted because the cluster leader scales this Deployment.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ $full }}-pool-{{ $module }}
+  name: {{ $fullname }}-pool-{{ $module }}
   labels:
     {{- include "outpost.labels" $ | nindent 4 }}
     app.kubernetes.io/component: pool-{{ $module }}
 spec:
   selector:
     matchLabels:
-      {{- include "outpost.selector" $ | nindent 6 }}
+      {{- include "outpost.selectorLabels" $ | nindent 6 }}
       app.kubernetes.io/component: pool-{{ $module }}
   template:
-    {{- include "outpost.pod" (list $ (printf "pool-%s" $module)) | nindent 4 }}
+    {{- include "outpost.podTemplate" (list $ (printf "pool-%s" $module)) | nindent 4 }}
 {{- end }}
 {{- if .Values.pools }}
 ---
-# Nodes may set the size of these Deployments, and nothing else.
+# Allows nodes to scale the pool Deployments.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $full }}-pools
+  name: {{ $fullname }}-pools
   labels:
     {{- include "outpost.labels" . | nindent 4 }}
 rules:
@@ -32,7 +32,7 @@ rules:
     verbs: [patch]
     resourceNames:
       {{- range $module, $_ := .Values.pools }}
-      - {{ $full }}-pool-{{ $module }}
+      - {{ $fullname }}-pool-{{ $module }}
       {{- end }}
 ---
 {{ include "outpost.roleBinding" (list . "pools") }}

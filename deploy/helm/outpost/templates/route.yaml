@@ -1,10 +1,10 @@
-{{- $full := include "outpost.fullname" . }}
+{{- $fullname := include "outpost.fullname" . }}
 {{- with .Values.route }}
 {{- if .kind }}
 apiVersion: {{ ternary "networking.k8s.io/v1" "gateway.networking.k8s.io/v1" (eq .kind "Ingress") }}
 kind: {{ .kind }}
 metadata:
-  name: {{ $full }}
+  name: {{ $fullname }}
   labels:
     {{- include "outpost.labels" $ | nindent 4 }}
   {{- with .annotations }}
@@ -21,7 +21,8 @@ spec:
     - secretName: {{ .tlsSecretName | quote }}
       hosts: {{ toJson .hosts }}
   {{- end }}
-  # An Ingress can't choose by a header, so all goes by HTTP/1.1: pages, WebSockets, JSON and gRPC-Web, but not gRPC.
+  # An Ingress cannot route by header, so all traffic is sent to the HTTP/1.1 port. This works for web pages,
+  # WebSockets, JSON and gRPC-Web, but not for native gRPC.
   rules:
     {{- range .hosts | default (list "") }}
     - host: {{ . | quote }}
@@ -31,7 +32,7 @@ spec:
             pathType: Prefix
             backend:
               service:
-                name: {{ $full }}
+                name: {{ $fullname }}
                 port:
                   name: web
     {{- end }}
@@ -45,13 +46,13 @@ spec:
             - name: upgrade
               value: websocket
       backendRefs:
-        - name: {{ $full }}
+        - name: {{ $fullname }}
           port: {{ include "outpost.webPort" $ }}
-    # By default, some gateways end streams after 15 seconds.
+    # Disable the request timeout. Some gateways default to 15 seconds, which would terminate long-lived streams.
     - timeouts:
         request: 0s
       backendRefs:
-        - name: {{ $full }}
+        - name: {{ $fullname }}
           port: {{ $.Values.service.port }}
   {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-# Where clients connect: any node that is ready.
+# Client-facing Service, which load balances across all ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,7 +25,7 @@ spec:
   trafficDistribution: {{ . }}
   {{- end }}
   selector:
-    {{- include "outpost.selector" . | nindent 4 }}
+    {{- include "outpost.selectorLabels" . | nindent 4 }}
     outpost-member: "true"
   ports:
     - name: ingress
@@ -34,7 +34,7 @@ spec:
       protocol: TCP
       appProtocol: {{ default (ternary "https" "kubernetes.io/h2c" (ne .Values.ingress.tls.secretName "")) .Values.service.appProtocol }}
     {{- if .Values.route.kind }}
-    # The same listener by HTTP/1.1. Gateways carry no WebSocket to a backend by HTTP/2.
+    # Exposes the same listener as HTTP/1.1, because gateways do not proxy WebSockets to HTTP/2 backends.
     - name: web
       port: {{ include "outpost.webPort" . }}
       targetPort: ingress
@@ -42,7 +42,8 @@ spec:
       appProtocol: {{ ternary "https" "kubernetes.io/ws" (ne .Values.ingress.tls.secretName "") }}
     {{- end }}
 ---
-# Where nodes find each other, before they are ready too: they become ready only once they have met.
+# Headless Service for peer discovery. It must include pods that are not ready, because a node only becomes ready after
+# it has found its peers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,7 +56,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
-    {{- include "outpost.selector" . | nindent 4 }}
+    {{- include "outpost.selectorLabels" . | nindent 4 }}
     app.kubernetes.io/component: node
   ports:
     - name: cluster

@@ -1,4 +1,4 @@
-{{- include "outpost.checks" . -}}
+{{- include "outpost.validateValues" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,17 +9,17 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "outpost.fullname" . }}-nodes
-  # The nodes of a new cluster wait for each other, so they have to start together.
+  # Pods must start in parallel, because the nodes of a new cluster wait for each other before they become ready.
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
   updateStrategy:
     {{- toYaml .Values.updateStrategy | nindent 4 }}
   selector:
     matchLabels:
-      {{- include "outpost.selector" . | nindent 6 }}
+      {{- include "outpost.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: node
   template:
-    {{- include "outpost.pod" (list . "node") | nindent 4 }}
+    {{- include "outpost.podTemplate" (list . "node") | nindent 4 }}
   {{- if eq .Values.persistence.mode "claim" }}
   persistentVolumeClaimRetentionPolicy:
     whenScaled: {{ .Values.persistence.whenScaled }}
@@ -28,7 +28,7 @@ spec:
     - metadata:
         name: data
         labels:
-          {{- include "outpost.selector" . | nindent 10 }}
+          {{- include "outpost.selectorLabels" . | nindent 10 }}
         {{- with .Values.persistence.annotations }}
         annotations:
           {{- toYaml . | nindent 10 }}

@@ -20,10 +20,10 @@ spec:
       maxUnavailable: 0
   selector:
     matchLabels:
-      {{- include "outpost.selector" . | nindent 6 }}
+      {{- include "outpost.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: stateless
   template:
-    {{- include "outpost.pod" (list . "stateless") | nindent 4 }}
+    {{- include "outpost.podTemplate" (list . "stateless") | nindent 4 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -36,7 +36,7 @@ spec:
   maxUnavailable: {{ .Values.stateless.podDisruptionBudget.maxUnavailable }}
   selector:
     matchLabels:
-      {{- include "outpost.selector" . | nindent 6 }}
+      {{- include "outpost.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: stateless
 {{- if $scaling.enabled }}
 ---

@@ -1,4 +1,5 @@
-// Fills carts at each given node in turn, with the stock gRPC client. The client knows nothing of shards.
+// Adds items to the same carts through each of the given nodes, using the standard gRPC client.
+// The cluster routes each call to the right shard, so the client needs no sharding logic.
 //
 //   npm install && node carts.js 127.0.0.1:7000 [ADDRESS...]
 
@@ -9,7 +10,7 @@ const grpc = require("@grpc/grpc-js");
 const { loadSync } = require("@grpc/proto-loader");
 
 const USERS = 50;
-const includeDirs = ["../../proto", "../../../../proto/proto"].map((folder) => path.join(__dirname, folder));
+const includeDirs = ["../../proto", "../../../../proto/proto"].map((dir) => path.join(__dirname, dir));
 const { Cart } = grpc.loadPackageDefinition(loadSync("shop/v1/cart.proto", { includeDirs })).shop.v1;
 
 async function main(addresses) {
@@ -21,7 +22,7 @@ async function main(addresses) {
       const add = (userId) => promisify(client.Add).call(client, { userId, productId: "mug", quantity: 1 });
       const carts = await Promise.all(Array.from({ length: USERS }, (_, user) => add(`${process.pid}-${user}`)));
       added += 1;
-      // Each node has found the same cart.
+      // The quantity keeps growing, which shows that every node routed the call to the same cart.
       carts.forEach((cart) => assert.equal(cart.lines[0].quantity, added));
       await assert.rejects(add(""), { code: grpc.status.INVALID_ARGUMENT, details: /user_id/ });
       client.close();

@@ -1,10 +1,10 @@
-"""Uses the shop without a pause, through each of many nodes, and counts what fails.
+"""Calls the shop in a loop through one or more nodes and counts the failures.
 
     pip install -r requirements.txt
     python loop_client.py --target 127.0.0.1:7010 --target 127.0.0.1:7020 --seconds 30
 
-Without --seconds it goes on until SIGTERM or Ctrl-C. Prints each failure, and how often each method was called through
-each target; ends with status 1 if a call failed, or a target was never called.
+Without --seconds, runs until it receives SIGTERM or Ctrl-C. Prints each failure, followed by the number of calls per
+target and method. Exits with status 1 if any call failed or if a target was never called.
 """
 
 import argparse
@@ -23,7 +23,7 @@ TIMEOUT_S = 10
 
 
 def calls_of(pb, channel, user):
-    """What a buyer does, one call at a time: a name, and a function that makes the call."""
+    """Returns the calls that a buyer makes, in order, as (name, function) pairs."""
     cart = pb.cart_rpc.CartStub(channel)
     catalog = pb.catalog_rpc.CatalogStub(channel)
     checkout = pb.checkout_rpc.CheckoutStub(channel)
@@ -41,9 +41,9 @@ def calls_of(pb, channel, user):
         checkout.PlaceOrder(request, timeout=TIMEOUT_S)
 
     def chat():
-        answers = list(support.Chat(iter([message]), timeout=TIMEOUT_S))
-        if len(answers) != 1:
-            raise AssertionError(f"{len(answers)} answers to one message")
+        replies = list(support.Chat(iter([message]), timeout=TIMEOUT_S))
+        if len(replies) != 1:
+            raise AssertionError(f"expected one reply, got {len(replies)}")
 
     return [
         ("Catalog.Get", lambda: catalog.Get(pb.catalog.CatalogGetRequest(product_id="mug"), timeout=TIMEOUT_S)),
@@ -53,7 +53,7 @@ def calls_of(pb, channel, user):
     ]
 
 
-def use(target, pb, stop, counts, failures):
+def call_in_loop(target, pb, stop, counts, failures):
     with grpc.insecure_channel(target) as channel:
         grpc.channel_ready_future(channel).result(timeout=TIMEOUT_S)
         calls = calls_of(pb, channel, f"user-{uuid.uuid4().hex[:12]}")
@@ -70,26 +70,28 @@ def use(target, pb, stop, counts, failures):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--target", action="append", required=True, help="HOST:PORT of a node; may be given many times")
-    parser.add_argument("--seconds", type=float, help="how long to go on (default: until it is told to stop)")
+    parser.add_argument("--target", action="append", required=True, help="HOST:PORT of a node; can be repeated")
+    parser.add_argument("--seconds", type=float, help="how long to run (default: until interrupted)")
     arguments = parser.parse_args()
     stop = threading.Event()
-    told = {signal.SIGTERM, signal.SIGINT}
-    # Waited for, not handled: a handler may run while its thread holds the lock that it needs.
-    signal.pthread_sigmask(signal.SIG_BLOCK, told)
+    stop_signals = {signal.SIGTERM, signal.SIGINT}
+    # Block the signals and wait for them explicitly. A handler that called `stop.set()` could deadlock, because it
+    # might interrupt the main thread while that thread holds the event's lock.
+    signal.pthread_sigmask(signal.SIG_BLOCK, stop_signals)
     counts, failures = collections.Counter(), []
     with tempfile.TemporaryDirectory() as temporary:
         pb = Stubs(Path(temporary))
         threads = [
-            threading.Thread(target=use, args=(target, pb, stop, counts, failures)) for target in arguments.target
+            threading.Thread(target=call_in_loop, args=(target, pb, stop, counts, failures))
+            for target in arguments.target
         ]
         for thread in threads:
             thread.start()
         print("calling", flush=True)
         if arguments.seconds is None:
-            signal.sigwait(told)
+            signal.sigwait(stop_signals)
         else:
-            signal.sigtimedwait(told, arguments.seconds)
+            signal.sigtimedwait(stop_signals, arguments.seconds)
         stop.set()
         for thread in threads:
             thread.join()

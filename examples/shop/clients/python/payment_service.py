@@ -1,9 +1,9 @@
-"""Serves shop.v1.Payment outside the shop, as another team's service would. It knows nothing of Outpost.
+"""A standalone implementation of shop.v1.Payment: a plain gRPC server with no dependency on Outpost.
 
     pip install -r requirements.txt
     python payment_service.py --listen 127.0.0.1:50051
 
-Runs until SIGTERM or Ctrl-C, and then prints how many cards it has charged.
+Runs until it receives SIGTERM or Ctrl-C, then prints the number of charges it made.
 """
 
 import argparse
@@ -20,14 +20,14 @@ from shop_client import Stubs
 
 
 class Payment:
-    """Accepts each card. A key stands for one charge."""
+    """Accepts every card. Requests with the same idempotency key return the same charge."""
 
     def __init__(self, messages):
         self.messages, self.charges = messages, {}
 
     def Charge(self, request, context):
         charge = self.messages.Charge(
-            # The shop allows few characters in an id.
+            # Hash the key, because the shop restricts the characters and length of an ID.
             id=f"python-{hashlib.sha256(request.idempotency_key.encode()).hexdigest()[:24]}",
             amount=request.amount,
             card_last_four=request.card.number[-4:],
@@ -37,28 +37,28 @@ class Payment:
 
     def Refund(self, request, context):
         if request.charge_id not in self.charges:
-            context.abort(grpc.StatusCode.NOT_FOUND, f"there is no charge {request.charge_id}")
+            context.abort(grpc.StatusCode.NOT_FOUND, f"charge `{request.charge_id}` not found")
         self.charges[request.charge_id].refunded = True
         return self.messages.RefundResponse(charge=self.charges[request.charge_id])
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--listen", default="127.0.0.1:50051", help="HOST:PORT; port 0 is any free one")
+    parser.add_argument("--listen", default="127.0.0.1:50051", help="HOST:PORT to listen on; port 0 picks a free port")
     listen = parser.parse_args().listen
-    stops = {signal.SIGTERM, signal.SIGINT}
-    signal.pthread_sigmask(signal.SIG_BLOCK, stops)
+    stop_signals = {signal.SIGTERM, signal.SIGINT}
+    signal.pthread_sigmask(signal.SIG_BLOCK, stop_signals)
     with tempfile.TemporaryDirectory() as temporary:
         pb = Stubs(Path(temporary))
     payment, server = Payment(pb.payment), grpc.server(ThreadPoolExecutor(8))
     pb.payment_rpc.add_PaymentServicer_to_server(payment, server)
-    # Both are optional. Nodes use them to check the server and its interface.
+    # Health and reflection are optional. Nodes use them to check that the server is up and its API is compatible.
     health_pb2_grpc.add_HealthServicer_to_server(health.HealthServicer(), server)
     reflection.enable_server_reflection(["shop.v1.Payment"], server)
     port = server.add_insecure_port(listen)
     server.start()
     print(f"serving at http://{listen.rsplit(':', 1)[0]}:{port}", flush=True)
-    signal.sigwait(stops)
+    signal.sigwait(stop_signals)
     server.stop(grace=5).wait()
     print(f"{len(payment.charges)} charges")
 

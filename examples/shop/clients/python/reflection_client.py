@@ -1,9 +1,9 @@
-"""Buys something, knowing nothing of the shop but what it tells of itself: server reflection, and no stubs.
+"""Places an order using only gRPC server reflection, without any generated stubs.
 
     pip install -r requirements.txt
     python reflection_client.py --target 127.0.0.1:7000
 
-Prints each step, checks each fact, and ends with status 0 if all of them hold.
+Prints each step, verifies the responses, and exits with status 0 if all checks pass.
 """
 
 import argparse
@@ -17,8 +17,8 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 TIMEOUT_S = 30
 
 
-class Reflected:
-    """Calls any method of a server. Messages are dictionaries, with the names of the .proto files."""
+class DynamicClient:
+    """A client that can call any method of a server. Messages are dicts keyed by their .proto field names."""
 
     def __init__(self, channel):
         self._channel = channel
@@ -29,7 +29,7 @@ class Reflected:
         return list(self._database.get_services())
 
     def call(self, path, request):
-        """Calls "shop.v1.Cart/Add". A stream is a list here, and an iterator when it is answered."""
+        """Calls a method such as "shop.v1.Cart/Add". Request streams are lists and response streams are iterators."""
         service, name = path.split("/")
         method = self._pool.FindServiceByName(service).FindMethodByName(name)
         request_class = message_factory.GetMessageClass(method.input_type)
@@ -51,8 +51,8 @@ class Reflected:
             return json_format.ParseDict(fields, request_class())
 
         outgoing = iter([message(fields) for fields in request]) if method.client_streaming else message(request)
-        answer = remote(outgoing, timeout=TIMEOUT_S)
-        return map(fields_of, answer) if method.server_streaming else fields_of(answer)
+        response = remote(outgoing, timeout=TIMEOUT_S)
+        return map(fields_of, response) if method.server_streaming else fields_of(response)
 
 
 def fields_of(message):
@@ -63,26 +63,26 @@ def step(text):
     print(f"-- {text}", flush=True)
 
 
-def check(fact, text):
-    """Like `assert`, but python -O keeps it."""
-    if not fact:
+def check(condition, text):
+    """Like `assert`, but not disabled by `python -O`."""
+    if not condition:
         raise AssertionError(text)
     print(f"   ok: {text}", flush=True)
 
 
 def run(channel):
     grpc.channel_ready_future(channel).result(timeout=TIMEOUT_S)
-    shop = Reflected(channel)
+    shop = DynamicClient(channel)
     user = f"user-{uuid.uuid4().hex[:12]}"
 
-    step("what is there")
+    step("list the services")
     services = [name for name in shop.services() if name.startswith("shop.v1.")]
     print("   " + ", ".join(services))
     check(len(services) == 8 and "shop.v1.Payment" not in services, "the shop has eight public services")
 
     step("place an order")
     found = shop.call("shop.v1.Catalog/Search", {"query": "lighthouse"})["products"]
-    check([product["id"] for product in found] == ["novel"], "a search finds the novel with the lighthouse")
+    check([product["id"] for product in found] == ["novel"], "searching for 'lighthouse' finds the novel")
     shop.call("shop.v1.Cart/Add", {"user_id": user, "product_id": "novel", "quantity": 2})
     order = {
         "user_id": user,
@@ -98,34 +98,34 @@ def run(channel):
     }
     try:
         shop.call("shop.v1.Checkout/PlaceOrder", order)
-        raise AssertionError("the card was not declined")
+        raise AssertionError("expected the card to be declined")
     except grpc.RpcError as error:
-        check(error.code() == grpc.StatusCode.FAILED_PRECONDITION, f"refused: {error.details()}")
+        check(error.code() == grpc.StatusCode.FAILED_PRECONDITION, f"rejected: {error.details()}")
     order["card"]["number"] = "5555555555554444"
     placed = shop.call("shop.v1.Checkout/PlaceOrder", order)["order"]
-    # Two of 1965 yen, and 6.40 US dollars of shipping. JSON has 64-bit numbers as strings.
+    # 2 x 1965 JPY, plus 6.40 USD for shipping. The JSON mapping encodes 64-bit integers as strings.
     check(placed["total"] == {"currency_code": "JPY", "minor_units": "4898"}, f"{placed['id']} costs 4898 yen")
 
-    step("follow it (server stream)")
+    step("track the order (server streaming)")
     seen = []
     for update in shop.call("shop.v1.Orders/Watch", {"order_id": placed["id"]}):
         print(f"   {update['status']}", flush=True)
         seen.append(update["status"])
-    line = ["PLACED", "PAID", "PACKED", "SHIPPED", "DELIVERED"]
-    check(seen == [f"ORDER_STATUS_{status}" for status in line][-len(seen) :], "it was delivered, one step at a time")
+    statuses = ["PLACED", "PAID", "PACKED", "SHIPPED", "DELIVERED"]
+    check(seen == [f"ORDER_STATUS_{status}" for status in statuses][-len(seen) :], "delivered with no status skipped")
 
-    step("review it (client stream)")
+    step("upload reviews (client streaming)")
     review = {"product_id": "novel", "user_id": user, "text": "Forty years went by in a day."}
     uploaded = shop.call("shop.v1.Reviews/Upload", [{"review": {**review, "rating": rating}} for rating in (5, 4)])
     check(uploaded["summary"] == {"count": 2, "average_rating": 4.5}, "2 reviews, 4.5 on average")
 
-    step("chat (bidirectional stream)")
+    step("chat (bidirectional streaming)")
     texts = ["Hi!", f"where is my order {placed['id']}"]
-    answers = list(shop.call("shop.v1.Support/Chat", [{"user_id": user, "text": text} for text in texts]))
-    for text, answer in zip(texts, answers):
-        print(f"   user: {text}\n   shop: {answer['text']}")
-    check(len(answers) == 2, "each message has an answer")
-    check(answers[1]["order"]["id"] == placed["id"], "the assistant knows the order")
+    replies = list(shop.call("shop.v1.Support/Chat", [{"user_id": user, "text": text} for text in texts]))
+    for text, reply in zip(texts, replies):
+        print(f"   user: {text}\n   shop: {reply['text']}")
+    check(len(replies) == 2, "every message received a reply")
+    check(replies[1]["order"]["id"] == placed["id"], "the assistant found the order")
 
 
 def main():
@@ -134,7 +134,7 @@ def main():
     arguments = parser.parse_args()
     with grpc.insecure_channel(arguments.target) as channel:
         run(channel)
-    print("all is well")
+    print("all checks passed")
 
 
 if __name__ == "__main__":

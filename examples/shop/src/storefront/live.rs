@@ -1,7 +1,7 @@
-//! Sends an order's page each change of the order.
+//! Pushes live updates to the order page over a WebSocket.
 //!
-//! The socket stays at the node that has accepted it, and the order is in the module `orders`. So the socket outlasts the
-//! moves and crashes of that module.
+//! The socket belongs to the node that accepted it, while the order is stored in the `orders` module. The socket
+//! therefore stays open when that module moves or fails over.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -19,38 +19,43 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use outpost::BoxError;
 use tokio::time::{Instant, interval_at, sleep};
 
-use super::{PageError, Shop, pages::Progress, session::Session};
+use super::{PageError, StorefrontState, pages::ProgressFragment, session::Session};
 use crate::v1::{Order, OrderStatus, OrdersHandle, WatchRequest};
 
-/// The page sends nothing, so its socket needs no more room. axum's default is 128 KiB.
-const BUFFER: usize = 1024;
-/// The time between two pings. They keep gateways from closing the socket, and find a browser that has vanished.
-const PING: Duration = Duration::from_secs(30);
-/// The pause before a broken stream is opened again.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Size of the read buffer. The page never sends messages, so axum's default of 128 KiB would waste memory.
+const BUFFER_SIZE: usize = 1024;
+/// Interval between pings, which keep proxies from closing an idle socket and detect dead connections.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// Delay before reopening the status stream after it fails.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) async fn open(
-    State(shop): State<Arc<Shop>>,
+    State(shop): State<Arc<StorefrontState>>,
     Extension(session): Extension<Session>,
     Path(id): Path<String>,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, PageError> {
     let order = shop.order(&session, &id).await?;
-    Ok(upgrade.read_buffer_size(BUFFER).max_frame_size(BUFFER).max_message_size(BUFFER).on_upgrade(
+    Ok(upgrade.read_buffer_size(BUFFER_SIZE).max_frame_size(BUFFER_SIZE).max_message_size(BUFFER_SIZE).on_upgrade(
         async move |socket| {
-            if let Err(error) = follow(&shop, &session, order, socket).await {
-                tracing::debug!(order_id = id, %error, "a live page has ended");
+            if let Err(error) = push_updates(&shop, &session, order, socket).await {
+                tracing::debug!(order_id = id, %error, "order page socket closed with an error");
             }
         },
     ))
 }
 
-/// Sends the progress of an order until the browser leaves.
-async fn follow(shop: &Shop, session: &Session, mut order: Order, mut socket: WebSocket) -> Result<(), BoxError> {
+/// Sends the rendered order progress on every update, until the browser disconnects.
+async fn push_updates(
+    shop: &StorefrontState,
+    session: &Session,
+    mut order: Order,
+    mut socket: WebSocket,
+) -> Result<(), BoxError> {
     let id = order.id.clone();
     let mut changes = shop.changes.watch(&id, || async { shop.order(session, &id).await.map(tonic::Response::new) });
     let mut statuses = pin!(statuses(&shop.orders, &id));
-    let mut pings = interval_at(Instant::now() + PING, PING);
+    let mut pings = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
         tokio::select! {
             Some(changed) = changes.next() => order.notes.clone_from(&changed?.notes),
@@ -61,17 +66,17 @@ async fn follow(shop: &Shop, session: &Session, mut order: Order, mut socket: We
                 None => return Ok(()),
             },
         }
-        socket.send(Message::text(Progress { order: &order }.render()?)).await?;
+        socket.send(Message::text(ProgressFragment { order: &order }.render()?)).await?;
     }
 }
 
-/// Returns the statuses of an order. A move or a crash of `orders` breaks its stream, which is then opened again.
+/// Returns a stream of an order's statuses, reopening the underlying call if a move or crash of `orders` interrupts it.
 fn statuses(orders: &OrdersHandle, id: &str) -> impl Stream<Item = OrderStatus> {
     let open = move |()| orders.watch(WatchRequest { order_id: id.to_owned() });
     let updates = stream::repeat(()).then(open).map_ok(tonic::Response::into_inner).try_flatten();
     updates.filter_map(|update| async move {
         if update.is_err() {
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         Some(update.ok()?.status())
     })

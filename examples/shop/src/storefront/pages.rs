@@ -1,4 +1,4 @@
-//! Answers with pages, and takes their forms. The templates are in `templates/`.
+//! Handlers for the storefront's pages and forms. The templates are in `templates/`.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use axum::{
 use serde::Deserialize;
 use tonic::Status;
 
-use super::{PageError, Shop, session::Session};
+use super::{PageError, StorefrontState, session::Session};
 use crate::{
     check,
     money::BASE_CURRENCY,
@@ -24,10 +24,10 @@ use crate::{
 
 #[derive(Template)]
 #[template(path = "home.html")]
-struct Home {
+struct HomePage {
     products: Vec<Product>,
     lines: Vec<CartLine>,
-    /// The idempotency key of the order that this page may place. So a second click orders nothing more.
+    /// Idempotency key embedded in the checkout form, so that submitting the form twice only places one order.
     key: u64,
 }
 
@@ -37,20 +37,20 @@ struct OrderPage<'a> {
     order: &'a Order,
 }
 
-/// The part of an order's page that changes.
+/// The fragment of the order page that is updated live.
 #[derive(Template)]
 #[template(path = "progress.html")]
-pub(super) struct Progress<'a> {
+pub(super) struct ProgressFragment<'a> {
     pub(super) order: &'a Order,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Addition {
+pub(super) struct AddToCartForm {
     product_id: String,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Purchase {
+pub(super) struct CheckoutForm {
     key: String,
     recipient: String,
     street: String,
@@ -61,29 +61,29 @@ pub(super) struct Purchase {
 }
 
 pub(super) async fn home(
-    State(shop): State<Arc<Shop>>,
+    State(shop): State<Arc<StorefrontState>>,
     Extension(Session { user_id }): Extension<Session>,
 ) -> Result<Html<String>, PageError> {
     let products = shop.catalog.list(CatalogListRequest::default()).await?.into_inner().products;
     let lines = shop.cart.get(CartGetRequest { user_id }).await?.into_inner().lines;
-    page(&Home { products, lines, key: rand::random() })
+    page(&HomePage { products, lines, key: rand::random() })
 }
 
 pub(super) async fn add(
-    State(shop): State<Arc<Shop>>,
+    State(shop): State<Arc<StorefrontState>>,
     Extension(Session { user_id }): Extension<Session>,
-    Form(Addition { product_id }): Form<Addition>,
+    Form(AddToCartForm { product_id }): Form<AddToCartForm>,
 ) -> Result<Redirect, PageError> {
     shop.cart.add(CartAddRequest { user_id, product_id, quantity: 1 }).await?;
     Ok(Redirect::to("/"))
 }
 
 pub(super) async fn buy(
-    State(shop): State<Arc<Shop>>,
+    State(shop): State<Arc<StorefrontState>>,
     Extension(Session { user_id }): Extension<Session>,
-    Form(purchase): Form<Purchase>,
+    Form(purchase): Form<CheckoutForm>,
 ) -> Result<Redirect, PageError> {
-    let Purchase { key, recipient, street, postcode, city, country_code, card } = purchase;
+    let CheckoutForm { key, recipient, street, postcode, city, country_code, card } = purchase;
     let request = PlaceOrderRequest {
         user_id,
         currency_code: BASE_CURRENCY.to_owned(),
@@ -91,12 +91,12 @@ pub(super) async fn buy(
         card: Some(Card { number: card, expiry_month: 12, expiry_year: 2099 }),
         idempotency_key: Some(key),
     };
-    let order = check::required("order", shop.checkout.place_order(request).await?.into_inner().order)?;
+    let order = check::required_in_response("order", shop.checkout.place_order(request).await?.into_inner().order)?;
     Ok(Redirect::to(&format!("/orders/{}", order.id)))
 }
 
 pub(super) async fn order(
-    State(shop): State<Arc<Shop>>,
+    State(shop): State<Arc<StorefrontState>>,
     Extension(session): Extension<Session>,
     Path(id): Path<String>,
 ) -> Result<Html<String>, PageError> {
@@ -107,7 +107,7 @@ fn page(template: &impl Template) -> Result<Html<String>, PageError> {
     Ok(Html(template.render().map_err(|error| Status::internal(error.to_string()))?))
 }
 
-impl Home {
+impl HomePage {
     fn name_of<'a>(&'a self, line: &'a CartLine) -> &'a str {
         self.products.iter().find(|product| product.id == line.product_id).map_or(&line.product_id, |it| &it.name)
     }
@@ -118,7 +118,7 @@ fn dollars(money: &Option<Money>) -> String {
     format!("${}.{:02}", cents / 100, cents % 100)
 }
 
-/// Returns each status, and whether the order has reached it.
+/// Returns every status, paired with whether the order has reached it.
 fn steps(order: &Order) -> [(OrderStatus, bool); STATUSES.len()] {
     STATUSES.map(|status| (status, status <= order.status()))
 }

@@ -1,4 +1,4 @@
-//! Tells buyers apart by a cookie.
+//! Cookie-based sessions for anonymous buyers.
 
 use axum::{Extension, extract::Request, middleware::Next, response::Response};
 use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
@@ -6,15 +6,15 @@ use outpost::web::ConnectionInfo;
 
 const COOKIE: &str = "session";
 
-/// A buyer. Nobody can guess the id, so the cookie needs no signature.
+/// A buyer's session. The cookie holds a random 128-bit value that cannot be guessed, so it does not need to be signed.
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) user_id: String,
 }
 
-/// Gives a request the session of its cookie, or a new one.
-pub(super) async fn keep(
-    Extension(remote): Extension<ConnectionInfo>,
+/// Middleware that attaches a [`Session`] to the request, starting a new one if there is no valid cookie.
+pub(super) async fn attach(
+    Extension(connection): Extension<ConnectionInfo>,
     mut jar: CookieJar,
     mut request: Request,
     next: Next,
@@ -22,12 +22,12 @@ pub(super) async fn keep(
     let known = jar.get(COOKIE).and_then(|cookie| u128::from_str_radix(cookie.value(), 16).ok());
     let secret = known.unwrap_or_else(rand::random);
     if known.is_none() {
-        // With `Lax`, the forms and sockets of other sites come without the cookie.
+        // `SameSite=Lax` keeps the cookie out of cross-site form posts and WebSocket handshakes.
         let cookie = Cookie::build((COOKIE, format!("{secret:032x}"))).same_site(SameSite::Lax);
-        jar = jar.add(cookie.path("/").http_only(true).secure(remote.is_secure));
+        jar = jar.add(cookie.path("/").http_only(true).secure(connection.is_secure));
     }
-    // Other modules show the user's id, so it must not give the cookie away.
-    let user_id = crate::ids::of_key("WEB", &secret.to_string());
+    // The user ID is exposed by other modules, so hash the secret to keep the ID from revealing the cookie.
+    let user_id = crate::ids::from_key("WEB", &secret.to_string());
     request.extensions_mut().insert(Session { user_id });
     (jar, next.run(request).await)
 }

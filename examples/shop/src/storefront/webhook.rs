@@ -1,4 +1,4 @@
-//! Takes the notes of the carrier. They are signed as <https://www.standardwebhooks.com> says.
+//! Receives delivery notes from the carrier, signed according to <https://www.standardwebhooks.com>.
 
 use std::sync::Arc;
 
@@ -11,30 +11,32 @@ use serde::Deserialize;
 use standardwebhooks::Webhook;
 use tonic::Status;
 
-use super::{PageError, Shop};
+use super::{PageError, StorefrontState};
 use crate::v1::OrdersReportRequest;
 
 #[derive(Deserialize)]
-struct Report {
+struct CarrierReport {
     order_id: String,
     note: String,
 }
 
-/// Returns `None` for an empty secret, with which anybody could sign.
+/// Creates the signature verifier. Returns `None` if the secret is empty, because anyone could forge its signatures.
 pub(super) fn verifier(secret: &str) -> Result<Option<Webhook>, &'static str> {
     let key = Some(secret.trim_start_matches("whsec_")).filter(|key| !key.is_empty());
-    key.map(Webhook::new).transpose().map_err(|_| "carrier_secret must be `whsec_` and Base64")
+    key.map(Webhook::new).transpose().map_err(|_| "invalid `carrier_secret`: expected `whsec_` followed by Base64")
 }
 
-/// The signature covers the very bytes of the body, so they are read before any JSON is.
+/// Verifies a webhook request and adds its note to the order.
+///
+/// The signature covers the exact bytes of the body, so the handler extracts `Bytes` rather than `Json`.
 pub(super) async fn report(
-    State(shop): State<Arc<Shop>>,
+    State(shop): State<Arc<StorefrontState>>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<StatusCode, PageError> {
-    let carrier = shop.carrier.as_ref().ok_or_else(|| Status::unauthenticated("the shop has no `carrier_secret`"))?;
+    let carrier = shop.carrier.as_ref().ok_or_else(|| Status::unauthenticated("`carrier_secret` is not configured"))?;
     carrier.verify(&body, &headers).map_err(|error| Status::unauthenticated(error.to_string()))?;
-    let Report { order_id, note } =
+    let CarrierReport { order_id, note } =
         serde_json::from_slice(&body).map_err(|error| Status::invalid_argument(error.to_string()))?;
     shop.orders.report(OrdersReportRequest { order_id, note }).await?;
     Ok(StatusCode::NO_CONTENT)

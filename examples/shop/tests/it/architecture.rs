@@ -1,4 +1,4 @@
-//! Holds the shop against `architecture.toml`, as a project's CI would.
+//! Checks the shop against the rules in `architecture.toml`, as a project would in CI.
 
 use std::{
     fs,
@@ -14,23 +14,23 @@ fn check(dir: &Path) -> std::io::Result<(Option<i32>, String)> {
 }
 
 #[test]
-fn shop_keeps_its_architecture() {
-    let (code, said) = check(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
-    assert_eq!(code, Some(0), "{said}");
+fn shop_follows_its_architecture_rules() {
+    let (code, output) = check(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    assert_eq!(code, Some(0), "{output}");
 }
 
 #[test]
-fn planted_violation_fails_with_its_remedy() {
+fn violations_fail_with_a_suggested_fix() {
     for (old, new, code, remedy) in [
         (
             "modules = [\"checkout\"]",
             "modules = []",
             1,
-            "remove the handle of payment from the factory of checkout, or add \"checkout\" to `modules`",
+            "remove the `payment` handle from the `checkout` factory, or add \"checkout\" to `modules`",
         ),
         ("internal = [", "internal = [\"catalog\", ", 1, "remove `.public()` or `.public_methods(..)`"),
-        ("max_fan_out = 6", "max_fan_out = 5", 1, "remove a dependency, or split the module"),
-        ("\"cart\"", "\"kart\"", 2, "architecture.toml: there is no module `kart`"),
+        ("max_fan_out = 6", "max_fan_out = 5", 1, "remove a dependency or split the module"),
+        ("\"cart\"", "\"kart\"", 2, "architecture.toml: module `kart` not found"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
@@ -39,7 +39,7 @@ fn planted_violation_fails_with_its_remedy() {
         ] {
             fs::write(dir.path().join(name), text.replace(old, new)).unwrap();
         }
-        let (ended, said) = check(dir.path()).unwrap();
-        assert!(ended == Some(code) && said.contains(remedy), "{ended:?}: {said}");
+        let (exit_code, output) = check(dir.path()).unwrap();
+        assert!(exit_code == Some(code) && output.contains(remedy), "{exit_code:?}: {output}");
     }
 }

@@ -1,4 +1,4 @@
-//! Tests the shop on clusters, with the test kit: modules move, nodes die, and the network fails.
+//! Uses the test kit to run the shop on a cluster while modules move, nodes crash and the network is partitioned.
 
 use outpost_testkit::{TestCluster, nodes, until};
 use shop::v1::{
@@ -48,7 +48,7 @@ async fn order(orders: &OrdersHandle, id: &str) -> Result<Order, Status> {
 }
 
 #[tokio::test]
-async fn shard_calls_in_the_name_of_its_module() {
+async fn shard_is_authorized_as_its_module() {
     let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "catalog.modules = ['cart']").unwrap();
     let cluster = nodes(1).set("auth.policy", policy.path().to_str().unwrap()).start(shop::app).await;
@@ -66,31 +66,31 @@ async fn cart_survives_a_move() {
     }
 }
 
-struct Declines;
+struct DecliningPayment;
 
 #[tonic::async_trait]
-impl Payment for Declines {
+impl Payment for DecliningPayment {
     async fn charge(&self, _: Request<ChargeRequest>) -> Result<Response<ChargeResponse>, Status> {
-        Err(Status::failed_precondition("the bank says no"))
+        Err(Status::failed_precondition("card declined"))
     }
 
     async fn refund(&self, _: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
-        Err(Status::not_found("nothing was charged"))
+        Err(Status::not_found("charge not found"))
     }
 }
 
 #[tokio::test]
-async fn declined_card_leaves_the_cart_as_it_is() {
-    let cluster = nodes(1).fake(PaymentServer::new(Declines)).encode_all_calls().start(shop::app).await;
+async fn declined_card_leaves_cart_unchanged() {
+    let cluster = nodes(1).fake(PaymentServer::new(DecliningPayment)).encode_all_calls().start(shop::app).await;
     let cart: CartHandle = cluster.handle("n1");
     let checkout: CheckoutHandle = cluster.handle("n1");
     cart.add(mugs(1)).await.unwrap();
-    assert_eq!(checkout.place_order(place()).await.unwrap_err().message(), "the bank says no");
+    assert_eq!(checkout.place_order(place()).await.unwrap_err().message(), "card declined");
     assert_eq!(lines(&cart).await.len(), 1);
 }
 
 #[tokio::test]
-async fn shop_sells_while_the_host_of_the_checkout_is_cut_off() {
+async fn checkout_works_while_its_host_is_partitioned() {
     let cluster = nodes(3).start(shop::app).await;
     cluster.move_module("checkout", "n3").await;
     cluster.isolate("n3");
@@ -102,7 +102,7 @@ async fn shop_sells_while_the_host_of_the_checkout_is_cut_off() {
     buy(&cluster, "n3").await;
 }
 
-/// Orders a mug at a node.
+/// Orders a mug through the given node.
 async fn buy(cluster: &TestCluster, node: &str) {
     cluster.handle::<CartHandle>(node).add(mugs(1)).await.unwrap();
     cluster
@@ -116,7 +116,7 @@ async fn buy(cluster: &TestCluster, node: &str) {
 async fn charges_parcels_orders_and_reviews_survive_a_move() {
     let cluster = nodes(2).start(shop::app).await;
     for module in ["payment", "shipping", "orders", "reviews"] {
-        assert_eq!(cluster.host_of(module).await, "n1", "it was there first");
+        assert_eq!(cluster.host_of(module).await, "n1", "modules should start on the first node");
     }
     let payment: PaymentHandle = cluster.handle("n1");
     let charge =
@@ -140,16 +140,20 @@ async fn charges_parcels_orders_and_reviews_survive_a_move() {
         cluster.move_module(module, "n2").await;
     }
     let again = payment.charge(charge("key")).await.unwrap().into_inner().charge.unwrap();
-    assert_eq!(again, charged, "a key stands for one charge");
+    assert_eq!(again, charged, "the same key should return the same charge");
     assert_eq!(payment.charge(charge("refunded")).await.unwrap_err().code(), Code::FailedPrecondition);
     let other = payment.charge(charge("other key")).await.unwrap().into_inner().charge.unwrap();
-    assert!(other.id > charged.id, "ids grow: {} after {}", other.id, charged.id);
-    assert_eq!(shipping.ship(parcel).await.unwrap().into_inner(), sent, "a reference stands for one parcel");
+    assert!(other.id > charged.id, "expected ID {} to sort after {}", other.id, charged.id);
+    assert_eq!(
+        shipping.ship(parcel).await.unwrap().into_inner(),
+        sent,
+        "the same reference should return the same parcel"
+    );
     let same = checkout.place_order(place()).await.unwrap().into_inner().order.unwrap();
-    assert_eq!(same.id, placed.id, "a key stands for one order");
+    assert_eq!(same.id, placed.id, "the same key should return the same order");
     let listed = reviews.list(ReviewsListRequest { product_id: "mug".into(), limit: None }).await.unwrap();
     assert_eq!(listed.into_inner().reviews.len(), 1);
-    // Orders come along on the other node.
+    // The order keeps progressing on its new node.
     let orders: OrdersHandle = cluster.handle("n2");
     until("the order to be delivered", async || match order(&orders, &placed.id).await.unwrap().status() {
         OrderStatus::Delivered => Ok(()),
@@ -172,7 +176,7 @@ async fn orders_survive_the_crash_of_their_node() {
     };
     let created = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
     cluster.kill(&home);
-    let found = until("somebody to take over", async || order(&orders, &created.id).await.map_err(|e| e.to_string()));
+    let found = until("`orders` to fail over", async || order(&orders, &created.id).await.map_err(|e| e.to_string()));
     assert_eq!(found.await.user_id, "ada");
     let again = orders.create(create).await.unwrap().into_inner().order.unwrap();
     assert_eq!(again.created_at_unix_ms, created.created_at_unix_ms);

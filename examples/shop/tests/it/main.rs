@@ -1,6 +1,7 @@
-//! Tests of the whole shop, in one program: each program that holds a node takes long to build.
+//! Integration tests for the shop. They share a single test binary because each binary that links a node is slow to
+//! build.
 
-#![expect(clippy::unwrap_used, reason = "the helpers are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod architecture;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Sends a call to a host of a pool, once a host has a seat for it.
+//! Dispatches calls to a pool, sending each call to the first host that grants it a permit.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -8,69 +8,75 @@ use std::{
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
-use super::{Dispatch, RETRY_PAUSE, Search};
+use super::{Dispatch, HostSearch, RETRY_DELAY};
 use crate::{
     call::{
-        attempt::{Attempt, Retry},
-        pool::{Pool, Seat},
-        target::{PoolHosts, Target},
+        attempt::{Attempt, RetryWhen},
+        pool::{Pool, PoolPermit},
+        target::{PoolHosts, SlotTarget},
     },
     context::{
-        arrival::Arrival,
+        arrival::ForwardedContext,
         error::{BudgetLimit, CallError},
         requester::Requester,
     },
     host::queue::QueueLimits,
 };
 
-/// How often a waiting call looks whether an ejection has ended.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// Interval at which a waiting call checks whether an ejected host has become eligible again.
+const EJECTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<'a> Dispatch<'a> {
-    /// Has the call served by the pool, unless the slot leads elsewhere before the call has a seat.
-    pub(super) async fn attempt_pool(&self, pool: &Arc<Pool>, search: &mut Search<'a>) -> Result<Attempt, Status> {
-        // The pool has a queue of its own.
+    /// Attempts the call on a pool, giving up if the slot's target changes before a permit is acquired.
+    pub(super) async fn attempt_pool(&self, pool: &Arc<Pool>, search: &mut HostSearch<'a>) -> Result<Attempt, Status> {
+        // Leave the module's wait queue, because the pool has its own.
         search.wait = None;
         let QueueLimits { wait, max, max_bytes } = pool.limits;
         let (demand, calls) = pool.enter();
         let until = Instant::now() + wait;
-        // The call has had its turn once it has a seat, so its host must not make it wait for its client's share.
-        let seated = Dispatch { arrival: Arrival { requester: Requester::default(), ..self.arrival }, ..*self };
-        // Each call passes the queue, so it has room for those that will find a free seat.
+        // The pool's queue already enforces fairness. Clear the requester so that the host doesn't make the call wait
+        // for its client's share a second time.
+        let admitted =
+            Dispatch { arrival: ForwardedContext { requester: Requester::default(), ..self.arrival }, ..*self };
+        // Every call goes through the queue, even if a permit is free, so extend its capacity by the number of free
+        // permits.
         let running = (calls - 1).saturating_sub(pool.waiting());
-        let room = (max + self.host_count(pool) * pool.concurrency).saturating_sub(running);
+        let capacity = (max + self.host_count(pool) * pool.concurrency).saturating_sub(running);
         loop {
             let ticket =
-                pool.queue.join(self.claim(), room).ok_or_else(|| self.refuse(pool, BudgetLimit::Queue(max)))?;
-            let outgoing = search.request.remember();
+                pool.queue.join(self.claim(), capacity).ok_or_else(|| self.reject(pool, BudgetLimit::Queue(max)))?;
+            let outgoing = search.request.make_replayable();
             let since = Instant::now();
-            let (seat, share) = tokio::select! {
+            let (permit, share) = tokio::select! {
                 biased;
-                () = sleep_until(until) => return Err(self.refuse(pool, BudgetLimit::Timeout(wait))),
-                () = self.leaves(pool) => return Ok(Attempt::NotRun(Retry::AtOnce)),
-                seat = ticket.wait(self.seat(pool), |cx| outgoing.read_ahead(cx), max_bytes) => seat.map_err(|limit| self.refuse(pool, limit))?,
+                () = sleep_until(until) => return Err(self.reject(pool, BudgetLimit::Timeout(wait))),
+                () = self.leaves(pool) => return Ok(Attempt::NotRun(RetryWhen::Immediately)),
+                permit = ticket.wait(self.permit(pool), |cx| outgoing.read_ahead(cx), max_bytes) => permit.map_err(|limit| self.reject(pool, limit))?,
             };
-            self.slot.facts().observer.metrics.queued(since);
-            let Some(seat) = seat else { return Ok(Attempt::NotRun(Retry::AtOnce)) };
-            search.why = "its host left while the request was sent".into();
+            self.slot.module_info().observer.metrics.queued(since);
+            // There is no permit if the slot stopped targeting this pool, in which case we dispatch to its new target.
+            let Some(permit) = permit else { return Ok(Attempt::NotRun(RetryWhen::Immediately)) };
+            search.reason = "the pool host became unavailable while the request was being sent".into();
             search.nodes.clear();
-            if let Ok(response) = seated.attempt_hosts(&seat.host, search).await?.into_attempt_response() {
+            if let Ok(response) = admitted.attempt_hosts(&permit.host, search).await?.into_attempt_response() {
                 return Ok(Attempt::Response(
                     response
-                        .judged(self.slot, self.host_count(pool), self.arrival.requester)
-                        .holding((seat, share, demand)),
+                        .with_outlier_detection(self.slot, self.host_count(pool), self.arrival.requester)
+                        .holding((permit, share, demand)),
                 ));
             }
+            // The host granted a permit but did not run the call. Release the permit and rejoin the queue after a
+            // delay, which keeps this loop from spinning.
             search.nodes.clear();
-            drop(seat);
-            sleep(RETRY_PAUSE).await;
+            drop(permit);
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Counts a call that the pool has no room for, and returns its error.
-    fn refuse(&self, pool: &Arc<Pool>, exceeded: BudgetLimit) -> Status {
-        let exceeded = pool.queue.blame(self.claim(), exceeded);
-        self.slot.facts().observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);
+    /// Records that the pool rejected a call and returns the corresponding error.
+    fn reject(&self, pool: &Arc<Pool>, exceeded: BudgetLimit) -> Status {
+        let exceeded = pool.queue.exceeded_limit(self.claim(), exceeded);
+        self.slot.module_info().observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);
         CallError::PoolFull { module: self.slot.module().clone(), hosts: self.host_count(pool), exceeded }.into()
     }
 
@@ -80,12 +86,12 @@ impl<'a> Dispatch<'a> {
 
     fn pooled(&self, pool: &Arc<Pool>) -> Option<Arc<PoolHosts>> {
         match &**self.slot.target() {
-            Target::Pool(pooled) if Arc::ptr_eq(&pooled.pool, pool) => Some(Arc::clone(pooled)),
+            SlotTarget::Pool(pooled) if Arc::ptr_eq(&pooled.pool, pool) => Some(Arc::clone(pooled)),
             _ => None,
         }
     }
 
-    /// Waits until the slot no longer leads to the pool.
+    /// Waits until the slot no longer targets `pool`.
     async fn leaves(&self, pool: &Arc<Pool>) {
         loop {
             let changed = self.slot.changed();
@@ -96,17 +102,20 @@ impl<'a> Dispatch<'a> {
         }
     }
 
-    /// Waits for a seat, while hosts come and go.
-    async fn seat(&self, pool: &Arc<Pool>) -> Option<Seat> {
+    /// Waits for a permit from any host, starting over whenever the set of hosts changes.
+    ///
+    /// Returns `None` if the slot no longer targets `pool`.
+    async fn permit(&self, pool: &Arc<Pool>) -> Option<PoolPermit> {
         loop {
             let changed = self.slot.changed();
             let pooled = self.pooled(pool)?;
-            let ejected = self.slot.facts().outliers.ejected();
+            let ejected = self.slot.module_info().outliers.ejected();
             tokio::select! {
                 biased;
-                seat = pool.reserve(self.slot.module(), &pooled.hosts, &ejected) => return Some(seat),
+                permit = pool.reserve(self.slot.module(), &pooled.hosts, &ejected) => return Some(permit),
                 () = changed => {}
-                () = sleep(LOOK_AGAIN), if !ejected.is_empty() => {}
+                // An ejection expires without notifying the slot, so we have to poll for it.
+                () = sleep(EJECTION_POLL_INTERVAL), if !ejected.is_empty() => {}
             }
         }
     }

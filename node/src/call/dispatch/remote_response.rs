@@ -1,4 +1,4 @@
-//! Decides whether the answer of another node counts, and learns from it where the module is.
+//! Validates responses from other nodes and extracts placement hints from them.
 
 use std::sync::Arc;
 
@@ -6,57 +6,61 @@ use outpost_proto::id::Epoch;
 
 use crate::{
     call::{
-        attempt::{Attempt, AttemptResponse, Responder, Retry},
+        attempt::{Attempt, AttemptResponse, Responder, RetryWhen},
         slot::Slot,
     },
     context::{error::CallError, headers, message::Response},
     link::Link,
 };
 
-/// Takes the facts that another node reports out of its response, and notes them. The call was sent by an assignment of
-/// epoch `by`, and had made `hops` hops before.
+/// Validates a response from another node and applies the routing information in its headers.
+///
+/// `routed_epoch` is the epoch of the assignment that was used to route the call, and `hops` is the number of hops the call had
+/// made before it reached this node.
 ///
 /// # Errors
-/// The answer does not count.
-pub(crate) fn judge(
+///
+/// Returns an error if the response comes from an owner that has been fenced off.
+pub(crate) fn validate(
     slot: &Slot,
     link: &Arc<Link>,
-    by: Epoch,
+    routed_epoch: Epoch,
     hops: u8,
     mut response: Response,
 ) -> Result<Attempt, CallError> {
     let headers = response.headers_mut();
     let moved = headers::take_moved(headers);
     if headers::was_not_run(headers) {
-        return Ok(Attempt::NotRun(Retry::AtOnce));
+        return Ok(Attempt::NotRun(RetryWhen::Immediately));
     }
     let epoch = headers::epoch_of(headers);
-    // An owner that was replaced may still answer other calls.
+    // Remember the fence, because a replaced owner may still respond to other calls.
     if let Some(fence) = headers::fence_of(headers) {
         slot.shard().fence_off(fence);
     }
-    fenced(slot, epoch)?;
-    if hops == 0 && !headers::is_of_a_node(headers) {
+    check_fence(slot, epoch)?;
+    if hops == 0 && !headers::is_framework_error(headers) {
         headers::remove_epoch(headers);
     }
     match moved {
-        // This node has learnt where the module is, and reports it to the nodes that the call came through.
+        // Apply the placement hint, and pass it on to the nodes that forwarded the call to us.
         Some((epoch, node)) => {
             slot.moved(epoch, &node);
             if hops > 0 {
                 headers::write_moved(headers, epoch, &node);
             }
         }
-        None if hops > 0 => headers::write_moved(headers, by, &link.node),
+        None if hops > 0 => headers::write_moved(headers, routed_epoch, &link.node),
         None => {}
     }
     let from = Some(Responder::Node(Arc::clone(link), epoch));
     Ok(Attempt::Response(AttemptResponse { from, ..AttemptResponse::of(response) }))
 }
 
-/// Checks whether the answer of another node counts. An owner that was cut off or stood still may not know that it was
-/// replaced, and still answer.
-pub(crate) fn fenced(slot: &Slot, epoch: Option<Epoch>) -> Result<(), CallError> {
+/// Returns an error if the owner at `epoch` has been fenced off.
+///
+/// An owner that was partitioned or paused may keep responding without knowing that it has been replaced.
+pub(crate) fn check_fence(slot: &Slot, epoch: Option<Epoch>) -> Result<(), CallError> {
     match epoch {
         Some(epoch) if slot.shard().is_fenced_off(epoch) => {
             Err(CallError::Fenced { module: slot.module().clone(), epoch })

@@ -1,4 +1,4 @@
-//! The body of a response, which ends with its call.
+//! The response body of a dispatched call.
 
 use std::{
     pin::Pin,
@@ -14,10 +14,10 @@ use http_body_util::{BodyExt as _, StreamBody};
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, body::Body};
 
-use super::remote_response::fenced;
+use super::remote_response::check_fence;
 use crate::{
     call::{
-        attempt::Responder, call_response::status_trailers, ending::InFlight, memory::Reservation, slot::Slot,
+        attempt::Responder, call_response::status_trailers, cancellation::InFlight, memory::Reservation, slot::Slot,
         stream::request_stream::CallGuard, upload::RequestStream,
     },
     context::{
@@ -27,36 +27,40 @@ use crate::{
         headers,
         message::{Response, code_in},
     },
-    host::{gate::Pass, panics},
+    host::{gate::GateGuard, panics},
     link::STREAM_WINDOW,
     machine::probes,
     observe::recorder::CallRecorder,
 };
 
-/// The body of a response, with the facts that hold for the whole call. Does not announce its length: it may be cut
-/// off, and is longer for a browser.
+/// A response body that holds the call's resources and enforces its deadline, cancellation and fencing.
+///
+/// The body provides no size hint, because it may be cancelled early and because it grows when it is encoded for a
+/// browser.
 pub(crate) struct CallBody {
-    /// The module's body; `None` once it was cut off.
+    /// Body returned by the module, or `None` once it has finished or been cancelled.
     body: Option<Body>,
     slot: Arc<Slot>,
     path: PathAndQuery,
     context: CallContext,
     pub(crate) from: Option<Responder>,
-    /// Whether the body is a stream from another process, which may send a window ahead.
-    pub(crate) passes_through: bool,
-    /// Whether a body that has to wait counts as a stream, which a move ends early.
-    pub(crate) may_be_endless: bool,
+    /// Whether the body is a stream proxied from another process. That process can send up to a full flow-control
+    /// window of data before the client reads it.
+    pub(crate) is_proxied_stream: bool,
+    /// Whether to treat the body as a long-lived stream once it returns `Pending`. A move closes such streams early.
+    pub(crate) may_be_long_lived: bool,
     timer: Option<Pin<Box<Sleep>>>,
     started: bool,
     pub(crate) ongoing: Option<CallGuard>,
     pub(crate) requests: Option<Arc<RequestStream>>,
-    /// The room for what another process sends ahead, while the client has yet to take the last frame.
+    /// Memory reserved for data that the upstream process may keep sending while the client has yet to consume the last
+    /// frame.
     backlog: Option<Reservation>,
-    pub(crate) pass: Option<Pass>,
+    pub(crate) pass: Option<GateGuard>,
     pub(crate) in_flight: Option<InFlight>,
-    /// Keeps the client's identity for as long as the call lasts.
+    /// Keeps the client's identity alive for the duration of the call.
     pub(crate) client: Option<BaggageGuard>,
-    /// The recorder of the call, which is closed with the trailers.
+    /// Recorder for the call, closed when the trailers are sent.
     pub(crate) recorder: Option<CallRecorder>,
 }
 
@@ -68,8 +72,8 @@ impl CallBody {
             path,
             context,
             from: None,
-            passes_through: false,
-            may_be_endless: true,
+            is_proxied_stream: false,
+            may_be_long_lived: true,
             timer: None,
             started: false,
             ongoing: None,
@@ -82,46 +86,47 @@ impl CallBody {
         }
     }
 
-    /// Returns whether a stream has outlasted its deadline. A stream that always has a next message never waits for the
-    /// timer.
-    fn late(&mut self) -> bool {
-        // The first poll needs no clock: the message of a unary call is there by then.
+    /// Returns `true` if the deadline has passed, by reading the clock.
+    ///
+    /// The timer alone is not sufficient, because it is never polled if the stream always has a message ready.
+    fn is_past_deadline(&mut self) -> bool {
+        // Skip the first poll so that unary calls, whose message is already available, don't pay for a clock read.
         let started = std::mem::replace(&mut self.started, true);
         started && self.context.deadline.is_some_and(|deadline| deadline <= Instant::now())
     }
 
-    /// Returns whether the deadline has passed. If not, the task is woken when it does.
+    /// Returns `true` if the deadline timer has fired. Otherwise, registers the task to be woken when it does.
     fn expired(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(deadline) = self.context.deadline else { return false };
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
         timer.as_mut().poll(cx).is_ready()
     }
 
-    /// Ends a call that was cut off, since the module moves.
+    /// Terminates a call that was cancelled because its module is moving.
     fn end(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let stream = self.pass.as_ref().is_some_and(Pass::is_stream);
-        let epoch = self.pass.as_ref().map(Pass::epoch).unwrap_or_default();
+        let stream = self.pass.as_ref().is_some_and(GateGuard::is_stream);
+        let epoch = self.pass.as_ref().map(GateGuard::epoch).unwrap_or_default();
         let error = if stream {
-            self.slot.shard().goes_on(epoch)
+            self.slot.shard().moved_error(epoch)
         } else {
             CallError::CancelledByMove { module: self.slot.module().clone(), epoch }
         };
-        self.cut(error)
+        self.abort(error)
     }
 
-    fn node_stops(&self) -> CallError {
+    fn shutdown_error(&self) -> CallError {
         let module = self.slot.module().clone();
-        let is_passing = self.in_flight.as_ref().is_some_and(InFlight::is_passing);
-        if is_passing { CallError::StreamClosed { module } } else { CallError::NodeStopping { module } }
+        let is_proxied = self.in_flight.as_ref().is_some_and(InFlight::is_proxied);
+        if is_proxied { CallError::StreamClosed { module } } else { CallError::NodeStopping { module } }
     }
 
-    /// Ends a stream in the middle, with a status in its trailers.
-    fn cut(&mut self, error: impl Into<Status>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    /// Drops the module's body and terminates the stream with `error` in the trailers.
+    fn abort(&mut self, error: impl Into<Status>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         panics::discard(self.slot.shard(), self.path.path(), self.body.take());
         Poll::Ready(Some(status_trailers(error)))
     }
 
-    /// Shows an answer to the observer of a simulation.
+    /// Reports a response frame to the simulation's observer.
     fn passes(&self, message: Option<&Bytes>) {
         let (epoch, from) = match (&self.pass, &self.from) {
             (Some(pass), _) => (pass.epoch(), None),
@@ -132,71 +137,75 @@ impl CallBody {
     }
 
     fn poll_module(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.body.is_some() && self.late() {
-            return self.cut(CallError::DeadlineExceeded);
+        if self.body.is_some() && self.is_past_deadline() {
+            return self.abort(CallError::DeadlineExceeded);
         }
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
-        if self.pass.as_ref().is_some_and(Pass::is_cut) {
+        if self.pass.as_ref().is_some_and(GateGuard::is_cancelled) {
             return self.end();
         }
-        if self.in_flight.as_ref().is_some_and(InFlight::is_cut) {
-            return self.cut(self.node_stops());
+        if self.in_flight.as_ref().is_some_and(InFlight::is_cancelled) {
+            return self.abort(self.shutdown_error());
         }
         let frame = panics::run(self.slot.shard(), self.path.path(), self.context, || {
             http_body::Body::poll_frame(Pin::new(body), cx)
         });
         let is_data = matches!(&frame, Ok(Poll::Ready(Some(Ok(frame)))) if frame.is_data());
+        // An error in the request stream overrides whatever status the module would return.
         if !is_data && let Some(fault) = self.requests.as_deref().and_then(RequestStream::fault) {
-            return self.cut(fault);
+            return self.abort(fault);
         }
         match frame {
-            Ok(Poll::Pending) if self.expired(cx) => self.cut(CallError::DeadlineExceeded),
-            Ok(Poll::Pending) if self.in_flight.as_mut().is_some_and(|call| call.poll_cut(cx).is_ready()) => {
-                self.cut(self.node_stops())
+            Ok(Poll::Pending) if self.expired(cx) => self.abort(CallError::DeadlineExceeded),
+            Ok(Poll::Pending) if self.in_flight.as_mut().is_some_and(|call| call.poll_cancelled(cx).is_ready()) => {
+                self.abort(self.shutdown_error())
             }
             Ok(Poll::Pending) => {
                 let Some(pass) = &mut self.pass else { return Poll::Pending };
-                if self.may_be_endless {
+                if self.may_be_long_lived {
                     pass.streams();
                 }
-                ready!(pass.poll_cut(cx));
+                ready!(pass.poll_cancelled(cx));
                 self.end()
             }
-            Ok(Poll::Ready(Some(Err(broken)))) => match &self.from {
-                None => Poll::Ready(Some(Err(broken))),
-                Some(from) => self.cut(from.broken(&self.slot, broken.message().to_owned())),
+            Ok(Poll::Ready(Some(Err(status)))) => match &self.from {
+                None => Poll::Ready(Some(Err(status))),
+                // A remote module reports its errors in the trailers, so a body error means that the transport failed.
+                Some(from) => self.abort(from.connection_lost(&self.slot, status.message().to_owned())),
             },
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
-                let counts = match (&self.pass, &self.from) {
+                // The owner may have lost its lease or been replaced since the previous frame, so check every frame.
+                let validity = match (&self.pass, &self.from) {
                     (Some(pass), _) => self.slot.shard().may_respond(pass),
-                    (None, Some(Responder::Node(_, epoch))) => fenced(&self.slot, *epoch),
+                    (None, Some(Responder::Node(_, epoch))) => check_fence(&self.slot, *epoch),
                     (None, _) => Ok(()),
                 };
-                if let Err(error) = counts {
-                    return self.cut(error);
+                if let Err(error) = validity {
+                    return self.abort(error);
                 }
                 self.passes(frame.data_ref());
                 if let Some(requests) = &self.requests {
                     requests.begin();
                 }
-                if self.passes_through
+                if self.is_proxied_stream
                     && let Some(connection) = self.in_flight.as_ref().and_then(InFlight::connection)
                 {
                     self.backlog = Some(connection.unread(STREAM_WINDOW as usize));
                 }
-                // A node's report on a call that the module made does not apply to this call: neither here nor in the
-                // headers.
+                // The module may have propagated node metadata from a nested call. It doesn't apply to this call, so
+                // strip it from the trailers, as we do for the headers.
                 if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {
                     headers::strip(trailers);
                 }
-                // tonic's body may go on behind its trailers: see `findings/tonic-body-goes-on-after-trailers.sh`.
+                // tonic's body can yield more frames after its trailers, so drop it now. See
+                // `findings/tonic-body-goes-on-after-trailers.sh`.
                 if frame.is_trailers() {
                     panics::discard(self.slot.shard(), self.path.path(), self.body.take());
                 }
                 Poll::Ready(Some(Ok(frame)))
             }
             Ok(frame) => frame,
-            Err(panic) => self.cut(panic),
+            Err(panic) => self.abort(panic),
         }
     }
 }
@@ -206,10 +215,12 @@ impl http_body::Body for CallBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        // Being polled again means that the connection has accepted the previous frame, so the client is keeping up.
         self.backlog = None;
         let frame = self.poll_module(cx);
         if let (Poll::Ready(frame), Some(recorder)) = (&frame, &mut self.recorder) {
             match frame {
+                // A body that ends without trailers has no status.
                 None => recorder.close(Code::Unknown),
                 Some(Err(status)) => recorder.close(status.code()),
                 Some(Ok(frame)) => {
@@ -233,8 +244,9 @@ impl Drop for CallBody {
     }
 }
 
-/// Reads a unary answer to its end, which ends its call. Otherwise a client that does not read would keep the call's
-/// permit or seat for as long as it likes.
+/// Buffers a unary response in full so that its call completes.
+///
+/// Without this, a client that never reads the response could hold on to the call's permit indefinitely.
 pub(crate) async fn drain(response: Response) -> Response {
     if http_body::Body::is_end_stream(response.body()) {
         return response;

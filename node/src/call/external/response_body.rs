@@ -1,6 +1,7 @@
-//! Reads the answer of an external server: limits its messages, decompresses them, and removes what only nodes may say.
+//! Validates responses from external servers: enforces the message size limit, decompresses messages, and strips
+//! metadata that is reserved for nodes.
 //!
-//! A server may compress although nobody has asked for that: see `findings/grpcio-compresses-unasked.sh`.
+//! Some servers compress responses even if the client did not ask for it. See `findings/grpcio-compresses-unasked.sh`.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
@@ -20,21 +21,21 @@ use crate::{
     },
 };
 
-/// The most bytes of a message that an external module answers with.
+/// The size limit for response messages from an external module.
 pub(super) struct ResponseLimit {
     pub(super) module: ModuleName,
     pub(super) max: usize,
 }
 
-/// The reader of one answer.
+/// Splits a response body into validated, uncompressed messages.
 struct ResponseReader {
     body: Body,
     limit: ResponseLimit,
     encoding: Option<Encoding>,
-    /// The bytes that are no whole message yet.
+    /// Buffered bytes that do not form a complete message yet.
     read: BytesMut,
     is_unary: bool,
-    /// Whether a whole message has come.
+    /// Whether at least one complete message has been received.
     has_message: bool,
 }
 
@@ -43,30 +44,35 @@ impl ResponseLimit {
         CallError::ResponseTooLarge { module: self.module.clone(), max: self.max }
     }
 
-    /// Returns an answer that has one plain message in each frame, and ends with an error at one that is too large.
+    /// Wraps `response` so that each data frame contains exactly one uncompressed message.
+    ///
+    /// The body terminates with an error status if a message exceeds the limit.
     pub(super) fn apply(self, mut response: Response, is_unary: bool) -> Result<Response, CallError> {
         match code_in(response.headers()) {
-            Some(Code::Ok) if is_unary && response.body().is_end_stream() => return Err(bad(NO_MESSAGE)),
-            // Only the status at the end counts.
+            Some(Code::Ok) if is_unary && response.body().is_end_stream() => return Err(invalid_response(NO_MESSAGE)),
+            // If there is a body, the status in the trailers is authoritative.
             Some(Code::Ok) if !response.body().is_end_stream() => {
                 drop(response.headers_mut().remove(Status::GRPC_STATUS))
             }
+            // A status in the headers ends the call, so any body is ignored.
             Some(_) => return Ok(response.map(|_| Body::empty())),
             None => {}
         }
         let content_type = response.headers().get(CONTENT_TYPE);
         if content_type.is_some_and(|name| !name.as_bytes().starts_with(b"application/grpc")) {
-            return Err(bad("its content type is not that of gRPC; is the address that of a gRPC server?"));
+            return Err(invalid_response("unexpected content type; check that the address points to a gRPC server"));
         }
         let name = response.headers_mut().remove("grpc-encoding");
         let encoding = Encoding::parse(name.as_ref().map(HeaderValue::as_bytes).unwrap_or_default());
-        let encoding = encoding.map_err(|_| bad("it has an unknown compression"))?;
+        let encoding =
+            encoding.map_err(|_| invalid_response("unsupported compression algorithm in `grpc-encoding`"))?;
         Ok(response.map(|body| {
             let reader =
                 ResponseReader { body, limit: self, encoding, read: BytesMut::new(), is_unary, has_message: false };
             Body::new(StreamBody::new(stream::try_unfold(Some(reader), async |reader| {
                 let Some(mut reader) = reader else { return Ok(None) };
                 Ok::<_, Status>(reader.next().await?.map(|frame| {
+                    // Drop the reader after the trailers, which ends the stream.
                     let reader = frame.is_data().then_some(reader);
                     (frame, reader)
                 }))
@@ -76,7 +82,9 @@ impl ResponseLimit {
 }
 
 impl ResponseReader {
-    /// Returns the next message, or the trailers. The error is that of the connection.
+    /// Returns the next message, or the trailers at the end of the response.
+    ///
+    /// Only connection errors are returned as `Err`. An invalid response is reported in the trailers.
     async fn next(&mut self) -> Result<Option<Frame<Bytes>>, Status> {
         loop {
             match self.message() {
@@ -92,12 +100,14 @@ impl ResponseReader {
         }
     }
 
-    /// Returns the trailers of the server, or those of the fault that they show.
+    /// Returns the server's trailers, or error trailers if the response is incomplete.
     fn end(&self, mut trailers: HeaderMap) -> Result<Frame<Bytes>, Status> {
         match code_in(&trailers) {
-            None => status_trailers(bad("it has no status")),
-            Some(Code::Ok) if !self.read.is_empty() => status_trailers(bad("it ends within a message")),
-            Some(Code::Ok) if self.is_unary && !self.has_message => status_trailers(bad(NO_MESSAGE)),
+            None => status_trailers(invalid_response("missing `grpc-status` trailer")),
+            Some(Code::Ok) if !self.read.is_empty() => {
+                status_trailers(invalid_response("unexpected end of stream in the middle of a message"))
+            }
+            Some(Code::Ok) if self.is_unary && !self.has_message => status_trailers(invalid_response(NO_MESSAGE)),
             Some(_) => {
                 headers::strip(&mut trailers);
                 Ok(Frame::trailers(trailers))
@@ -105,10 +115,11 @@ impl ResponseReader {
         }
     }
 
-    /// Takes the next message, if all of it was read.
+    /// Removes the next message from the buffer, if it has been received in full.
     fn message(&mut self) -> Result<Option<Bytes>, CallError> {
         let max = self.limit.max;
         let Some(size) = framed_size(&self.read) else { return Ok(None) };
+        // Check the declared size first, so that an oversized message is rejected without being buffered.
         if size - PREFIX > max {
             return Err(self.limit.exceeded());
         }
@@ -116,17 +127,19 @@ impl ResponseReader {
             return Ok(None);
         }
         if self.is_unary && self.has_message {
-            return Err(bad("it is more than one message"));
+            return Err(invalid_response("received more than one message for a unary call"));
         }
         self.has_message = true;
         let framed = self.read.split_to(size).freeze();
+        // The first byte of the prefix is the compression flag.
         if framed[0] == 0 {
             return Ok(Some(framed));
         }
-        let encoding = self.encoding.ok_or_else(|| bad("it is compressed, and names no encoding"))?;
+        let encoding =
+            self.encoding.ok_or_else(|| invalid_response("message is compressed, but `grpc-encoding` is not set"))?;
         let plain = encoding.decompress(&framed[PREFIX..], max).map_err(|error| match error {
             CallError::RequestTooLarge { .. } => self.limit.exceeded(),
-            _ => bad("it can't be decompressed"),
+            _ => invalid_response("failed to decompress message"),
         })?;
         let mut framed = BytesMut::with_capacity(PREFIX + plain.len());
         put_prefix(plain.len(), &mut framed);
@@ -135,9 +148,9 @@ impl ResponseReader {
     }
 }
 
-const NO_MESSAGE: &str = "it has the status OK, and no message";
+const NO_MESSAGE: &str = "received status OK without a response message";
 
-fn bad(problem: &str) -> CallError {
+fn invalid_response(problem: &str) -> CallError {
     CallError::InvalidResponse(problem.to_owned())
 }
 
@@ -150,7 +163,7 @@ mod tests {
         [&[flags][..], &(message.len() as u32).to_be_bytes(), message].concat()
     }
 
-    /// Returns the messages and the reason of an answer that comes byte by byte.
+    /// Feeds `body` to the reader one byte at a time, and returns the resulting messages and reason code.
     async fn read(body: &[u8], is_unary: bool) -> (Vec<u8>, String) {
         let bytes = body.iter().map(|byte| Frame::data(Bytes::from(vec![*byte])));
         let frames: Vec<_> = bytes.chain([Frame::trailers(frame::ok())]).map(Ok::<_, Status>).collect();
@@ -163,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_plain_and_ends_at_its_first_fault() {
+    async fn response_is_decompressed_and_stops_at_first_error() {
         let compressed = |size| envelope(1, &zstd::encode_all(&*vec![7; size], 1).unwrap());
         let good = envelope(0, &[7; 100]);
         assert_eq!(read(&[compressed(100), good.clone()].concat(), false).await, (good.repeat(2), String::new()));
@@ -178,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_unary_answer_needs_one_message_and_a_status_at_its_end() {
+    async fn unary_response_requires_one_message_and_trailing_status() {
         let fields = |fields: &[(&'static str, &'static str)]| -> HeaderMap {
             fields.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value))).collect()
         };

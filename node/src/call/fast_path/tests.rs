@@ -1,5 +1,7 @@
-//! Calls that must stay on the fast path. Only the general path sends a content type at the caller, and uses the gRPC server
-//! at the host. So a test sees each fall back.
+//! Tests that eligible calls stay on the fast path.
+//!
+//! A fallback is detectable on both sides: only the general path sends a `content-type` header from the caller, and
+//! only the general path uses the gRPC server on the host.
 
 use std::{
     future::{pending, ready},
@@ -24,62 +26,66 @@ use tokio::{sync::oneshot, task::yield_now, time::timeout};
 use tonic::{Code, Request, Response, Status, body::Body};
 use tonic_prost::ProstCodec;
 
-use super::first_place;
+use super::initial_placement;
 use crate::{
     BoxError,
     call::{
-        balance::Hosts, incoming::IncomingCall, module::ModuleFacts, route::Route, slot::Slot, table::Table,
-        target::Target, upload::Upload,
+        balance::HostSet, incoming::IncomingCall, module::ModuleInfo, route::Route, slot::Slot, table::ServiceTable,
+        target::SlotTarget, upload::Upload,
     },
     config::Settings,
     context::{
         error::CallError,
         message::{self, code_in, prefixed},
     },
-    executor::{CallTask, ConnectionTask, Standby, StreamExecutor, StreamPlace},
+    executor::{CallTask, ConnectionTask, Standby, StreamExecutor, StreamPlacement},
     host::{
         bulkhead::{executor::Executor, limiter::Limiter},
-        encoded::{EncodedFuture, EncodedService, carry},
-        fair_queue::Claim,
+        encoded::{EncodedFuture, EncodedService, call_encoded},
+        fair_queue::QueueClaim,
         local::{Direct, GrpcService, Local},
         queue::QueueLimits,
     },
     link::Links,
     machine::{TcpListener, Threads},
     security::{Acceptor, NodeTls},
-    server::{Front, Server},
+    server::{Frontend, IngressServer},
 };
 
 const PATH: &str = "/test.Echo/Echo";
-/// The time limit for everything that a test waits to see.
-const LIMIT: Duration = Duration::from_secs(30);
-/// The code with which the gRPC server of the module answers.
+/// Timeout for every wait in these tests.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Status code returned by the module's gRPC server, which indicates that the host fell back to the general path.
 const FELL_BACK: Code = Code::DataLoss;
 
-/// The request at which the module waits once.
+/// Request text that makes the module yield once before responding.
 const WAITS: &str = "wait";
 
-/// A module that answers with the name of its thread.
+/// A module that echoes the request along with the name of the current thread.
 #[derive(Default)]
 struct Echo {
     runs: AtomicUsize,
-    /// The number of runs for which the caller has fallen back.
+    /// Number of calls for which the caller fell back to the general path.
     fallbacks: AtomicUsize,
-    /// The number of the next calls that are cut off.
-    cuts: AtomicUsize,
+    /// Number of upcoming calls to fail as if they were cancelled by a move.
+    cancellations: AtomicUsize,
 }
 
 impl EncodedService for Echo {
-    fn carry<'a>(&'a self, _: &str, request: Request<Bytes>) -> EncodedFuture<'a> {
-        carry(request, |request: Request<String>| {
+    fn call_encoded<'a>(&'a self, _: &str, request: Request<Bytes>) -> EncodedFuture<'a> {
+        call_encoded(request, |request: Request<String>| {
             Box::pin(async move {
                 self.runs.fetch_add(1, Ordering::SeqCst);
                 self.fallbacks.fetch_add(request.metadata().contains_key("content-type").into(), Ordering::SeqCst);
                 if request.get_ref() == WAITS {
                     yield_now().await;
                 }
-                if self.cuts.update(Ordering::SeqCst, Ordering::SeqCst, |cuts| cuts.saturating_sub(1)) > 0 {
-                    return Err(CallError::CancelledByMove { module: module(), epoch: Epoch(1) }.into_inside_status());
+                if self
+                    .cancellations
+                    .update(Ordering::SeqCst, Ordering::SeqCst, |cancellations| cancellations.saturating_sub(1))
+                    > 0
+                {
+                    return Err(CallError::CancelledByMove { module: module(), epoch: Epoch(1) }.into_sourced_status());
                 }
                 let thread = std::thread::current();
                 Ok(Response::new(format!("{} from {}", request.get_ref(), thread.name().unwrap_or_default())))
@@ -92,7 +98,7 @@ struct GeneralPath;
 
 impl GrpcService for GeneralPath {
     fn call(&self, _: message::Request) -> BoxFuture<'static, Result<message::Response, BoxError>> {
-        ready(Ok(Status::new(FELL_BACK, "the host fell back").into_http())).boxed()
+        ready(Ok(Status::new(FELL_BACK, "the host fell back to the general path").into_http())).boxed()
     }
 }
 
@@ -100,10 +106,10 @@ fn module() -> ModuleName {
     ModuleName::parse("echo").unwrap()
 }
 
-fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
-    let mut facts = ModuleFacts::plain(module());
-    Arc::get_mut(&mut facts).unwrap().inline_threshold = LIMIT;
-    let slot = Slot::starting("test.Echo".to_owned(), facts, Arc::default());
+fn slot(delivery: Delivery, target: SlotTarget) -> Arc<Slot> {
+    let mut info = ModuleInfo::plain(module());
+    Arc::get_mut(&mut info).unwrap().inline_threshold = TIMEOUT;
+    let slot = Slot::starting("test.Echo".to_owned(), info, Arc::default());
     slot.service
         .deliveries
         .declare(PATH, MethodDelivery { delivery, unary: true, single_request: true, internal: false });
@@ -112,40 +118,41 @@ fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
 }
 
 fn limiter(queue: usize) -> Arc<Limiter> {
-    Limiter::new(1, QueueLimits { wait: LIMIT, max: queue, max_bytes: 1 << 20 })
+    Limiter::new(1, QueueLimits { wait: TIMEOUT, max: queue, max_bytes: 1 << 20 })
 }
 
-/// A caller and a host, with a link between them.
+/// A calling node and a hosting node, connected by a link.
 struct Nodes {
     caller: Arc<Slot>,
     host: Arc<Slot>,
     echo: Arc<Echo>,
-    _server: Server,
+    _server: IngressServer,
     _links: Links,
 }
 
 impl Nodes {
     async fn start(delivery: Delivery, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
         let echo = Arc::new(Echo::default());
-        let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None, false);
+        let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), None, false);
         let local = Local::new(Some(direct), Box::new(GeneralPath)).within(limiter, executor);
-        let host = slot(delivery, Target::Local(local));
-        let front = Front::for_nodes(Arc::new(Table::new([Arc::clone(&host)]))).with_shared_stream();
+        let host = slot(delivery, SlotTarget::Local(local));
+        let front = Frontend::for_nodes(Arc::new(ServiceTable::new([Arc::clone(&host)]))).with_mux();
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(&NodeTls::default());
-        let server = Server::start(listener, acceptor, front, &Settings::default().private_listener(), None);
+        let server = IngressServer::start(listener, acceptor, front, &Settings::default().private_listener(), None);
         let links = Links::new(NodeTls::default(), String::new());
         let link = links.to(&NodeId::parse("host").unwrap(), server.address);
-        let caller = slot(delivery, Target::Hosts(Arc::new(Hosts::new(Epoch(1), false, vec![link], 1, None, 0))));
+        let caller =
+            slot(delivery, SlotTarget::HostSet(Arc::new(HostSet::new(Epoch(1), false, vec![link], 1, None, 0))));
         let nodes = Self { caller, host, echo, _server: server, _links: links };
-        // Only the general path waits for a connection, so the first call takes it.
-        nodes.call().await.expect("the host serves the call on the fast path");
+        // The first call takes the general path, because the fast path doesn't wait for the link to connect.
+        nodes.call().await.expect("the host should serve the call on the fast path");
         assert_eq!(nodes.echo.fallbacks.swap(0, Ordering::SeqCst), 1);
         nodes.echo.runs.store(0, Ordering::SeqCst);
         nodes
     }
 
-    /// Makes a call as a generated handle does.
+    /// Makes a call the way a generated handle would.
     async fn call(&self) -> Result<String, Status> {
         self.call_with("hello").await
     }
@@ -155,14 +162,14 @@ impl Nodes {
         let mut request = Request::new(text.to_owned());
         let call = route.begin::<(), _>(PATH, &mut request)?;
         let codec = ProstCodec::default();
-        let response = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is elsewhere"));
-        timeout(LIMIT, response).await.unwrap().map(Response::into_inner)
+        let response = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is not local"));
+        timeout(TIMEOUT, response).await.unwrap().map(Response::into_inner)
     }
 
-    /// Makes a call as the ingress does, and returns the body of its answer.
+    /// Makes a call the way the ingress would, and returns the response body.
     async fn forward(&self) -> Bytes {
         let request = http::Request::post(PATH).body(Body::new(Full::new(prefixed(&"hello".to_owned())))).unwrap();
-        let response = timeout(LIMIT, IncomingCall::new(Arc::clone(&self.caller), request).serve()).await.unwrap();
+        let response = timeout(TIMEOUT, IncomingCall::new(Arc::clone(&self.caller), request).serve()).await.unwrap();
         response.into_body().collect().await.unwrap().to_bytes()
     }
 
@@ -175,22 +182,22 @@ impl Nodes {
     }
 }
 
-async fn until_one_waits(limiter: &Limiter) {
+async fn wait_until_queued(limiter: &Limiter) {
     let waits = async {
         while limiter.waiting() == 0 {
             yield_now().await;
         }
     };
-    timeout(LIMIT, waits).await.expect("a call waits for its permit");
+    timeout(TIMEOUT, waits).await.expect("a call should be queued for a permit");
 }
 
 #[tokio::test]
 async fn call_waits_for_its_permit_on_the_fast_path() {
     let limiter = limiter(1);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
-    let permit = limiter.try_acquire(Claim::default()).unwrap();
+    let permit = limiter.try_acquire(QueueClaim::default()).unwrap();
     let (response, ()) = tokio::join!(nodes.call(), async {
-        until_one_waits(&limiter).await;
+        wait_until_queued(&limiter).await;
         assert_eq!(nodes.runs(), 0, "the module ran without a permit");
         drop(permit);
     });
@@ -199,30 +206,30 @@ async fn call_waits_for_its_permit_on_the_fast_path() {
 }
 
 #[tokio::test]
-async fn full_queue_refuses_a_call_of_the_fast_path() {
+async fn full_queue_rejects_fast_path_call() {
     let limiter = limiter(0);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
-    let _permit = limiter.try_acquire(Claim::default()).unwrap();
+    let _permit = limiter.try_acquire(QueueClaim::default()).unwrap();
     assert_eq!(nodes.call().await.unwrap_err().code(), Code::ResourceExhausted);
     assert_eq!(nodes.runs(), 0);
-    assert_eq!(nodes.host.facts().observer.metrics.over_budget.load(Ordering::Relaxed), 1);
+    assert_eq!(nodes.host.module_info().observer.metrics.over_budget.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
-async fn queued_call_follows_its_slot_to_the_general_path() {
+async fn queued_call_falls_back_when_target_changes() {
     let limiter = limiter(1);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
-    let _permit = limiter.try_acquire(Claim::default()).unwrap();
+    let _permit = limiter.try_acquire(QueueClaim::default()).unwrap();
     let (response, ()) = tokio::join!(nodes.call(), async {
-        until_one_waits(&limiter).await;
-        nodes.host.set(Target::Local(Local::new(None, Box::new(GeneralPath))));
+        wait_until_queued(&limiter).await;
+        nodes.host.set(SlotTarget::Local(Local::new(None, Box::new(GeneralPath))));
     });
     assert_eq!(response.unwrap_err().code(), FELL_BACK);
     assert_eq!(nodes.runs(), 0);
 }
 
 #[tokio::test]
-async fn fast_path_crosses_to_the_threads_of_a_module() {
+async fn fast_path_call_runs_on_dedicated_module_threads() {
     let executor = Executor::new(Threads::for_module("own", 1).unwrap(), Threads::current());
     let nodes = Nodes::start(Delivery::Once, None, Some(executor)).await;
     let response = nodes.call().await.unwrap();
@@ -231,15 +238,20 @@ async fn fast_path_crosses_to_the_threads_of_a_module() {
 }
 
 #[tokio::test]
-async fn larger_call_takes_the_bulk_lane_once_that_is_open() {
+async fn large_call_uses_bulk_lane_once_connected() {
     let nodes = Nodes::start(Delivery::Once, None, None).await;
     let text = "large".repeat(20_000);
-    // A stream of its own has no whole message at this host, so the module is not called.
+    // Until the bulk lane is connected, the call uses a dedicated stream. This host doesn't buffer those messages, so
+    // the call falls back and fails.
     let opened = async { while nodes.call_with(&text).await.is_err() {} };
-    timeout(LIMIT, opened).await.expect("the lane opens");
+    timeout(TIMEOUT, opened).await.expect("the bulk lane should connect");
     assert!(nodes.call_with(&text).await.unwrap().starts_with(&text));
     assert_eq!(nodes.fallbacks(), 0);
-    assert_eq!(nodes.call_with(&text.repeat(3)).await.unwrap_err().code(), FELL_BACK, "it fits no lane");
+    assert_eq!(
+        nodes.call_with(&text.repeat(3)).await.unwrap_err().code(),
+        FELL_BACK,
+        "a call too large for any lane should fall back"
+    );
 }
 
 #[tokio::test]
@@ -247,45 +259,48 @@ async fn idempotent_method_takes_the_fast_path() {
     let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
     nodes.call().await.unwrap();
     assert_eq!(nodes.fallbacks(), 0);
-    assert_eq!(first_place(&nodes.caller, PATH, nodes.caller.service.deliveries.of(PATH)), StreamPlace::WithConnection);
+    assert_eq!(
+        initial_placement(&nodes.caller, PATH, nodes.caller.service.deliveries.of(PATH)),
+        StreamPlacement::WithConnection
+    );
 }
 
 #[tokio::test]
-async fn lost_answer_of_the_fast_path_is_repeated_only_if_the_method_allows() {
+async fn lost_fast_path_response_is_retried_only_if_idempotent() {
     for (delivery, runs) in [(Delivery::Idempotent, 2), (Delivery::Once, 1)] {
         let nodes = Nodes::start(delivery, None, None).await;
-        nodes.echo.cuts.store(1, Ordering::SeqCst);
+        nodes.echo.cancellations.store(1, Ordering::SeqCst);
         assert_eq!(nodes.call().await.is_ok(), runs == 2, "{delivery:?}");
         assert_eq!(nodes.runs(), runs, "{delivery:?}");
-        nodes.echo.cuts.store(1, Ordering::SeqCst);
+        nodes.echo.cancellations.store(1, Ordering::SeqCst);
         assert_eq!(nodes.forward().await.windows(5).any(|text| text == b"hello"), runs == 2, "{delivery:?}");
         assert_eq!(nodes.runs(), 2 * runs, "{delivery:?}");
     }
 }
 
 #[tokio::test]
-async fn attempt_on_the_fast_path_counts_as_one_of_five_tries() {
+async fn fast_path_attempt_counts_toward_attempt_limit() {
     let nodes = Nodes::start(Delivery::Idempotent, None, None).await;
-    nodes.echo.cuts.store(usize::MAX, Ordering::SeqCst);
+    nodes.echo.cancellations.store(usize::MAX, Ordering::SeqCst);
     assert_eq!(nodes.call().await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(nodes.runs(), 5);
 }
 
-/// A module on this node, which is called as the ingress does it.
-struct Here {
+/// A local module that is called the way the ingress would call it.
+struct LocalModule {
     slot: Arc<Slot>,
     echo: Arc<Echo>,
 }
 
-impl Here {
+impl LocalModule {
     fn new(delivery: Delivery) -> Self {
         let echo = Arc::new(Echo::default());
-        let direct = Direct::new(Arc::new(())).carrying(Arc::<Echo>::clone(&echo), None, false);
-        Self { slot: slot(delivery, Target::Local(Local::new(Some(direct), Box::new(GeneralPath)))), echo }
+        let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), None, false);
+        Self { slot: slot(delivery, SlotTarget::Local(Local::new(Some(direct), Box::new(GeneralPath)))), echo }
     }
 
-    /// Begins a call in the task of a connection. Returns whether it was answered there, and the code of an error.
-    async fn call(&self, place: StreamPlace, text: &str) -> (bool, Option<Code>) {
+    /// Starts a call in a connection's task. Returns whether it completed inline, and the status code if it failed.
+    async fn call(&self, place: StreamPlacement, text: &str) -> (bool, Option<Code>) {
         let message = prefixed(&text.to_owned());
         let request = http::Request::post(PATH).body(Body::new(Full::new(message.clone()))).unwrap();
         let streams = StreamExecutor::default();
@@ -296,21 +311,23 @@ impl Here {
         };
         let (response_tx, responded) = oneshot::channel();
         streams.execute(call.serve().map(|response| drop(response_tx.send(response))));
-        // The connection is polled only once. So a call that neither ends there nor leaves is never answered.
+        // The connection is polled only once, so a call that neither completes inline nor moves to its own task will
+        // time out.
         let connection = ConnectionTask::new(pending::<()>(), streams.clone()).boxed();
         let mut connection = Arc::new(Standby::default()).run(connection, streams).boxed();
         assert!((&mut connection).now_or_never().is_none());
         let is_inline = !responded.is_empty();
-        (is_inline, code_in(timeout(LIMIT, responded).await.unwrap().unwrap().headers()))
+        (is_inline, code_in(timeout(TIMEOUT, responded).await.unwrap().unwrap().headers()))
     }
 }
 
 #[tokio::test]
-async fn call_stays_in_the_task_of_its_connection_only_if_it_is_small_and_ready_and_its_method_has_proved_quick() {
-    // The call of a shard begins with its connection, since nobody knows yet where the shard is.
-    for place in [StreamPlace::Aside, StreamPlace::WithConnection] {
-        let here = Here::new(Delivery::Once);
-        let runs_inline = || first_place(&here.slot, PATH, here.slot.service.deliveries.of(PATH)) == StreamPlace::Aside;
+async fn call_runs_inline_only_if_small_ready_and_known_to_be_fast() {
+    // Calls to a sharded module start in the connection's task, because the shard's location isn't known yet.
+    for place in [StreamPlacement::Inline, StreamPlacement::WithConnection] {
+        let here = LocalModule::new(Delivery::Once);
+        let runs_inline =
+            || initial_placement(&here.slot, PATH, here.slot.service.deliveries.of(PATH)) == StreamPlacement::Inline;
         assert!(!runs_inline());
         while !runs_inline() {
             assert_eq!(here.call(place, "hello").await, (false, None));
@@ -322,12 +339,12 @@ async fn call_stays_in_the_task_of_its_connection_only_if_it_is_small_and_ready_
 }
 
 #[tokio::test]
-async fn call_that_is_cut_off_here_is_repeated_only_if_the_method_allows() {
-    // Only the general path repeats a call.
+async fn cancelled_local_call_is_retried_only_if_idempotent() {
+    // Retries always take the general path.
     for (delivery, code) in [(Delivery::Once, Code::Unavailable), (Delivery::Idempotent, FELL_BACK)] {
-        let here = Here::new(delivery);
-        here.echo.cuts.store(1, Ordering::SeqCst);
-        assert_eq!(here.call(StreamPlace::Aside, "hello").await.1, Some(code));
+        let here = LocalModule::new(delivery);
+        here.echo.cancellations.store(1, Ordering::SeqCst);
+        assert_eq!(here.call(StreamPlacement::Inline, "hello").await.1, Some(code));
         assert_eq!(here.echo.runs.load(Ordering::SeqCst), 1);
     }
 }

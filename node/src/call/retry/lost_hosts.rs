@@ -1,4 +1,4 @@
-//! Stops a call that may end the process that runs it. Each further try would end another host.
+//! Detects poison calls, which crash the process that runs them, and stops retrying before they take down more hosts.
 
 use http::{HeaderMap, HeaderValue};
 use outpost_proto::keys::metadata as keys;
@@ -6,11 +6,13 @@ use parking_lot::Mutex;
 
 use crate::{call::slot::Slot, context::error::CallError};
 
-/// The host that was lost while one call was under way there.
+/// Remembers the first host that was lost while running a given call.
 #[derive(Debug, Default)]
 pub(crate) struct LostHosts(Option<LostHost>);
 
-/// A host of a module. A node that gets its module back after a crash has a new epoch, and so counts as another host.
+/// Identifies a lost host by name and epoch.
+///
+/// A node that is reassigned the module after a crash gets a new epoch, so it counts as a different host.
 #[derive(Debug, PartialEq, Eq)]
 struct LostHost {
     name: String,
@@ -18,10 +20,12 @@ struct LostHost {
 }
 
 impl LostHosts {
-    /// Notes the fields of the error with which a try has ended.
+    /// Inspects the error metadata of a failed attempt for a lost host.
     ///
     /// # Errors
-    /// The call has lost its second host, and must not be made again. A second broken connection to one host does not count.
+    ///
+    /// Returns an error if two different hosts have now been lost while running the call, in which case it must not be
+    /// retried. Losing the connection to the same host twice is not an error.
     pub(crate) fn note(&mut self, fields: &HeaderMap, slot: &Slot, method: &str) -> Result<(), CallError> {
         let Some(name) = fields.get(keys::LOST_HOST).and_then(|name| name.to_str().ok()) else { return Ok(()) };
         let host = LostHost { name: name.to_owned(), epoch: fields.get(keys::EPOCH).cloned() };
@@ -30,32 +34,32 @@ impl LostHosts {
             return Ok(());
         };
         let text = format!(
-            "{} and {} were lost while they ran a call to {method}, which may have crashed them; see their logs",
+            "lost both {} and {} during a call to {method}; the call may have crashed them, so check their logs",
             first.name, host.name
         );
-        slot.facts().suspect.set(Suspicion { method: method.to_owned(), text });
+        slot.module_info().suspect.set(PoisonCallReport { method: method.to_owned(), text });
         Err(CallError::PoisonCall { module: slot.module().clone(), method: method.to_owned() })
     }
 }
 
-/// A call that has lost two hosts.
+/// A report about a call that may have crashed two hosts.
 #[derive(Debug)]
-pub(crate) struct Suspicion {
+pub(crate) struct PoisonCallReport {
     pub(crate) method: String,
-    /// A text for people.
+    /// Human-readable description of the incident.
     pub(crate) text: String,
 }
 
-/// The last call of a module that has lost two hosts, until the node reports it.
+/// Holds a module's most recent poison call until the node reports it.
 #[derive(Debug, Default)]
-pub(crate) struct Suspect(Mutex<Option<Suspicion>>);
+pub(crate) struct PoisonCallSlot(Mutex<Option<PoisonCallReport>>);
 
-impl Suspect {
-    fn set(&self, suspicion: Suspicion) {
-        *self.0.lock() = Some(suspicion);
+impl PoisonCallSlot {
+    fn set(&self, report: PoisonCallReport) {
+        *self.0.lock() = Some(report);
     }
 
-    pub(crate) fn take(&self) -> Option<Suspicion> {
+    pub(crate) fn take(&self) -> Option<PoisonCallReport> {
         self.0.lock().take()
     }
 }

@@ -1,4 +1,4 @@
-//! Holds a request until some instance has taken it, and remembers it if it may have to be sent again.
+//! Holds a request until an instance accepts it, buffering it for replay when necessary.
 
 use std::task::Context;
 
@@ -8,37 +8,37 @@ use tonic::Status;
 use super::replay::Replay;
 use crate::{context::message::Request, host::admission::WaitingRequest};
 
-/// A request on its way to other nodes.
+/// A request that can be sent more than once.
 #[derive(Debug)]
-pub(crate) struct RememberedRequest {
+pub(crate) struct ReplayableRequest {
     parts: http::request::Parts,
     body: Replay,
 }
 
-impl RememberedRequest {
+impl ReplayableRequest {
     pub(crate) fn new(request: Request) -> Self {
         let (parts, body) = request.into_parts();
         Self { parts, body: Replay::new(body) }
     }
 
-    /// Returns the request as the module would get it; `None` if part of it was sent and forgotten.
+    /// Returns a fresh copy of the request, or `None` if part of the body was sent without being buffered.
     pub(crate) fn request(&self) -> Option<Request> {
         let body = self.body.body()?;
-        // Extensions say who calls, which matters if the module is here after all.
+        // Keep the extensions. They identify the caller, which is needed if the module turns out to be local.
         Some(Request::from_parts(self.parts.clone(), body))
     }
 
-    /// Reads ahead in the request's body: see [`Replay::read_ahead`].
+    /// Buffers the available part of the request body. See [`Replay::read_ahead`].
     pub(crate) fn read_ahead(&self, cx: &mut Context<'_>) -> usize {
         self.body.read_ahead(cx)
     }
 }
 
-/// A request that is remembered only when it may have to be sent again.
+/// A request that is made replayable lazily, only once it might have to be sent again.
 pub(crate) struct PendingRequest {
-    /// The whole request, before it is sent.
+    /// Complete request, if it has not been sent yet.
     next: Option<Request>,
-    outgoing: Option<RememberedRequest>,
+    outgoing: Option<ReplayableRequest>,
 }
 
 impl PendingRequest {
@@ -46,18 +46,18 @@ impl PendingRequest {
         Self { next: Some(request), outgoing: None }
     }
 
-    /// Remembers what is sent from now on.
-    pub(crate) fn remember(&mut self) -> &RememberedRequest {
+    /// Makes the request replayable, if it is not already.
+    pub(crate) fn make_replayable(&mut self) -> &ReplayableRequest {
         let next = &mut self.next;
-        self.outgoing.get_or_insert_with(|| RememberedRequest::new(next.take().unwrap_or_default()))
+        self.outgoing.get_or_insert_with(|| ReplayableRequest::new(next.take().unwrap_or_default()))
     }
 
-    /// Returns the whole request; `None` if part of it was sent and not remembered.
+    /// Returns the complete request, or `None` if part of it was sent without being buffered.
     pub(crate) fn take(&mut self) -> Option<Request> {
         self.next.take().or_else(|| self.outgoing.as_ref()?.request())
     }
 
-    /// Takes back a request of which nothing was sent.
+    /// Puts back a request that was taken but never sent.
     pub(crate) fn put_back(&mut self, request: Request) {
         self.next = Some(request);
     }
@@ -65,14 +65,14 @@ impl PendingRequest {
 
 impl WaitingRequest for PendingRequest {
     fn size(&mut self, cx: &mut Context<'_>) -> usize {
-        self.remember().read_ahead(cx)
+        self.make_replayable().read_ahead(cx)
     }
 
     fn intercept(
         &mut self,
         layers: impl FnOnce(&mut HeaderMap, Extensions) -> Result<Extensions, Status>,
     ) -> Result<(), Status> {
-        // A request that is gone can't be served either.
+        // If the request is gone, there is nothing to intercept. The call fails later, when the request is needed.
         let Some(mut request) = self.take() else { return Ok(()) };
         request.intercept(layers)?;
         self.put_back(request);

@@ -1,6 +1,7 @@
-//! Makes a handle's unary call of a module that is here and has a budget. The messages are not encoded.
+//! Unary calls from a handle to a local module that has a budget.
 //!
-//! The type of the response is erased, so that this code is compiled once and not for each method.
+//! Messages are passed without encoding. The response type is erased so that this code is compiled only once instead of
+//! once per method.
 
 use std::{any::Any, mem, pin::pin};
 
@@ -11,13 +12,13 @@ use super::HandleCall;
 use crate::{
     context::{
         deadline,
-        direct_response::{CallFuture, as_from_wire},
-        origin::Origin,
+        direct_response::{CallFuture, normalize_status},
+        origin::CallOrigin,
     },
     host::{
-        admission::{AdmissionRequest, WholeRequest},
+        admission::{AdmissionRequest, BufferedRequest},
         execution::Execution,
-        fair_queue::Claim,
+        fair_queue::QueueClaim,
         local::Local,
     },
     observe::{recorder::CallLocation, stats::Locality},
@@ -30,13 +31,13 @@ pub(super) fn erase<T: Send + 'static>(message: T) -> AnyMessage {
 }
 
 pub(super) fn restore<T: 'static>(message: AnyMessage) -> T {
-    *message.downcast().expect("a call returns the message of its own method")
+    *message.downcast().expect("the response type always matches the method that was called")
 }
 
-/// Counts a call that is dropped before it has left the queue.
+/// Records the call as cancelled if it is dropped while queued.
 struct QueueGuard<'c>(&'c HandleCall<'c>);
 
-/// Counts a call that is dropped inside its module.
+/// Records the call as cancelled if it is dropped while the module is running it.
 struct RunGuard<'c>(&'c HandleCall<'c>);
 
 impl Drop for QueueGuard<'_> {
@@ -52,24 +53,27 @@ impl Drop for RunGuard<'_> {
 }
 
 impl HandleCall<'_> {
-    /// Admits the call as [`Local::admit`] does, and counts it if it is refused.
+    /// Admits the call using [`Local::admit`], recording any rejection in the metrics.
     pub(super) fn admit<'c: 'r, 'r>(
         &'c self,
         local: &'c Local,
-        mut request: WholeRequest<'r>,
+        mut request: BufferedRequest<'r>,
     ) -> BoxFuture<'r, Result<Option<Execution<'c>>, Status>> {
-        self.step_out();
+        self.leave_uncounted();
         Box::pin(async move {
             let location = CallLocation::new(self.observation.clone());
             let call = AdmissionRequest {
                 locality: Locality::Direct,
-                ..self.slot.admission(self.path, self.context, Origin::Here, Claim::default(), &location)
+                ..self.slot.admission(self.path, self.context, CallOrigin::Here, QueueClaim::default(), &location)
             };
             let guard = QueueGuard(self);
             let admitted = self.slot.admit(local, &call, &mut request).await;
+            // The wait was not cancelled, so disarm the guard.
             mem::forget(guard);
             match admitted {
                 Ok(execution) => Ok(execution),
+                // A call that the instance had already admitted counts as a failure of the module. Any other call was
+                // rejected.
                 Err(status) if location.is_here() => {
                     self.failed(status.code());
                     Err(status)
@@ -82,7 +86,7 @@ impl HandleCall<'_> {
         })
     }
 
-    /// Runs the call as [`Execution::run`] does, within its deadline, and counts it.
+    /// Runs the call using [`Execution::run`], enforcing the deadline and recording the outcome.
     pub(super) fn run<'c>(
         &'c self,
         mut execution: Execution<'c>,
@@ -92,7 +96,7 @@ impl HandleCall<'_> {
             let guard = RunGuard(self);
             let ended = deadline::within(self.deadline, pin!(execution.run(work))).await;
             mem::forget(guard);
-            let result = ended.map_err(Status::from).and_then(|result| result.map_err(as_from_wire));
+            let result = ended.map_err(Status::from).and_then(|result| result.map_err(normalize_status));
             if let Err(status) = &result {
                 self.failed(status.code());
             }

@@ -1,8 +1,9 @@
-//! Makes a call on the trait of a module that is here and has no budget.
+//! Direct trait calls to a local module that has no budget.
 //!
-//! This is the one path that does not pass [`Local::admit`](crate::host::local::Local::admit) and
-//! [`Execution::run`](crate::host::execution::Execution::run). It has their steps inline, since each function on its way
-//! would copy the request and the response once more. `tests/it/parity.rs` holds both to the same meaning.
+//! This is the only path that bypasses [`Local::admit`](crate::host::local::Local::admit) and
+//! [`Execution::run`](crate::host::execution::Execution::run). Their steps are inlined here, because every additional
+//! function would copy the request and the response again. The tests in `tests/it/parity.rs` verify that both
+//! implementations behave the same.
 
 use std::{
     fmt,
@@ -15,46 +16,49 @@ use tonic::{Code, Response, Status};
 
 use super::HandleCall;
 use crate::{
-    call::target::Target,
+    call::target::SlotTarget,
     context::{
-        direct_response::{CallFuture, as_from_wire},
+        direct_response::{CallFuture, normalize_status},
         error::CallError,
     },
     host::{
-        gate::{CutWait, Gate, Refusal},
+        gate::{CancelRegistration, DiscardReason, Gate},
         panics,
     },
 };
 
 impl HandleCall<'_> {
-    /// Makes the call on the local trait.
+    /// Makes the call directly on the local trait object.
     ///
     /// # Panics
-    /// If [`HandleCall::local`] has not returned the trait.
+    ///
+    /// Panics if the target is not local. Call this only after [`HandleCall::local`] has returned `Some`.
     #[inline]
     pub fn direct<'c, T>(&'c self, make: impl FnOnce() -> CallFuture<'c, T>) -> DirectCall<'c, T> {
         let timer = self.deadline.map(|deadline| Box::pin(tokio::time::sleep_until(deadline)));
-        let Target::Local(local) = &**self.target else { unreachable!("only a local target has a trait") };
+        let SlotTarget::Local(local) = &**self.target else { unreachable!("direct calls require a local target") };
         DirectCall {
             future: panics::catch(self.slot.shard(), self.path, make).ok(),
             timer,
             call: self,
             gate: &local.gate,
-            waits: CutWait::default(),
+            waits: CancelRegistration::default(),
         }
     }
 }
 
-/// A call on a service's local trait. Panics are caught, the deadline holds, and what would not cross a wire does not
-/// cross here either. Dropping the future ends the call.
+/// Future returned by [`HandleCall::direct`].
+///
+/// The future catches panics, enforces the deadline, and removes everything from the response that would not survive a
+/// network hop. Dropping it cancels the call.
 pub struct DirectCall<'a, T> {
-    /// The method's future. `None` after its end, or if the method panicked before it returned one.
+    /// Future returned by the method. `None` once it has completed, or if the method panicked before returning it.
     future: Option<CallFuture<'a, T>>,
     timer: Option<Pin<Box<Sleep>>>,
     call: &'a HandleCall<'a>,
-    /// The gate that the call is inside.
+    /// The admission gate that admitted this call.
     gate: &'a Gate,
-    waits: CutWait,
+    waits: CancelRegistration,
 }
 
 impl<T> Drop for DirectCall<'_, T> {
@@ -76,8 +80,8 @@ impl<T> DirectCall<'_, T> {
     }
 
     #[cold]
-    fn refuse(&mut self, refusal: Refusal) -> Poll<Result<Response<T>, Status>> {
-        self.fail(refusal.of(self.call.slot.module(), self.gate.epoch()))
+    fn reject(&mut self, reason: DiscardReason) -> Poll<Result<Response<T>, Status>> {
+        self.fail(reason.of(self.call.slot.module(), self.gate.epoch()))
     }
 
     #[cold]
@@ -87,7 +91,7 @@ impl<T> DirectCall<'_, T> {
     }
 }
 
-// A response is never pinned.
+// This holds for any `T`, because the response is never pinned.
 impl<T> Unpin for DirectCall<'_, T> {}
 
 impl<T> Future for DirectCall<'_, T> {
@@ -96,21 +100,23 @@ impl<T> Future for DirectCall<'_, T> {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
+        // `HandleCall::direct` leaves the future empty if the method panicked before returning it.
         if this.future.is_none() {
             return this.fail(CallError::Panicked);
         }
-        if this.gate.is_cut(false) {
-            return this.refuse(Refusal::Cut);
+        if this.gate.is_cancelled(false) {
+            return this.reject(DiscardReason::Cancel);
         }
         let mut polled =
             match panics::poll(this.call.slot.shard(), this.call.path, this.call.context, &mut this.future, cx) {
                 Ok(polled) => polled,
                 Err(panic) => return this.fail(panic),
             };
+        // The lease may have expired while the method was running, so check it again before responding (INV-1).
         if polled.is_ready()
-            && let Err(refusal) = this.gate.may_respond()
+            && let Err(reason) = this.gate.may_respond()
         {
-            return this.refuse(refusal);
+            return this.reject(reason);
         }
         match &mut polled {
             Poll::Ready(Ok(response)) => {
@@ -118,7 +124,7 @@ impl<T> Future for DirectCall<'_, T> {
                 polled
             }
             Poll::Ready(Err(_)) => polled.map_err(|status| {
-                let status = as_from_wire(status);
+                let status = normalize_status(status);
                 this.call.failed(status.code());
                 status
             }),
@@ -126,8 +132,8 @@ impl<T> Future for DirectCall<'_, T> {
                 if this.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready()) {
                     return this.fail(CallError::DeadlineExceeded);
                 }
-                ready!(this.waits.poll_cut(this.gate, false, cx));
-                this.refuse(Refusal::Cut)
+                ready!(this.waits.poll_cancelled(this.gate, false, cx));
+                this.reject(DiscardReason::Cancel)
             }
         }
     }

@@ -1,5 +1,6 @@
-//! Begins and ends the call of a handle that has an [`Observation`](crate::observe::observation::Observation). This code is compiled once, and
-//! not for each method.
+//! Handle calls that have an [`Observation`](crate::observe::observation::Observation).
+//!
+//! This code is kept out of the generic call path so that it is compiled only once instead of once per method.
 
 use std::sync::Arc;
 
@@ -9,31 +10,31 @@ use tonic::{Code, Extensions, Status, metadata::MetadataMap};
 use super::{HandleCall, Route};
 use crate::{
     call::slot::Slot,
-    context::{CallContext, origin::Origin},
+    context::{CallContext, origin::CallOrigin},
     observe::{
         interceptor::Interceptor,
-        observation::{CallStart, Sample},
-        stats::{Locality, Source, sample},
+        observation::{CallStart, DirectCallSample},
+        stats::{CallSource, Locality, sample},
     },
 };
 
 impl Route {
-    /// Returns this route with one more interceptor, which runs after the others.
+    /// Returns a copy of this route with `interceptor` appended to its interceptor chain.
     pub(crate) fn intercepted(&self, interceptor: Arc<dyn Interceptor>) -> Self {
         let all = self.interceptors.iter().flat_map(|all| all.iter()).cloned().chain([interceptor]);
         Self { interceptors: Some(Arc::new(all.collect())), is_intercepted: true, ..self.clone() }
     }
 
-    pub(super) fn source(&self) -> Source {
-        self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()))
+    pub(super) fn source(&self) -> CallSource {
+        self.from.as_ref().map_or(CallSource::Program, |from| CallSource::Module(from.module.clone()))
     }
 
-    /// Returns the name of [`Route::source`].
+    /// Returns [`Route::source`] as a string, without cloning the module name.
     pub(super) fn caller(&self) -> &str {
         self.from.as_ref().map_or(PROGRAM, |from| from.module.as_str())
     }
 
-    /// Counts a call that fails before any module admits it.
+    /// Records a call that failed before being admitted by a module.
     #[cold]
     pub(super) fn refused(&self, path: &str, error: impl Into<Status>) -> Status {
         let status = error.into();
@@ -41,7 +42,7 @@ impl Route {
         status
     }
 
-    /// Begins a call as [`Route::begin`] does, and returns the extensions that layers have added.
+    /// Starts an observed call. Like [`Route::begin`], but also returns the extensions added by layers.
     #[cold]
     #[inline(never)]
     pub(super) fn begin_observed<'a>(
@@ -54,14 +55,14 @@ impl Route {
         let weight = sample::take();
         let outer = CallContext::current();
         let observed = CallStart {
-            module: &slot.facts().observer,
+            module: &slot.module_info().observer,
             path,
-            origin: Origin::Here,
+            origin: CallOrigin::Here,
             baggage: outer.baggage,
             headers: metadata.as_mut(),
         };
         let unary = slot.service.deliveries.of(path).unary;
-        let sample = Sample { series: slot.service.series(path, self.caller()), weight, unary };
+        let sample = DirectCallSample { series: slot.service.series(path, self.caller()), weight, unary };
         let observation = observed.of_handle(sample, || slot.target().callee());
         let started = observation.context(outer).enter(|| {
             if let Some(interceptors) = &self.interceptors {
@@ -82,10 +83,10 @@ impl Route {
 }
 
 impl HandleCall<'_> {
-    /// Runs the layers for a direct call that the gate has admitted.
+    /// Runs the module's layers for a direct call that has passed the gate.
     pub(super) fn serve_directly(&self, metadata: &mut MetadataMap) -> Result<Extensions, Status> {
         let Some(observation) = &self.observation else { return Ok(Extensions::default()) };
-        // A direct call reports only its failure.
+        // Assume success, because direct calls report only failures.
         observation.outcome(Code::Ok);
         let served = observation.serve(
             self.slot.shard().place(Locality::Direct),
@@ -99,14 +100,14 @@ impl HandleCall<'_> {
         served
     }
 
-    /// Notes the code that the call has if it ends now.
+    /// Sets the status code to record when the call ends, replacing any code that was set earlier.
     pub(super) fn outcome(&self, code: Code) {
         if let Some(observation) = &self.observation {
             observation.outcome(code);
         }
     }
 
-    /// Counts a direct call that has failed.
+    /// Records a failed direct call.
     #[cold]
     pub(super) fn failed(&self, code: Code) {
         self.outcome(code);

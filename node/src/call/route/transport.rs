@@ -1,4 +1,4 @@
-//! Takes the request of a handle to its service, in the form of gRPC.
+//! The gRPC transport that handles use when they cannot call a service directly.
 
 use std::{
     convert::Infallible,
@@ -24,31 +24,32 @@ use crate::{
         upload::Upload,
     },
     context::message::{PREFIX, Reply, Request, Response, code_in, message_of, prefixed},
-    observe::{observation::Observation, stats::Source},
+    observe::{observation::Observation, stats::CallSource},
 };
 
-/// The transport of a handle's tonic client, for one call.
-pub(super) struct Transport {
-    pub(super) way: Way,
-    /// The end of the call, if the call has a stream of requests.
+/// A single-use transport for a handle's tonic client.
+pub(super) struct HandleTransport {
+    pub(super) via: TransportKind,
+    /// Signals the end of the call. Set only for calls with a request stream.
     pub(super) ended: Option<CallEnd>,
 }
 
-/// The way that the request of a tonic client takes.
-pub(super) enum Way {
-    /// The node serves the request, wherever the slot leads.
-    Slot(SlotWay),
+/// The destination of a request sent through a [`HandleTransport`].
+pub(super) enum TransportKind {
+    /// The request is served by this node, which routes it to the slot's current target.
+    Slot(SlotTransport),
+    /// The request is sent over a transport provided by the application.
     Remote(RemoteTransport),
 }
 
-pub(super) struct SlotWay {
+pub(super) struct SlotTransport {
     pub(super) slot: Arc<Slot>,
-    pub(super) source: Source,
+    pub(super) source: CallSource,
     pub(super) observation: Option<Arc<Observation>>,
     pub(super) first_attempt: Option<Box<FirstAttempt>>,
 }
 
-impl SlotWay {
+impl SlotTransport {
     fn call(&mut self, request: Request) -> IncomingCall {
         IncomingCall {
             source: Some(self.source.clone()),
@@ -59,17 +60,17 @@ impl SlotWay {
     }
 }
 
-impl Transport {
-    /// Returns a tonic client that is ready for the call.
+impl HandleTransport {
+    /// Wraps the transport in a tonic client and waits for it to become ready.
     pub(super) async fn client(self) -> Result<Grpc<Self>, Status> {
-        // A module of the same program is trusted to send messages of a reasonable size. The direct path has no limit
-        // either.
+        // Modules in the same program are trusted to send reasonably sized messages. This also matches direct calls,
+        // which have no size limit.
         let mut client = Grpc::new(self).max_decoding_message_size(usize::MAX);
         client.ready().await.map_err(Status::from_error)?;
         Ok(client)
     }
 
-    /// Makes a unary call with messages of prost. They are not copied through the buffers of a tonic client.
+    /// Makes a unary call with prost messages, avoiding a copy through the tonic client's buffers.
     pub(super) async fn message<Req, Res, C>(
         mut self,
         path: &'static str,
@@ -82,14 +83,15 @@ impl Transport {
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
         let path = PathAndQuery::from_static(path);
-        let Way::Slot(way) = &mut self.way else {
+        let TransportKind::Slot(via) = &mut self.via else {
             return Box::pin(async move { self.client().await?.unary(request, path, codec).await }).await;
         };
         let (metadata, _, message) = request.into_parts();
         let encoded = prefixed(&message);
+        // Free the message now, so that it isn't held next to its encoded copy for the duration of the call.
         drop(message);
         let request = grpc_request(path.clone(), metadata, Body::new(Full::new(encoded.clone())));
-        let call = IncomingCall { upload: Upload::Whole(encoded), ..way.call(request) };
+        let call = IncomingCall { upload: Upload::Whole(encoded), ..via.call(request) };
         let (fields, message) = match call.respond().await {
             CallResponse::Message { fields, message, .. } => (fields, message.slice(PREFIX..)),
             CallResponse::Response(response) => {
@@ -98,12 +100,14 @@ impl Transport {
                     reply.status == StatusCode::OK && reply.trailers.as_ref().and_then(code_in) == Some(Code::Ok);
                 let message = if is_ok { message_of(&reply.body) } else { None };
                 let Some(message) = message else {
-                    // tonic knows what each other answer means.
+                    // Replay any other response through a tonic client, so that it is interpreted exactly as tonic
+                    // would.
                     let responded = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
                     let mut client = Grpc::new(responded).max_decoding_message_size(usize::MAX);
                     return Box::pin(client.unary(tonic::Request::new(Req::default()), path, codec)).await;
                 };
                 let Reply { mut headers, trailers, .. } = reply;
+                // tonic merges the trailers of a unary response into its metadata, so we do the same.
                 headers.extend(trailers.unwrap_or_default());
                 (headers, message)
             }
@@ -113,7 +117,7 @@ impl Transport {
     }
 }
 
-/// Returns a request as tonic's client makes it.
+/// Builds the same HTTP request that a tonic client would send.
 fn grpc_request(path: PathAndQuery, metadata: MetadataMap, body: Body) -> Request {
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
@@ -125,15 +129,15 @@ fn grpc_request(path: PathAndQuery, metadata: MetadataMap, body: Body) -> Reques
     request
 }
 
-impl tower::Service<Request> for Transport {
+impl tower::Service<Request> for HandleTransport {
     type Response = Response;
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Response, BoxError>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        match &mut self.way {
-            Way::Slot(_) => Poll::Ready(Ok(())),
-            Way::Remote(remote) => remote.poll_ready(cx),
+        match &mut self.via {
+            TransportKind::Slot(_) => Poll::Ready(Ok(())),
+            TransportKind::Remote(remote) => remote.poll_ready(cx),
         }
     }
 
@@ -142,12 +146,12 @@ impl tower::Service<Request> for Transport {
             Some(ended) => request.map(|body| Body::new(request_stream::ResettingBody::new(body, ended))),
             None => request,
         };
-        match &mut self.way {
-            Way::Slot(way) => {
-                let call = way.call(request);
+        match &mut self.via {
+            TransportKind::Slot(via) => {
+                let call = via.call(request);
                 Box::pin(async move { Ok(incoming::serve_local(call).await) })
             }
-            Way::Remote(remote) => remote.call(request),
+            TransportKind::Remote(remote) => remote.call(request),
         }
     }
 }

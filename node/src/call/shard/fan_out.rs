@@ -1,6 +1,7 @@
-//! Makes a call at each shard, and merges the streams of their answers.
+//! Fans a call out to multiple shards and merges their response streams.
 //!
-//! Messages pass whole and in no order. The first shard that fails ends the merged stream with its status.
+//! Messages from different shards are interleaved in no particular order. If any shard fails, the merged stream ends
+//! with that shard's status.
 
 use std::sync::Arc;
 
@@ -16,14 +17,14 @@ use super::first_message;
 use crate::{
     call::{call_response::status_trailers, dispatch::Dispatch, incoming::IncomingCall},
     context::{
-        arrival::Arrival,
+        arrival::ForwardedContext,
         message::{self, Request, Response, framed_size},
-        origin::Origin,
+        origin::CallOrigin,
     },
     observe::stats::Locality,
 };
 
-/// Sends a call to each shard in `range`. Dropping the response ends all of these calls.
+/// Sends the call to every shard in `range`. Dropping the response cancels all of the calls.
 pub(crate) fn each<'a>(
     call: &'a Dispatch<'a>,
     range: HashRange,
@@ -31,6 +32,7 @@ pub(crate) fn each<'a>(
 ) -> BoxFuture<'a, Result<Response, Status>> {
     Box::pin(async move {
         let max = call.slot.router().map_or(0, |router| router.max_message);
+        // Buffer the request message, because every shard needs its own copy of the body.
         let mut body = BytesMut::new();
         if let Some(message) = first_message::peek(&mut request, max).await? {
             message::put_prefix(message.len(), &mut body);
@@ -38,7 +40,8 @@ pub(crate) fn each<'a>(
         }
         let body = body.freeze();
         let (mut parts, _) = request.into_parts();
-        // One stream can't have the compressions of several.
+        // Disable compression, because the merged stream can declare only one encoding and shards might choose
+        // different ones.
         parts.headers.remove("grpc-accept-encoding");
         parts.headers.remove(header::CONTENT_LENGTH);
         let mut responses = stream::SelectAll::new();
@@ -48,9 +51,9 @@ pub(crate) fn each<'a>(
             }
             let part = IncomingCall {
                 request: Request::from_parts(parts.clone(), Body::new(Full::new(body.clone()))),
-                origin: if call.origin == Origin::Client { Origin::Here } else { call.origin },
+                origin: if call.origin == CallOrigin::Client { CallOrigin::Here } else { call.origin },
                 source: None,
-                arrival: Arrival { range: Some(slot.shard().range), ..call.arrival },
+                arrival: ForwardedContext { range: Some(slot.shard().range), ..call.arrival },
                 ..IncomingCall::new(Arc::clone(slot), Request::default())
             };
             responses.push(call.context.around(part.serve().boxed()).map(messages).flatten_stream());
@@ -70,21 +73,21 @@ pub(crate) fn each<'a>(
     })
 }
 
-/// Returns the messages of a response, each with its prefix, and then its status unless that is OK.
+/// Converts a response into a stream of length-prefixed messages, followed by an error if the status is not OK.
 fn messages(response: Response) -> stream::BoxStream<'static, Result<Bytes, Status>> {
     let reader = MessageReader { response, read: BytesMut::new() };
     stream::try_unfold(reader, async |mut reader| Ok(reader.next().await?.map(|message| (message, reader)))).boxed()
 }
 
-/// Splits the body of one shard's response into whole messages.
+/// Splits a shard's response body into complete messages.
 struct MessageReader {
     response: Response,
-    /// The bytes that are not a whole message yet.
+    /// Buffered bytes that do not form a complete message yet.
     read: BytesMut,
 }
 
 impl MessageReader {
-    /// Returns the next message, or `None` if the response has ended with OK.
+    /// Returns the next message, or `None` if the response completed successfully.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let end = loop {
             if let Some(size) = framed_size(&self.read).filter(|size| *size <= self.read.len()) {
@@ -93,10 +96,11 @@ impl MessageReader {
             match self.response.body_mut().frame().await.transpose()?.map(Frame::into_data) {
                 Some(Ok(data)) => self.read.extend_from_slice(&data),
                 Some(Err(frame)) => break frame.trailers_ref().and_then(Status::from_header_map),
+                // A trailers-only response carries its status in the headers.
                 None => break Status::from_header_map(self.response.headers()),
             }
         };
-        let status = end.unwrap_or_else(|| Status::unknown("the answer of a shard has no status"));
+        let status = end.unwrap_or_else(|| Status::unknown("shard response ended without a gRPC status"));
         if status.code() == Code::Ok { Ok(None) } else { Err(status) }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the first message of a request, and leaves the request whole for its module.
+//! Peeks at the first message of a request without consuming it.
 
 use std::mem;
 
@@ -15,12 +15,15 @@ use crate::context::{
     message::{PREFIX, Request, framed_size},
 };
 
-/// Returns the first message without its compression, or `None` if the request ends before the message does.
+/// Returns the decompressed first message, or `None` if the request ends before a complete message is received.
 ///
 /// # Errors
-/// The request breaks off. Or the message has more than `max` bytes, or can't be decompressed.
+///
+/// Returns an error if reading the body fails, or if the message exceeds `max` bytes or cannot be decompressed.
+///
 /// # Cancel safety
-/// Dropping the future loses the start of the request.
+///
+/// This function is not cancel safe. If the future is dropped, the request body is lost.
 pub(crate) async fn peek(request: &mut Request, max: usize) -> Result<Option<Bytes>, Status> {
     let mut rest = mem::take(request.body_mut());
     let mut read = BytesMut::new();
@@ -36,6 +39,7 @@ pub(crate) async fn peek(request: &mut Request, max: usize) -> Result<Option<Byt
     let read = read.freeze();
     let is_compressed = read[0] != 0;
     let message = read.slice(PREFIX..size);
+    // Put the bytes we consumed back in front of the body, so that the module sees the original request.
     *request.body_mut() = match rest.is_end_stream() {
         true => Body::new(Full::new(read)),
         false => Body::new(StreamBody::new(stream::iter([Ok(Frame::data(read))]).chain(BodyStream::new(rest)))),

@@ -1,7 +1,9 @@
-//! Finds the busiest keys of a module in bounded memory, and only while an operator looks.
+//! Finds a module's most frequently called keys using bounded memory. Keys are counted only while an operator is
+//! watching.
 //!
-//! The sketch is that of J. Misra and D. Gries, "Finding repeated elements" (1982). With `k` counters, each count is too
-//! low by less than one `k`th of all calls. The sum of several nodes' sketches keeps that bound.
+//! This uses the Misra-Gries sketch ("Finding Repeated Elements", 1982). With `k` counters, each count is
+//! underestimated by less than `1/k` of the total number of calls. The same bound holds when sketches from several
+//! nodes are summed.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +14,7 @@ use outpost_proto::shard::Key;
 use parking_lot::Mutex;
 use slab::Slab;
 
-/// The counters of a sketch.
+/// Number of counters in a sketch.
 const COUNTERS: usize = 128;
 
 type Sketch = BTreeMap<Key, u64>;
@@ -20,12 +22,12 @@ type Sketch = BTreeMap<Key, u64>;
 #[derive(Debug, Default)]
 pub(crate) struct HotKeys {
     is_watched: AtomicBool,
-    /// One sketch for each operator who looks.
+    /// One sketch per active watcher.
     sketches: Mutex<Slab<Sketch>>,
 }
 
 impl HotKeys {
-    /// Counts a call that begins at this node.
+    /// Counts a call for `key` that originates on this node.
     #[inline]
     pub(crate) fn count(&self, key: &[u8]) {
         if self.is_watched.load(Ordering::Relaxed) {
@@ -37,6 +39,8 @@ impl HotKeys {
     fn add(&self, key: &Key) {
         for (_, sketch) in self.sketches.lock().iter_mut() {
             *sketch.entry(key.clone()).or_default() += 1;
+            // When the sketch overflows, decrement every counter. Rare keys drop to zero and are removed, while
+            // frequent keys survive.
             if sketch.len() > COUNTERS {
                 sketch.retain(|_, count| {
                     *count -= 1;
@@ -46,26 +50,26 @@ impl HotKeys {
         }
     }
 
-    /// Counts calls until the watch is dropped.
-    pub(crate) fn watch(&self) -> Watch<'_> {
+    /// Starts counting calls. Counting stops when the returned guard is dropped.
+    pub(crate) fn watch(&self) -> HotKeysWatch<'_> {
         let mut sketches = self.sketches.lock();
         self.is_watched.store(true, Ordering::Relaxed);
-        Watch { keys: self, index: sketches.insert(Sketch::new()) }
+        HotKeysWatch { keys: self, index: sketches.insert(Sketch::new()) }
     }
 }
 
-pub(crate) struct Watch<'a> {
+pub(crate) struct HotKeysWatch<'a> {
     keys: &'a HotKeys,
     index: usize,
 }
 
-impl Watch<'_> {
+impl HotKeysWatch<'_> {
     pub(crate) fn end(self) -> Sketch {
         std::mem::take(&mut self.keys.sketches.lock()[self.index])
     }
 }
 
-impl Drop for Watch<'_> {
+impl Drop for HotKeysWatch<'_> {
     fn drop(&mut self) {
         let mut sketches = self.keys.sketches.lock();
         sketches.remove(self.index);

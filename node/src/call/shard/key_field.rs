@@ -1,7 +1,8 @@
-//! Finds the key in an encoded message, without decoding the other fields. Pure.
+//! Extracts the shard key from an encoded message without decoding the other fields. Pure: this module performs no I/O.
 //!
-//! **Invariant:** the key is the value that a protobuf decoder gives the field. So the last occurrence counts, and
-//! nested messages are merged. Otherwise a request could change a key in a shard that does not own it.
+//! **Invariant:** the extracted key equals the value that a protobuf decoder would produce for the field. In
+//! particular, the last occurrence wins and nested messages are merged. Otherwise, a crafted request could modify a key
+//! on a shard that does not own it.
 
 use std::collections::HashMap;
 
@@ -11,57 +12,63 @@ use prost_reflect::{FieldDescriptor, Kind};
 
 use crate::context::error::CallError;
 
-/// The way in which the calls of a sharded module find their shard.
+/// The rules for routing calls to the shards of a module.
 #[derive(Debug, Default)]
-pub(crate) struct Router {
-    /// The routing of each method, by its path.
-    pub(crate) methods: HashMap<String, Lookup, foldhash::fast::FixedState>,
-    /// The most bytes of a message that is read for its key.
+pub(crate) struct ShardRouter {
+    /// Routing rule for each method, keyed by path.
+    pub(crate) methods: HashMap<String, ShardLookup, foldhash::fast::FixedState>,
+    /// Maximum size in bytes of a message that is buffered to extract its key.
     pub(crate) max_message: usize,
 }
 
-/// The routing of one method.
+/// Specifies how calls to a method are routed to shards.
 #[derive(Debug)]
-pub(crate) enum Lookup {
+pub(crate) enum ShardLookup {
+    /// Route to the shard that owns the key in the request.
     Key(KeyReader),
+    /// Route to any one shard.
     Any,
+    /// Fan out to all shards.
     Each,
 }
 
-/// The reader of one method's key.
+/// Extracts the key from a method's encoded request.
 #[derive(Debug)]
 pub(crate) struct KeyReader {
-    /// The path of the field, for people.
+    /// Path of the key field, for use in error messages.
     name: String,
     numbers: Vec<u32>,
     kind: Kind,
-    /// Whether the wire tells an absent field from a zero.
+    /// Whether the wire format distinguishes an absent field from its default value.
     has_presence: bool,
 }
 
 impl KeyReader {
-    /// Returns the reader for a path of fields, or `None` if the path is empty.
+    /// Creates a reader for the given field path. Returns `None` if `fields` is empty.
     pub(crate) fn new(name: &str, fields: &[FieldDescriptor]) -> Option<Self> {
         let last = fields.last()?;
         let numbers = fields.iter().map(FieldDescriptor::number).collect();
+        // Enums are encoded as `int32` on the wire.
         let kind = if last.kind().as_enum().is_some() { Kind::Int32 } else { last.kind() };
         Some(Self { name: name.to_owned(), numbers, kind, has_presence: last.supports_presence() })
     }
 
-    /// Returns a text that is the same for readers which find the same key in all requests.
+    /// Returns a string that identifies the key's field numbers and type, for checking whether two readers are
+    /// equivalent.
     pub(crate) fn signature(&self) -> String {
         let numbers: Vec<String> = self.numbers.iter().map(u32::to_string).collect();
         format!("field {}, {:?}", numbers.join("."), self.kind)
     }
 
-    /// Returns the key of a message.
+    /// Extracts the key from an encoded message.
     ///
     /// # Errors
-    /// The key is missing, empty or too long, or the message is malformed.
+    ///
+    /// Returns an error if the message is malformed or the key is missing, empty or too long.
     pub(crate) fn read(&self, message: &[u8]) -> Result<Key, CallError> {
         let mut found = None;
         self.scan(message, &self.numbers, &mut found)
-            .ok_or_else(|| self.fault("can't be read: the request is malformed"))?;
+            .ok_or_else(|| self.fault("cannot be read because the request is malformed"))?;
         let key = found.ok_or_else(|| self.fault("is missing"))?;
         check(&self.name, key.as_bytes())?;
         Ok(key)
@@ -71,7 +78,7 @@ impl KeyReader {
         fault(&self.name, problem)
     }
 
-    /// Notes each occurrence of the field at `path`. Returns `None` if the message is malformed.
+    /// Stores the last occurrence of the field at `path` in `found`. Returns `None` if the message is malformed.
     fn scan(&self, mut message: &[u8], path: &[u32], found: &mut Option<Key>) -> Option<()> {
         let (wanted, inner) = path.split_first()?;
         while !message.is_empty() {
@@ -85,11 +92,12 @@ impl KeyReader {
                 (_, WireType::LengthDelimited) if !inner.is_empty() => {
                     self.scan(delimited(&mut message)?, inner, found)?
                 }
+                // The field has an unexpected wire type, so the message is malformed.
                 _ => return None,
             }
         }
         if inner.is_empty() && found.is_none() && !self.has_presence {
-            // Zeros read as the default of each type.
+            // An absent field has its default value, and zero bytes decode to the default for every type.
             *found = self.value(&mut [0; 8].as_slice());
         }
         Some(())
@@ -124,13 +132,13 @@ fn delimited<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     input.split_off(..length)
 }
 
-/// Checks the length of a key.
+/// Checks that a key is neither empty nor too long.
 #[inline]
 pub(crate) fn check(field: &str, key: &[u8]) -> Result<(), CallError> {
     match key.len() {
         1..=MAX_KEY => Ok(()),
         0 => Err(fault(field, "is empty")),
-        _ => Err(fault(field, "is longer than 1024 bytes")),
+        _ => Err(fault(field, "exceeds the limit of 1024 bytes")),
     }
 }
 
@@ -191,7 +199,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn key_is_what_prost_decodes(parts in prop::collection::vec(outer(), 0..4)) {
+        fn key_matches_prost_decoding(parts in prop::collection::vec(outer(), 0..4)) {
             let message: Vec<u8> = parts.iter().flat_map(Message::encode_to_vec).collect();
             let expected = Outer::decode(&*message).unwrap().inner.map(|it| [
                 Some(Key::new(&it.int32)), Some(Key::new(&it.sint32)), Some(Key::new(&it.sint64)),
@@ -206,7 +214,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_give_an_error_or_the_decoded_key(message in prop::collection::vec(0_u8..12, 0..8)) {
+        fn arbitrary_bytes_yield_an_error_or_the_decoded_key(message in prop::collection::vec(0_u8..12, 0..8)) {
             let key = reader(1, Kind::Int32).read(&message).ok();
             if let Ok(outer) = Outer::decode(&*message) {
                 prop_assert_eq!(key, outer.inner.map(|inner| Key::new(&inner.int32)));

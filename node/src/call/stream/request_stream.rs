@@ -1,9 +1,8 @@
-//! Passes streams of requests to modules, and ends them with their call.
+//! Passes request streams to modules and terminates them when their call ends.
 //!
-//! A module in this process gets the caller's stream as the `tonic::Streaming` that its trait asks for, without
-//! encoding. tonic builds a `Streaming` from a body and a decoder. Here the body leaves each message in a place that it
-//! shares with the decoder, and yields the five bytes that announce an empty message. The decoder then takes the
-//! message from that place.
+//! A service trait expects a `tonic::Streaming`, which can only be built from a body and a decoder. To hand messages to
+//! a local module without encoding them, the body stores each message in a cell shared with the decoder and yields the
+//! five-byte prefix of an empty message. The decoder then takes the real message out of the cell.
 
 use std::{
     pin::Pin,
@@ -22,20 +21,20 @@ use tonic::{
     codegen::tokio_stream::Stream,
 };
 
-use crate::context::message::broken_off;
+use crate::context::message::truncated_body;
 
-/// The gRPC prefix of an empty message that is not compressed.
+/// The gRPC length prefix of an empty, uncompressed message.
 const EMPTY_MESSAGE: &[u8] = &[0; 5];
 
 type Handoff<M> = Arc<Mutex<Option<M>>>;
 
-/// A guard that is held for as long as a call goes on.
+/// A guard that is held for the duration of a call.
 #[derive(Debug)]
 pub(crate) struct CallGuard {
     _ends: oneshot::Sender<std::convert::Infallible>,
 }
 
-/// The end of a call: ready when the call's [`CallGuard`] was dropped.
+/// A signal that fires when the corresponding [`CallGuard`] is dropped.
 #[derive(Debug)]
 pub(crate) struct CallEnd(oneshot::Receiver<std::convert::Infallible>);
 
@@ -45,43 +44,45 @@ pub(crate) fn ongoing() -> (CallGuard, CallEnd) {
 }
 
 impl CallEnd {
-    /// Returns whether the call has ended. Registers no waker.
-    fn has(&mut self) -> bool {
+    /// Returns `true` if the call has ended, without registering a waker.
+    fn has_ended(&mut self) -> bool {
         matches!(self.0.try_recv(), Err(oneshot::error::TryRecvError::Closed))
     }
 
-    /// Returns `Ready` once the call has ended. Unlike the receiver inside, may be polled again after that.
+    /// Polls for the end of the call. Unlike the underlying receiver, this can be polled again after returning `Ready`.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.has() { Poll::Ready(()) } else { Pin::new(&mut self.0).poll(cx).map(|_| ()) }
+        if self.has_ended() { Poll::Ready(()) } else { Pin::new(&mut self.0).poll(cx).map(|_| ()) }
     }
 }
 
-/// The error that a module reads from its stream of requests, once its caller has cancelled the call or has its answer.
+/// Returns the error that a request stream yields after the caller has cancelled the call or received its response.
 fn cancelled() -> Status {
-    broken_off("the caller has cancelled the call, or has its answer: the request is not whole")
+    truncated_body("request stream is incomplete because the call was cancelled or has already completed")
 }
 
-/// Turns messages into the `Streaming` that a module reads. When the call ends, since the caller has gone or has its
-/// answer, the module reads an error, wherever it keeps the stream.
+/// Converts a stream of messages into the `Streaming` that a module reads from.
+///
+/// Once the caller cancels the call or receives its response, the stream yields an error, even if the module has moved
+/// it to another task.
 pub(crate) fn streaming<S>(messages: S, ended: CallEnd) -> Streaming<S::Item>
 where
     S: Stream<Item: Send + 'static> + Send + 'static,
 {
-    let place = Handoff::default();
-    let body = PassingBody { messages, place: Arc::clone(&place), ended };
-    Streaming::new_request(TakingDecoder { place }, body, None, None)
+    let cell = Handoff::default();
+    let body = HandoffBody { messages, cell: Arc::clone(&cell), ended };
+    Streaming::new_request(HandoffDecoder { cell }, body, None, None)
 }
 
 pin_project! {
-    struct PassingBody<S: Stream> {
+    struct HandoffBody<S: Stream> {
         #[pin]
         messages: S,
-        place: Handoff<S::Item>,
+        cell: Handoff<S::Item>,
         ended: CallEnd,
     }
 }
 
-impl<S: Stream> Body for PassingBody<S> {
+impl<S: Stream> Body for HandoffBody<S> {
     type Data = Bytes;
     type Error = Status;
 
@@ -91,35 +92,36 @@ impl<S: Stream> Body for PassingBody<S> {
             return Poll::Ready(Some(Err(cancelled())));
         }
         this.messages.poll_next(cx).map(|message| {
-            // The place is free: tonic asks for a frame only after it has decoded all earlier ones.
-            *this.place.lock() = Some(message?);
+            // The cell is always empty here, because tonic polls for a frame only after decoding all previous ones.
+            *this.cell.lock() = Some(message?);
             Some(Ok(Frame::data(Bytes::from_static(EMPTY_MESSAGE))))
         })
     }
 }
 
-struct TakingDecoder<M> {
-    place: Handoff<M>,
+struct HandoffDecoder<M> {
+    cell: Handoff<M>,
 }
 
-impl<M: Send + 'static> Decoder for TakingDecoder<M> {
+impl<M: Send + 'static> Decoder for HandoffDecoder<M> {
     type Item = M;
     type Error = Status;
 
     fn decode(&mut self, _: &mut DecodeBuf<'_>) -> Result<Option<M>, Status> {
-        Ok(self.place.lock().take())
+        Ok(self.cell.lock().take())
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        // The buffer never holds more than one prefix. The default would take 8 KiB for each stream.
+        // The buffer never holds more than one prefix, so avoid the default allocation of 8 KiB per stream.
         BufferSettings::new(EMPTY_MESSAGE.len(), EMPTY_MESSAGE.len())
     }
 }
 
 pin_project! {
-    /// The body of a request that is reset, not ended, when its call ends. Otherwise a call with an open stream of
-    /// requests would go on: hyper sends while there is a body to send, and receives while a task that the module left
-    /// behind still reads.
+    /// A request body that fails when its call ends, which resets the HTTP/2 stream instead of closing it normally.
+    ///
+    /// Without this, a call with an open request stream would outlive its caller. hyper keeps sending as long as the
+    /// body produces data, and keeps receiving as long as a task spawned by the module is reading.
     pub(crate) struct ResettingBody {
         #[pin]
         body: tonic::body::Body,
@@ -139,8 +141,10 @@ impl Body for ResettingBody {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.project();
-        // Only a body that has to wait registers a waker. The body of a unary call mostly need not wait.
-        if !this.ended.has() {
+        // Register a waker only if the body is pending, which is rarely the case for unary calls.
+        if !this.ended.has_ended() {
+            // A tonic server treats CANCELLED as a normal end of stream, which would make a truncated request look
+            // complete, so replace that status.
             let frame = this.body.poll_frame(cx).map_err(|error| match error.code() {
                 Code::Cancelled => cancelled(),
                 _ => error,
@@ -163,12 +167,12 @@ mod tests {
 
     use super::*;
 
-    /// A message without any encoding.
+    /// A message type that cannot be encoded.
     #[derive(Debug, PartialEq)]
     struct Opaque(u8);
 
     #[tokio::test]
-    async fn messages_arrive_in_order_and_then_the_end() {
+    async fn messages_arrive_in_order_until_end_of_stream() {
         let (_ongoing, ended) = ongoing();
         let streaming = streaming(stream::iter((0..200).map(Opaque)), ended);
         let seen: Vec<Opaque> = streaming.map(Result::unwrap).collect().await;
@@ -181,7 +185,7 @@ mod tests {
         let mut streaming = streaming(stream::iter([Opaque(1)]).chain(stream::pending()), ended);
         assert_eq!(streaming.message().await.unwrap(), Some(Opaque(1)));
         drop(ongoing);
-        let error = streaming.message().await.expect_err("half a request is not the whole of it");
+        let error = streaming.message().await.expect_err("a truncated request should yield an error");
         assert_eq!(error.code(), Code::Aborted);
     }
 }

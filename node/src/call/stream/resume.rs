@@ -1,4 +1,4 @@
-//! Resumes streams of responses: a handle asks for the rest when the module has moved or its node has failed.
+//! Resumes response streams that were interrupted by a module move or a node failure.
 
 use std::sync::Arc;
 
@@ -17,56 +17,61 @@ use crate::{
     link::RETRY,
 };
 
-/// The most tries in a row that bring no message.
-const MAX_TRIES: u32 = 10;
+/// Maximum number of consecutive attempts that fail without yielding a message.
+const MAX_ATTEMPTS: u32 = 10;
 
-/// The means to get the rest of a stream of responses.
+/// A type-erased strategy for resuming an interrupted response stream.
 pub(crate) trait Resume<T>: Send {
-    /// Notes a message. The rest begins after it.
-    fn saw(&mut self, message: &T);
+    /// Records a received message, so that a resumed stream starts after it.
+    fn on_message(&mut self, message: &T);
 
-    /// Returns the rest of a stream that has ended with this status, if the rest can be had.
-    fn again(&mut self, status: &Status) -> Option<RestFuture<T>>;
+    /// Returns a future that reopens the stream after it failed with `status`, or `None` if it cannot be resumed.
+    fn reopen(&mut self, status: &Status) -> Option<ResumeFuture<T>>;
 }
 
-/// The stream that replaces one that ended.
-pub(crate) type RestFuture<T> = BoxFuture<'static, Result<Streaming<T>, Status>>;
+/// A future that resolves to the resumed stream.
+pub(crate) type ResumeFuture<T> = BoxFuture<'static, Result<Streaming<T>, Status>>;
 
-/// The function that makes the call.
-type CallMaker<Req, Res> =
+/// A function that issues the streaming call.
+type MakeCall<Req, Res> =
     Arc<dyn Fn(Request<Req>) -> BoxFuture<'static, Result<Response<Streaming<Res>>, Status>> + Send + Sync>;
 
 struct ResumableCall<Req, Res> {
-    make: CallMaker<Req, Res>,
+    make: MakeCall<Req, Res>,
     metadata: tonic::metadata::MetadataMap,
     message: Req,
-    go_on: fn(&mut Req, &Res),
-    /// The context of the call in which the stream was asked for.
+    advance: fn(&mut Req, &Res),
+    /// Context of the call that originally opened the stream.
     context: CallContext,
     deadline: Option<Instant>,
-    /// The failures since the last message.
+    /// Number of failures since the last message.
     failures: u32,
-    /// The hosts that were lost since the last message.
+    /// Hosts lost since the last message.
     lost_hosts: LostHosts,
     slot: Arc<Slot>,
     path: &'static str,
 }
 
 impl Route {
-    /// Makes a call with one request and a stream of responses that continues by itself. `go_on` changes the request,
-    /// so that it asks for what follows a message.
+    /// Makes a server-streaming call that resumes automatically if it is interrupted.
+    ///
+    /// `advance` is called for each received message. It must update the request so that a new call would continue after
+    /// that message.
     ///
     /// # Errors
-    /// The errors of [`Route::server_stream`].
+    ///
+    /// Returns the same errors as [`Route::server_stream`].
+    ///
     /// # Cancel safety
-    /// Dropping the future, or the stream that it returned, ends the call.
+    ///
+    /// Dropping the future or the returned stream cancels the call.
     pub async fn resumed_stream<L, Req, Res, C>(
         &self,
         path: &'static str,
         request: Request<Req>,
         codec: fn() -> C,
         direct: Method<L, Request<Req>, BoxStream<Res>>,
-        go_on: fn(&mut Req, &Res),
+        advance: fn(&mut Req, &Res),
     ) -> Result<Response<Streaming<Res>>, Status>
     where
         L: ?Sized + 'static,
@@ -75,19 +80,20 @@ impl Route {
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
         let route = self.clone();
-        let make: CallMaker<Req, Res> = Arc::new(move |request| {
+        let make: MakeCall<Req, Res> = Arc::new(move |request| {
             let route = route.clone();
             Box::pin(async move { route.server_stream::<L, _, _, _>(path, request, codec(), direct).await })
         });
         let context = CallContext::current();
         let (metadata, _, message) = request.into_parts();
         let timeout = metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes());
+        // Compute the deadline once, so that resuming the stream does not restart its timeout.
         let deadline = deadline::of(timeout, context.deadline);
         let mut resumable = ResumableCall {
             make,
             metadata,
             message,
-            go_on,
+            advance,
             context,
             deadline,
             failures: 0,
@@ -97,9 +103,9 @@ impl Route {
         };
         let mut made = resumable.make().await;
         while let Err(status) = &made
-            && let Some(again) = resumable.after(status)?
+            && let Some(reopen) = resumable.after(status)?
         {
-            again.await;
+            reopen.await;
             made = resumable.make().await;
         }
         Ok(made?.map(|stream| stream.resumed_by(Box::new(resumable))))
@@ -111,7 +117,7 @@ where
     Req: Clone + Send + 'static,
     Res: 'static,
 {
-    /// Makes the call for the responses that have yet to come.
+    /// Issues the call for the messages that have not been received yet.
     fn make(&self) -> BoxFuture<'static, Result<Response<Streaming<Res>>, Status>> {
         let mut request = Request::new(self.message.clone());
         *request.metadata_mut() = self.metadata.clone();
@@ -121,17 +127,19 @@ where
         (self.make)(request)
     }
 
-    /// Returns the pause before the call may be made again, if it may.
+    /// Records a failure and returns the backoff delay, or `None` if the call should not be retried.
     ///
     /// # Errors
-    /// The call has lost two hosts. Its caller gets this error in place of `status`.
+    ///
+    /// Returns an error if two hosts have been lost while running the call. This error is reported to the caller
+    /// instead of `status`.
     fn after(&mut self, status: &Status) -> Result<Option<tokio::time::Sleep>, Status> {
         self.lost_hosts.note(status.metadata().as_ref(), &self.slot, self.path)?;
         self.failures += 1;
-        let pause = RETRY.jittered(self.failures);
-        let in_time = self.deadline.is_none_or(|deadline| Instant::now() + pause < deadline);
-        let again = in_time && self.failures < MAX_TRIES && retry::ended_on_the_way(status);
-        Ok(again.then(|| sleep(pause)))
+        let delay = RETRY.jittered(self.failures);
+        let in_time = self.deadline.is_none_or(|deadline| Instant::now() + delay < deadline);
+        let reopen = in_time && self.failures < MAX_ATTEMPTS && retry::is_transient_routing_error(status);
+        Ok(reopen.then(|| sleep(delay)))
     }
 }
 
@@ -140,23 +148,24 @@ where
     Req: Clone + Send + Sync + 'static,
     Res: Send + Sync + 'static,
 {
-    fn saw(&mut self, message: &Res) {
+    fn on_message(&mut self, message: &Res) {
         self.failures = 0;
         self.lost_hosts = LostHosts::default();
-        (self.go_on)(&mut self.message, message);
+        (self.advance)(&mut self.message, message);
     }
 
-    fn again(&mut self, status: &Status) -> Option<RestFuture<Res>> {
-        let pause = match self.after(status) {
-            Ok(pause) => pause?,
+    fn reopen(&mut self, status: &Status) -> Option<ResumeFuture<Res>> {
+        let delay = match self.after(status) {
+            Ok(delay) => delay?,
             Err(last) => return Some(Box::pin(async { Err(last) })),
         };
         let call = self.make();
-        // The stream may be read in another call than the one in which it was asked for.
-        let again = self.context.around(async move {
-            pause.await;
+        // Restore the original context, because the stream may be polled from a different call than the one that opened
+        // it.
+        let reopen = self.context.around(async move {
+            delay.await;
             call.await.map(Response::into_inner)
         });
-        Some(Box::pin(again))
+        Some(Box::pin(reopen))
     }
 }

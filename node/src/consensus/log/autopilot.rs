@@ -1,34 +1,37 @@
-//! Chooses the voters of the log. The leader checks them every few seconds, and takes one step at a time.
+//! Automatic voter selection. The leader checks the voter set every few seconds and adjusts it one step at a time.
 //!
-//! | nodes that may vote | voters |
+//! | eligible nodes | voters |
 //! |---|---|
-//! | 1 or 2 | 1: with two voters, the end of either would stop both |
+//! | 1 or 2 | 1 (with two voters, losing either would lose quorum) |
 //! | 3 to 6 | 3 |
-//! | 7 and more | 5 |
+//! | 7 or more | 5 |
 //!
-//! A voter that has died, or whose data directory is gone, is replaced if there is a spare. Otherwise it stays a voter, and
-//! can go on as before when it comes back. **A voter that stops keeps its vote, as long as the others are a majority
-//! without it.** It will be back, and until then its log counts if another one is lost. A voter that an operator drains is
-//! replaced by a spare, and keeps its vote if there is none.
+//! A voter that has died or lost its data directory is replaced if a spare is available. Otherwise, it remains a voter
+//! and can resume when it comes back. **A voter that is shutting down remains a voter as long as the others form a
+//! majority without it.** It is expected to return, and its copy of the log still counts if another voter is lost in
+//! the meantime. A voter that is drained by an operator is replaced by a spare, or remains a voter if there is no
+//! spare.
 //!
-//! A voter loses its vote before it ends only if too few voters would be left. Then it does so at once, before its modules
-//! have moved, and any node that is ready takes its place.
-//! If there is none, the group shrinks to the next odd number, provided that all that remain are healthy and have the whole
-//! log. Apart from that, the group shrinks only when an operator says so.
+//! A voter that is shutting down is only demoted if too few voters would remain. In that case, it is demoted
+//! immediately, without waiting for its modules to move, and any ready node can replace it. If no node is ready, the
+//! voter set shrinks to the next smaller odd size, provided that all remaining voters are healthy and caught up. In all
+//! other cases, the set only shrinks at an operator's request.
 //!
-//! Voters are spread over zones: a spare in a zone with fewer voters takes the place of a voter in a crowded zone.
+//! Voters are spread across zones by replacing a voter in an overrepresented zone with a spare from a zone that has
+//! fewer voters.
 //!
-//! A new voter learns the whole log before it votes. Each change is one joint change from one odd set to another. It begins
-//! only while a majority of the old and of the new set is healthy, and a change that has begun is finished first. Nodes
-//! without a data directory do not count, and none of them votes beside others: the node that founded a cluster in memory
-//! is its only voter until three others can take over.
+//! A new voter first catches up as a learner. Every membership change uses joint consensus to go from one odd-sized set
+//! to another. A change only starts while a majority of both the old and the new set is healthy, and a change in
+//! progress is completed before anything else. Nodes without a data directory are not eligible and never vote alongside
+//! other nodes. A node that created an in-memory cluster remains its sole voter until three other nodes can take over.
 //!
-//! The leader does not remove itself while another voter can lead. It first has Raft transfer the lead: it takes no more
-//! entries, and the chosen voter stands for election as soon as it has the whole log (D. Ongaro, Consensus: Bridging Theory
-//! and Practice, 2014, section 3.10). The leader sends no more heartbeats. So if that voter is not elected, an ordinary
-//! election follows.
+//! The leader does not remove itself if another voter can take over. Instead, it first transfers leadership: it stops
+//! accepting entries, and the chosen voter starts an election as soon as its log is up to date (D. Ongaro, *Consensus:
+//! Bridging Theory and Practice*, 2014, section 3.10). The leader also stops sending heartbeats, so a regular election
+//! follows if the chosen voter fails to win.
 //!
-//! A leader has to remove itself in one case: the swap of a single voter for others. Raft then transfers the lead by itself.
+//! The leader only has to remove itself when it is the sole voter and is being replaced. Raft then transfers leadership
+//! automatically.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,39 +46,41 @@ use openraft::{
 use outpost_placement::{Assignment, Hosting, State};
 use outpost_proto::id::{Incarnation, NodeId, ParseNodeIdError, RaftId};
 use tokio::time::{Instant, error::Elapsed, sleep, timeout};
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use super::{
     shared::SharedState,
-    types::{Peer, Types},
+    types::{RaftMember, RaftTypes},
 };
 use crate::membership::Lifecycle;
 
-/// The most entries that a learner may lack when it begins to vote.
+/// Maximum number of entries by which a learner may lag and still be promoted to voter.
 const MAX_LAG: u64 = 16;
-/// The time for which a node that goes keeps its vote and the lead, so that its modules go first. While a module is moving,
-/// the node keeps them for longer. A majority that is about to end does not wait: see [`VoterFacts::hurry`].
+/// How long a departing node keeps its role as voter or leader, so that its modules can move first.
+///
+/// The delay is extended while one of its modules is moving, and is skipped if the voters that are staying do not form
+/// a majority (see [`AutopilotView::expedite_departures`]).
 const HANDOVER_TIME: Duration = Duration::from_secs(2);
 
-/// The facts that the leader decides upon.
+/// A snapshot of the cluster from which the autopilot chooses its next step.
 #[derive(Debug, Clone, Default)]
-struct VoterFacts {
+struct AutopilotView {
     me: RaftId,
-    /// The number of voters that an operator wants; 0 leaves it to the rules.
+    /// Number of voters requested by an operator, or 0 to choose automatically.
     set: u32,
-    /// The most voters that the rules choose.
+    /// Maximum number of voters when the count is chosen automatically.
     max: u32,
-    /// The voters: one set, or the old and the new one of a change that was begun.
+    /// Voter sets of the current membership. During a membership change, this holds both the old and the new set.
     configs: Vec<BTreeSet<RaftId>>,
     learners: BTreeSet<RaftId>,
-    /// Every member, and every node that gossip knows.
-    nodes: BTreeMap<RaftId, NodeFacts>,
+    /// All Raft members and all nodes known through gossip.
+    nodes: BTreeMap<RaftId, AutopilotNode>,
 }
 
-impl VoterFacts {
-    /// Returns the facts about a node. An unknown node is neither alive nor persistent.
-    fn node(&self, raft_id: &RaftId) -> &NodeFacts {
-        static UNKNOWN: LazyLock<NodeFacts> = LazyLock::new(NodeFacts::default);
+impl AutopilotView {
+    /// Returns the status of a node. Unknown nodes are treated as neither alive nor persistent.
+    fn node(&self, raft_id: &RaftId) -> &AutopilotNode {
+        static UNKNOWN: LazyLock<AutopilotNode> = LazyLock::new(AutopilotNode::default);
         self.nodes.get(raft_id).unwrap_or(&UNKNOWN)
     }
 
@@ -84,84 +89,95 @@ impl VoterFacts {
         self.nodes.get(raft_id).map_or("?", |node| node.name.as_str())
     }
 
-    /// Returns whether the condition holds for a majority of `voters`.
-    fn is_majority(&self, voters: &BTreeSet<RaftId>, condition: impl Fn(&NodeFacts) -> bool) -> bool {
+    /// Returns `true` if `condition` holds for a majority of `voters`.
+    fn is_majority(&self, voters: &BTreeSet<RaftId>, condition: impl Fn(&AutopilotNode) -> bool) -> bool {
         voters.iter().filter(|raft_id| condition(self.node(raft_id))).count() > voters.len() / 2
     }
 
-    /// Returns the number of `voters` in the zone of a node, if it has a zone.
+    /// Returns the number of `voters` in the same zone as the given node, or `None` if the node has no zone.
     fn voters_in_zone_of(&self, raft_id: &RaftId, voters: &BTreeSet<RaftId>) -> Option<usize> {
         let zone = self.node(raft_id).zone.as_ref()?;
         Some(voters.iter().filter(|voter| self.node(voter).zone.as_ref() == Some(zone)).count())
     }
 
-    /// Lets all nodes that end go now, if the other voters are no majority. Moves can outlast those nodes' time to stop.
-    fn hurry(&mut self) {
-        if self.configs.iter().any(|voters| !self.is_majority(voters, |node| node.alive && !node.ends)) {
-            for facet in self.nodes.values_mut() {
-                facet.going |= facet.ends && facet.alive;
+    /// Immediately marks every node that is shutting down as departing, unless the remaining voters form a majority.
+    ///
+    /// Without that majority, the autopilot cannot wait for the nodes' modules to move, because the moves can outlast
+    /// the shutdown timeout.
+    fn expedite_departures(&mut self) {
+        if self.configs.iter().any(|voters| !self.is_majority(voters, |node| node.alive && !node.shutting_down)) {
+            for status in self.nodes.values_mut() {
+                status.departing |= status.shutting_down && status.alive;
             }
         }
     }
 
-    /// Returns whether a voter was asked to end, and still runs.
+    /// Returns `true` if any voter is shutting down but still running.
     fn is_urgent(&self) -> bool {
-        self.configs.iter().flatten().filter_map(|raft_id| self.nodes.get(raft_id)).any(|it| it.ends && it.alive)
+        self.configs
+            .iter()
+            .flatten()
+            .filter_map(|raft_id| self.nodes.get(raft_id))
+            .any(|it| it.shutting_down && it.alive)
     }
 }
 
-/// The facts about one node.
+/// The status of a single node, as seen by the autopilot.
 #[derive(Debug, Clone, Default)]
-struct NodeFacts {
+struct AutopilotNode {
     name: String,
     zone: Option<String>,
-    /// The node's log outlives its process.
+    /// Whether the node stores its log on disk.
     persistent: bool,
     alive: bool,
-    /// The node may begin to vote: it is of this cluster, alive and persistent, and has been ready for some time.
+    /// Whether the node is eligible for promotion: it belongs to this cluster, is alive and persistent, and has been
+    /// ready for long enough.
     spare: bool,
-    /// The node will be a spare if it stays ready. It may vote at once if too few voters would be left, or if one is retired.
+    /// Whether the node will become a spare if it stays ready. Such a node can be promoted early if too few voters
+    /// would remain or a voter has been retired.
     ready: bool,
-    /// The node is about to end, or is drained.
-    going: bool,
-    /// The node's process was asked to end. It will be back, most likely.
-    ends: bool,
-    /// The node has been gone for long.
+    /// Whether the node is about to exit or is being drained.
+    departing: bool,
+    /// Whether the node's process is shutting down. Such a node is expected to come back.
+    shutting_down: bool,
+    /// Whether the node has been unreachable for long enough to be replaced.
     dead: bool,
-    /// The node can't come back, since its data directory is another one now.
+    /// Whether this Raft ID is permanently gone because the node now uses a different data directory.
     retired: bool,
-    /// The node answers the leader, and has all of the log but for the last few entries.
-    close: bool,
-    /// The node has the entry that says who votes now.
-    told: bool,
+    /// Whether the node is responding to the leader and lags by at most [`MAX_LAG`] entries.
+    caught_up: bool,
+    /// Whether the node has received the log entry that contains the current membership.
+    has_membership: bool,
 }
 
-impl NodeFacts {
+impl AutopilotNode {
     fn is_healthy(&self) -> bool {
         self.alive && !self.retired
     }
 
     fn is_caught_up(&self) -> bool {
-        self.alive && self.close
+        self.alive && self.caught_up
     }
 }
 
-/// The next step of the leader.
+/// The next action for the autopilot to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Step {
-    /// Finish a change that was begun.
+enum AutopilotStep {
+    /// Complete a membership change that is already in progress.
     Finish(BTreeSet<RaftId>),
-    Learn(RaftId),
-    /// Make these the voters.
-    Vote(BTreeSet<RaftId>),
-    HandOver(RaftId),
-    /// Remove a learner that is not needed.
-    Drop(RaftId),
-    /// Wait, since nothing can be done yet.
+    /// Add a node as a learner.
+    AddLearner(RaftId),
+    /// Change the voter set to the given nodes.
+    SetVoters(BTreeSet<RaftId>),
+    /// Transfer leadership to the given voter.
+    TransferLeadership(RaftId),
+    /// Remove a learner that is no longer needed.
+    RemoveLearner(RaftId),
+    /// Do nothing for now, for the given reason.
     Wait(String),
 }
 
-/// Returns how many nodes vote if so many may.
+/// Returns the default number of voters for the given number of eligible nodes.
 pub(crate) fn usual_voters(nodes: usize) -> usize {
     match nodes {
         0..=2 => 1,
@@ -170,155 +186,174 @@ pub(crate) fn usual_voters(nodes: usize) -> usize {
     }
 }
 
-/// Returns the count, or one less if it is even.
+/// Rounds `count` down to an odd number. Zero is returned unchanged.
 pub(crate) fn odd(count: usize) -> usize {
     if count == 0 || count % 2 == 1 { count } else { count - 1 }
 }
 
-/// The present voters, while no change is in progress.
-struct Voters<'a> {
-    facts: &'a VoterFacts,
+/// The current voter set, when no membership change is in progress.
+struct CurrentVoters<'a> {
+    view: &'a AutopilotView,
     current: &'a BTreeSet<RaftId>,
 }
 
-impl Voters<'_> {
-    /// Returns whether a node's log can be relied on. A log in memory is good enough for as long as there is only one.
-    fn lasts(&self, node: &NodeFacts) -> bool {
-        let few = self.current.len() == 1 && self.facts.nodes.values().filter(|other| other.spare).count() < 3;
+impl CurrentVoters<'_> {
+    /// Returns `true` if the node's copy of the log can be relied on. An in-memory log is acceptable for a sole voter
+    /// until there are three spares.
+    fn is_reliable(&self, node: &AutopilotNode) -> bool {
+        let few = self.current.len() == 1 && self.view.nodes.values().filter(|other| other.spare).count() < 3;
         (node.persistent || few) && !node.dead && !node.retired
     }
 
-    /// Returns whether a voter takes part in decisions, and is not about to go.
-    fn is_active(&self, node: &NodeFacts) -> bool {
-        self.lasts(node) && node.alive && !node.going
+    /// Returns `true` if the voter is participating in consensus and is not about to depart.
+    fn is_active(&self, node: &AutopilotNode) -> bool {
+        self.is_reliable(node) && node.alive && !node.departing
     }
 
-    fn can_lead(&self, node: &NodeFacts) -> bool {
-        self.is_active(node) && node.close
+    fn can_lead(&self, node: &AutopilotNode) -> bool {
+        self.is_active(node) && node.caught_up
     }
 
-    /// Returns the voters that the rules want, regardless of the spread over zones.
-    fn wanted(&self) -> BTreeSet<RaftId> {
-        let Self { facts, current } = *self;
-        // The other voters decide while some are away. A voter that is behind counts, since it catches up, and a new leader
-        // does not know yet who is behind.
-        let enough = facts.is_majority(current, |node| self.is_active(node));
+    /// Returns the desired voter set, without rebalancing across zones.
+    fn desired(&self) -> BTreeSet<RaftId> {
+        let Self { view, current } = *self;
+        // Check whether the active voters form a quorum on their own. Lagging voters count as active, because they will
+        // catch up and because a new leader does not yet know which voters are lagging.
+        let has_quorum = view.is_majority(current, |node| self.is_active(node));
         let mut keep = Vec::new();
-        // Drained voters keep their vote if nobody can take their place. Voters that may never be back come last.
+        // Drained voters are kept if there is no replacement. Voters that may never return have the lowest priority.
         let mut drained = Vec::new();
-        let mut poor = Vec::new();
+        let mut unreliable = Vec::new();
         for raft_id in current {
-            let node = facts.node(raft_id);
-            if self.lasts(node) && (!node.going || (node.ends && enough)) {
+            let node = view.node(raft_id);
+            if self.is_reliable(node) && (!node.departing || (node.shutting_down && has_quorum)) {
                 keep.push(*raft_id);
-            } else if !node.going {
-                poor.push(*raft_id);
-            } else if enough && self.lasts(node) {
+            } else if !node.departing {
+                unreliable.push(*raft_id);
+            } else if has_quorum && self.is_reliable(node) {
                 drained.push(*raft_id);
             }
         }
+        // The leader sorts first, so that it keeps its vote if the set shrinks. Live, caught-up voters follow.
         keep.sort_by_key(|raft_id| {
-            let node = facts.node(raft_id);
-            (*raft_id != facts.me, !node.alive, !node.close, *raft_id)
+            let node = view.node(raft_id);
+            (*raft_id != view.me, !node.alive, !node.caught_up, *raft_id)
         });
-        // A vote whose log is gone never comes back, so its successor has no time to prove itself.
-        let is_pressing = !enough || current.iter().any(|raft_id| facts.node(raft_id).retired);
-        let spares = spares(facts, current, &keep, is_pressing);
+        // A retired voter will never return, so we do not wait for its replacement to have been ready for the usual
+        // time.
+        let is_urgent = !has_quorum || current.iter().any(|raft_id| view.node(raft_id).retired);
+        let spares = spares(view, current, &keep, is_urgent);
 
-        let lasting = keep.iter().map(|raft_id| facts.node(raft_id)).filter(|node| node.alive && node.persistent);
+        let lasting = keep.iter().map(|raft_id| view.node(raft_id)).filter(|node| node.alive && node.persistent);
         let eligible = spares.len() + lasting.count();
-        let goal = match facts.set as usize {
-            0 => current.len().max(usual_voters(eligible).min(facts.max as usize)),
+        let goal = match view.set as usize {
+            // Automatic sizing never goes below the current size, even if fewer nodes are eligible now.
+            0 => current.len().max(usual_voters(eligible).min(view.max as usize)),
             set => set,
         };
-        // First come the voters that should stay, with the leader in front; then nodes that could join them; then voters that
-        // should be replaced.
-        let mut wanted = [keep, spares, drained, poor].concat();
-        let first: BTreeSet<RaftId> = wanted.iter().copied().take(odd(goal.min(wanted.len()))).collect();
+        // Rank the candidates: voters that should stay (leader first), then spares, then voters that should be
+        // replaced.
+        let mut desired = [keep, spares, drained, unreliable].concat();
+        let first: BTreeSet<RaftId> = desired.iter().copied().take(odd(goal.min(desired.len()))).collect();
         if first != *current {
-            // If there is a change at all, spares also take the places of voters that are away and may be back.
-            wanted.sort_by_key(|raft_id| !facts.node(raft_id).alive);
+            // Since the set has to change anyway, also prefer spares over voters that are temporarily down.
+            desired.sort_by_key(|raft_id| !view.node(raft_id).alive);
         }
-        if wanted.len() < current.len().min(goal) {
-            // Some voters are about to end, and have no successor.
-            wanted.retain(|raft_id| facts.node(raft_id).is_caught_up());
+        if desired.len() < current.len().min(goal) {
+            // Some voters are about to exit and have no replacement, so shrink the set to nodes that are caught up.
+            desired.retain(|raft_id| view.node(raft_id).is_caught_up());
         }
-        wanted.truncate(odd(goal.min(wanted.len())));
-        wanted.into_iter().collect()
+        desired.truncate(odd(goal.min(desired.len())));
+        desired.into_iter().collect()
     }
 }
 
-/// Returns the next step towards the voters that the rules want; `None` if these vote already.
-fn next(facts: &VoterFacts) -> Option<Step> {
-    let current = match facts.configs.as_slice() {
+/// Returns the next step towards the desired voter set, or `None` if there is nothing to do.
+fn next(view: &AutopilotView) -> Option<AutopilotStep> {
+    let current = match view.configs.as_slice() {
         [current] => current,
-        [.., new] => return Some(Step::Finish(new.clone())),
+        // A joint configuration means that an earlier change was interrupted. It has to be completed first.
+        [.., new] => return Some(AutopilotStep::Finish(new.clone())),
         [] => return None,
     };
-    let voters = Voters { facts, current };
-    let mut wanted = voters.wanted();
-    if facts.node(&facts.me).going && wanted.contains(&facts.me) {
-        // The leader keeps its vote, and its end should cost no election.
-        let heir = current.iter().find(|raft_id| **raft_id != facts.me && voters.can_lead(facts.node(raft_id)));
-        if let Some(heir) = heir {
-            return Some(Step::HandOver(*heir));
+    let voters = CurrentVoters { view, current };
+    let mut desired = voters.desired();
+    if view.node(&view.me).departing && desired.contains(&view.me) {
+        // The leader is departing but remains a voter. Transfer leadership now, so that the cluster does not have to
+        // wait for an election timeout when it exits.
+        let successor = current.iter().find(|raft_id| **raft_id != view.me && voters.can_lead(view.node(raft_id)));
+        if let Some(successor) = successor {
+            return Some(AutopilotStep::TransferLeadership(*successor));
         }
     }
-    if wanted == *current && current.iter().all(|raft_id| voters.can_lead(facts.node(raft_id))) {
-        wanted = spread(facts, current);
+    // Spreading voters across zones is optional, so only do it while every voter is healthy.
+    if desired == *current && current.iter().all(|raft_id| voters.can_lead(view.node(raft_id))) {
+        desired = spread(view, current);
     }
-    if wanted.is_empty() || wanted == *current {
-        let unneeded = facts.learners.iter().find(|raft_id| {
-            let node = facts.node(raft_id);
-            // A learner that is alive should hear first that it does not vote any more.
-            !current.contains(raft_id) && (node.told || node.retired || !node.alive)
+    if desired.is_empty() || desired == *current {
+        let unneeded = view.learners.iter().find(|raft_id| {
+            let node = view.node(raft_id);
+            // Do not remove a live learner until it has received the entry that demotes it.
+            !current.contains(raft_id) && (node.has_membership || node.retired || !node.alive)
         });
-        return unneeded.copied().map(Step::Drop);
+        return unneeded.copied().map(AutopilotStep::RemoveLearner);
     }
 
-    let joining: Vec<RaftId> = wanted.difference(current).copied().collect();
-    if let Some(unknown) = joining.iter().find(|raft_id| !facts.learners.contains(raft_id)) {
-        return Some(Step::Learn(*unknown));
+    // New voters join as learners and catch up first, so that promoting them does not stall commits.
+    let joining: Vec<RaftId> = desired.difference(current).copied().collect();
+    if let Some(unknown) = joining.iter().find(|raft_id| !view.learners.contains(raft_id)) {
+        return Some(AutopilotStep::AddLearner(*unknown));
     }
-    if let Some(behind) = joining.iter().find(|raft_id| !facts.node(raft_id).close) {
-        return Some(Step::Wait(format!("{} learns the log before it votes", facts.node(behind).name)));
+    if let Some(behind) = joining.iter().find(|raft_id| !view.node(raft_id).caught_up) {
+        return Some(AutopilotStep::Wait(format!(
+            "waiting for {} to catch up before promoting it to voter",
+            view.node(behind).name
+        )));
     }
-    if !facts.is_majority(current, NodeFacts::is_healthy) || !facts.is_majority(&wanted, NodeFacts::is_healthy) {
-        return Some(Step::Wait("too few voters are healthy for a change".to_owned()));
+    if !view.is_majority(current, AutopilotNode::is_healthy) || !view.is_majority(&desired, AutopilotNode::is_healthy) {
+        return Some(AutopilotStep::Wait("not enough healthy voters for a membership change".to_owned()));
     }
-    if wanted.len() < current.len() && !wanted.iter().all(|raft_id| facts.node(raft_id).is_caught_up()) {
-        return Some(Step::Wait("fewer voters are wanted, but not all that would remain know everything".to_owned()));
+    if desired.len() < current.len() && !desired.iter().all(|raft_id| view.node(raft_id).is_caught_up()) {
+        return Some(AutopilotStep::Wait(
+            "waiting for the remaining voters to catch up before shrinking the voter set".to_owned(),
+        ));
     }
-    if !wanted.contains(&facts.me) && current.len() > 1 {
-        let heir = wanted.intersection(current).find(|raft_id| facts.node(raft_id).is_caught_up());
-        return Some(match heir {
-            Some(heir) => Step::HandOver(*heir),
-            None => Step::Wait("the leader is to go, and no other voter can lead".to_owned()),
+    // The leader is about to be removed. Transfer leadership first and let the new leader make the change.
+    if !desired.contains(&view.me) && current.len() > 1 {
+        let successor = desired.intersection(current).find(|raft_id| view.node(raft_id).is_caught_up());
+        return Some(match successor {
+            Some(successor) => AutopilotStep::TransferLeadership(*successor),
+            None => AutopilotStep::Wait(
+                "the leader needs to step down, but no other voter is ready to take over".to_owned(),
+            ),
         });
     }
-    Some(Step::Vote(wanted))
+    Some(AutopilotStep::SetVoters(desired))
 }
 
-/// Returns the nodes that could join the voters that are kept, the best first. If the need is pressing, any ready node will do.
-fn spares(facts: &VoterFacts, current: &BTreeSet<RaftId>, keep: &[RaftId], is_pressing: bool) -> Vec<RaftId> {
-    let zones: BTreeSet<&str> = keep.iter().filter_map(|raft_id| facts.nodes.get(raft_id)?.zone.as_deref()).collect();
-    let others = facts.nodes.iter().filter(|(raft_id, _)| !current.contains(raft_id));
-    let mut spares: Vec<_> = others.filter(|(_, facet)| facet.spare || (facet.ready && is_pressing)).collect();
-    spares.sort_by_key(|(raft_id, facet)| {
-        let crowded = facet.zone.as_deref().is_some_and(|zone| zones.contains(zone));
-        (crowded, !facts.learners.contains(raft_id), &facet.name, **raft_id)
+/// Returns the candidates for promotion in order of preference. If the need is urgent, any ready node qualifies.
+fn spares(view: &AutopilotView, current: &BTreeSet<RaftId>, keep: &[RaftId], is_urgent: bool) -> Vec<RaftId> {
+    let zones: BTreeSet<&str> = keep.iter().filter_map(|raft_id| view.nodes.get(raft_id)?.zone.as_deref()).collect();
+    let others = view.nodes.iter().filter(|(raft_id, _)| !current.contains(raft_id));
+    let mut spares: Vec<_> = others.filter(|(_, status)| status.spare || (status.ready && is_urgent)).collect();
+    spares.sort_by_key(|(raft_id, status)| {
+        // Prefer zones that have no voter yet, and then existing learners, which have less catching up to do.
+        let crowded = status.zone.as_deref().is_some_and(|zone| zones.contains(zone));
+        (crowded, !view.learners.contains(raft_id), &status.name, **raft_id)
     });
     spares.into_iter().map(|(raft_id, _)| *raft_id).collect()
 }
 
-/// Returns the voters, with a spare in place of one if the spare's zone has at least two voters less.
-fn spread(facts: &VoterFacts, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
-    let spares = facts.nodes.iter().filter(|(id, facet)| facet.spare && !current.contains(id));
-    let spare = spares.filter_map(|(raft_id, _)| Some((facts.voters_in_zone_of(raft_id, current)?, *raft_id))).min();
-    let others = current.iter().filter(|raft_id| **raft_id != facts.me);
-    let crowded = others.filter_map(|raft_id| Some((facts.voters_in_zone_of(raft_id, current)?, *raft_id))).max();
+/// Returns a voter set that is better balanced across zones, by replacing one voter with a spare. The spare's zone must
+/// have at least two fewer voters than the zone of the voter it replaces.
+fn spread(view: &AutopilotView, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
+    let spares = view.nodes.iter().filter(|(id, status)| status.spare && !current.contains(id));
+    let spare = spares.filter_map(|(raft_id, _)| Some((view.voters_in_zone_of(raft_id, current)?, *raft_id))).min();
+    let others = current.iter().filter(|raft_id| **raft_id != view.me);
+    let crowded = others.filter_map(|raft_id| Some((view.voters_in_zone_of(raft_id, current)?, *raft_id))).max();
     let mut voters = current.clone();
     if let Some((few, spare)) = spare
+        // With a difference of only one, the swap would just move the imbalance to the other zone.
         && let Some((many, crowded)) = crowded
         && many >= few + 2
     {
@@ -328,16 +363,16 @@ fn spread(facts: &VoterFacts, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
     voters
 }
 
-/// The times since when facts about nodes have held.
+/// Records when each node became ready, went down, or started departing.
 #[derive(Debug, Default)]
-struct FactAges {
+struct NodeTimers {
     ready: BTreeMap<RaftId, Instant>,
     gone: BTreeMap<RaftId, Instant>,
-    going: BTreeMap<RaftId, Instant>,
+    departing: BTreeMap<RaftId, Instant>,
 }
 
-/// Notes whether a fact holds now. Returns how long it has held, if it does.
-fn held(since: &mut BTreeMap<RaftId, Instant>, raft_id: RaftId, holds: bool, now: Instant) -> Option<Duration> {
+/// Records whether a condition currently holds for a node and, if so, returns how long it has held.
+fn elapsed_if(since: &mut BTreeMap<RaftId, Instant>, raft_id: RaftId, holds: bool, now: Instant) -> Option<Duration> {
     if !holds {
         since.remove(&raft_id);
         return None;
@@ -345,13 +380,14 @@ fn held(since: &mut BTreeMap<RaftId, Instant>, raft_id: RaftId, holds: bool, now
     Some(now.saturating_duration_since(*since.entry(raft_id).or_insert(now)))
 }
 
-/// Returns the exclusive modules on a node. A module that is on its way from the node is still there.
+/// Returns the exclusive modules hosted on `node`, including those that are moving away from it.
 fn exclusive_assignments<'a>(state: &'a State, node: &NodeId) -> Vec<&'a Assignment> {
     let exclusive = state.assignments.values().filter(|it| matches!(it.hosting, Hosting::Exclusive { .. }));
     exclusive.filter(|assignment| assignment.hosts().contains(&node)).collect()
 }
 
-fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts {
+/// Builds the autopilot's view of the cluster from the Raft metrics, gossip and the placement state.
+fn observe(shared: &SharedState, since: &mut NodeTimers, now: Instant) -> AutopilotView {
     let state = shared.states.borrow().clone();
     let members = shared.peers.members();
     let cluster = shared.cluster.borrow().clone();
@@ -376,46 +412,49 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
             Some(member) => member.persistent,
             None => record.is_none_or(|record| record.persistent),
         };
-        let ready = held(&mut since.ready, raft_id, alive && lifecycle == Lifecycle::Ready, now);
-        let gone = held(&mut since.gone, raft_id, !alive, now);
-        // The node's modules go first: while nobody leads, their callers would wait.
-        let goes = matches!(lifecycle, Lifecycle::Draining | Lifecycle::Leaving) && alive;
-        let going = held(&mut since.going, raft_id, goes, now);
+        let ready = elapsed_if(&mut since.ready, raft_id, alive && lifecycle == Lifecycle::Ready, now);
+        let gone = elapsed_if(&mut since.gone, raft_id, !alive, now);
+        // Let the node's modules move before it gives up its role, because their callers would have to wait while there
+        // is no leader.
+        let departs = matches!(lifecycle, Lifecycle::Draining | Lifecycle::Leaving) && alive;
+        let departing = elapsed_if(&mut since.departing, raft_id, departs, now);
         let owned = node.as_ref().map(|node| exclusive_assignments(&state, node)).unwrap_or_default();
         let hosts = !owned.is_empty();
         let moves = owned.iter().any(|assignment| assignment.movement().is_some());
         let fit = persistent && !retired && member.as_ref().is_some_and(|member| member.cluster == cluster);
+        // A node that still renews its lease is not dead, regardless of what gossip says.
         let renews = node.as_ref().zip(record).is_some_and(|(node, record)| {
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
             shared.leases.lock().renewing(now, &incarnation)
         });
         let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&raft_id).copied().flatten());
         let last = metrics.last_log_index.unwrap_or(0);
-        // Gossip needs longer to notice a node that is frozen. A transfer of the lead to that node would stop the log.
+        // Use Raft heartbeats here because gossip is slower to detect a frozen node, and transferring leadership to
+        // such a node would stall the log.
         let responded = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&raft_id)?);
-        let responses = responded.is_some_and(|at| at.elapsed() < shared.timing.election_min);
-        let facet = NodeFacts {
+        let is_responsive = responded.is_some_and(|at| at.elapsed() < shared.timing.election_min);
+        let status = AutopilotNode {
             name: node.as_ref().map(NodeId::to_string).unwrap_or_default(),
             zone: member.as_ref().and_then(|member| member.labels.get(&shared.zone_label).cloned()),
             persistent,
             alive,
             spare: fit && ready.is_some_and(|ready| ready >= shared.timing.settled),
             ready: fit && ready.is_some(),
-            going: going.is_some_and(|going| going >= HANDOVER_TIME || !hosts) && !moves,
-            ends: member.as_ref().is_some_and(|member| member.ends),
+            departing: departing.is_some_and(|departing| departing >= HANDOVER_TIME || !hosts) && !moves,
+            shutting_down: member.as_ref().is_some_and(|member| member.shutting_down),
             dead: gone.is_some_and(|gone| gone >= shared.timing.dead_after) && !renews,
             retired,
-            told: me || matched.is_some_and(|matched| Some(matched) >= *metrics.membership_config.log_id()),
-            close: me || (responses && matched.is_some_and(|matched| matched.index + MAX_LAG >= last)),
+            has_membership: me || matched.is_some_and(|matched| Some(matched) >= *metrics.membership_config.log_id()),
+            caught_up: me || (is_responsive && matched.is_some_and(|matched| matched.index + MAX_LAG >= last)),
         };
-        nodes.insert(raft_id, facet);
+        nodes.insert(raft_id, status);
     }
     since.ready.retain(|raft_id, _| nodes.contains_key(raft_id));
     since.gone.retain(|raft_id, _| nodes.contains_key(raft_id));
-    since.going.retain(|raft_id, _| nodes.contains_key(raft_id));
-    VoterFacts {
+    since.departing.retain(|raft_id, _| nodes.contains_key(raft_id));
+    AutopilotView {
         me: shared.me(),
-        set: state.voters_set,
+        set: state.desired_voters,
         max: shared.max_voters,
         configs: membership.get_joint_config().clone(),
         learners: membership.non_write_voter_ids().collect(),
@@ -423,111 +462,119 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
     }
 }
 
-/// Looks after the voters whenever this node leads.
+/// Runs the autopilot, which is idle unless this node is the leader.
 pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut leadership = shared.leadership.subscribe();
     loop {
         shared.autopilot.send_replace(String::new());
-        // `shared` keeps the channel open.
+        // This cannot fail because `shared` owns the sender.
         let _ = leadership.wait_for(|leadership| leadership.is_me).await;
-        let mut since = FactAges::default();
+        // The timers start over each time we become the leader, because they are not updated in between.
+        let mut since = NodeTimers::default();
         let mut members = shared.peers.watch();
         while leadership.borrow_and_update().is_me {
-            let mut facts = look(&shared, &mut since, Instant::now());
-            facts.hurry();
+            let mut view = observe(&shared, &mut since, Instant::now());
+            view.expedite_departures();
             let soon = shared.timing.autopilot.min(shared.timing.heartbeat * 2);
-            let later = if facts.is_urgent() { soon } else { shared.timing.autopilot };
-            let pause = match next(&facts) {
+            let later = if view.is_urgent() { soon } else { shared.timing.autopilot };
+            let delay = match next(&view) {
                 None => {
                     shared.autopilot.send_replace(String::new());
                     later
                 }
-                Some(Step::Wait(why)) => {
-                    shared.autopilot.send_replace(why);
+                Some(AutopilotStep::Wait(reason)) => {
+                    shared.autopilot.send_replace(reason);
                     soon
                 }
-                Some(step) => match perform(&shared, &facts, &step).await {
-                    // The new voters are known here a moment later.
+                Some(step) => match perform(&shared, &view, &step).await {
+                    // Give the new membership a moment to show up in the Raft metrics.
                     Ok(()) => shared.timing.heartbeat / 2,
+                    // Raft rejects a step if leadership changes or the node shuts down at the same time, which is
+                    // normal during a rolling restart.
+                    Err(error @ (AutopilotError::Write(_) | AutopilotError::Stopped(_))) => {
+                        debug!(?step, error = error.to_string(), "voter change was interrupted");
+                        later
+                    }
                     Err(error) => {
-                        warn!(?step, error = error.to_string(), "could not change who votes");
+                        warn!(?step, error = error.to_string(), "failed to change the voter set; retrying");
                         later
                     }
                 },
             };
-            let news = tokio::select! {
-                () = sleep(pause) => false,
-                // A node may be about to end.
+            let members_changed = tokio::select! {
+                () = sleep(delay) => false,
+                // Wake up on gossip changes, since a node may have started shutting down.
                 Ok(()) = members.changed() => true,
                 _ = leadership.wait_for(|leadership| !leadership.is_me) => false,
             };
-            if news {
-                // Changes that come together are looked at together.
+            if members_changed {
+                // Debounce, so that changes arriving in quick succession are handled together.
                 sleep(shared.timing.heartbeat).await;
             }
         }
     }
 }
 
-/// The reasons why a step fails.
+/// Error returned when an autopilot step fails.
 #[derive(Debug, thiserror::Error)]
-enum StepError {
-    #[error("no majority has confirmed it in time")]
+enum AutopilotError {
+    #[error("timed out waiting for a quorum to commit the membership change")]
     Timeout(#[from] Elapsed),
-    #[error("no election has begun")]
+    #[error("timed out waiting for an election to start after the leadership transfer")]
     NoElection,
     #[error(transparent)]
     Name(#[from] ParseNodeIdError),
     #[error(transparent)]
-    Write(Box<RaftError<Types, ClientWriteError<Types>>>),
+    Write(Box<RaftError<RaftTypes, ClientWriteError<RaftTypes>>>),
     #[error(transparent)]
-    Stopped(Box<Fatal<Types>>),
+    Stopped(Box<Fatal<RaftTypes>>),
 }
 
-impl From<RaftError<Types, ClientWriteError<Types>>> for StepError {
-    fn from(error: RaftError<Types, ClientWriteError<Types>>) -> Self {
+impl From<RaftError<RaftTypes, ClientWriteError<RaftTypes>>> for AutopilotError {
+    fn from(error: RaftError<RaftTypes, ClientWriteError<RaftTypes>>) -> Self {
         Self::Write(Box::new(error))
     }
 }
 
-async fn perform(shared: &SharedState, facts: &VoterFacts, step: &Step) -> Result<(), StepError> {
+async fn perform(shared: &SharedState, view: &AutopilotView, step: &AutopilotStep) -> Result<(), AutopilotError> {
     let limit = shared.timing.propose * 3;
     match step {
-        Step::Finish(voters) | Step::Vote(voters) => {
-            let names = voters.iter().map(|raft_id| facts.name(raft_id)).collect::<Vec<_>>().join(", ");
-            info!(voters = names, "changing who votes");
-            shared.autopilot.send_replace(format!("the voters become {names}"));
-            // Former voters stay learners until they have heard of the change. But Raft lets a learner go on leading.
-            let keep_as_learners = voters.contains(&facts.me);
+        AutopilotStep::Finish(voters) | AutopilotStep::SetVoters(voters) => {
+            let names = voters.iter().map(|raft_id| view.name(raft_id)).collect::<Vec<_>>().join(", ");
+            debug!(voters = names, "changing voter set");
+            shared.autopilot.send_replace(format!("changing voters to {names}"));
+            // Demoted voters normally stay on as learners until they have seen the change. We cannot do that when
+            // demoting ourselves, because Raft allows a learner to remain the leader.
+            let keep_as_learners = voters.contains(&view.me);
             timeout(limit, shared.raft.change_membership(voters.clone(), keep_as_learners)).await??;
         }
-        Step::Learn(raft_id) => {
-            info!(peer_node_id = facts.name(raft_id), "adding a node to the placement log, as a future voter");
-            let node = NodeId::parse(facts.name(raft_id))?;
-            timeout(limit, shared.raft.add_learner(*raft_id, Peer::new(&node), false)).await??;
+        AutopilotStep::AddLearner(raft_id) => {
+            debug!(peer_node_id = view.name(raft_id), "adding learner");
+            let node = NodeId::parse(view.name(raft_id))?;
+            timeout(limit, shared.raft.add_learner(*raft_id, RaftMember::new(&node), false)).await??;
         }
-        Step::Drop(raft_id) => {
-            info!(peer_node_id = facts.name(raft_id), "removing a member that does not vote from the placement log");
+        AutopilotStep::RemoveLearner(raft_id) => {
+            debug!(peer_node_id = view.name(raft_id), "removing learner");
             let remove = ChangeMembers::RemoveNodes(BTreeSet::from([*raft_id]));
             timeout(limit, shared.raft.change_membership(remove, true)).await??;
         }
-        Step::HandOver(heir) => {
-            info!(target_node_id = facts.name(heir), "handing over the lead");
-            shared.autopilot.send_replace(format!("{} is to lead", facts.name(heir)));
-            hand_over(shared, *heir).await?;
+        AutopilotStep::TransferLeadership(successor) => {
+            debug!(target_node_id = view.name(successor), "transferring leadership");
+            shared.autopilot.send_replace(format!("transferring leadership to {}", view.name(successor)));
+            transfer_leadership(shared, *successor).await?;
         }
-        Step::Wait(_) => {}
+        AutopilotStep::Wait(_) => {}
     }
     Ok(())
 }
 
-/// Transfers the lead, and waits until the term has ended.
-async fn hand_over(shared: &SharedState, heir: RaftId) -> Result<(), StepError> {
+/// Transfers leadership to `successor` and waits for the next term to start.
+async fn transfer_leadership(shared: &SharedState, successor: RaftId) -> Result<(), AutopilotError> {
     let term = shared.metrics().current_term;
-    shared.raft.trigger().transfer_leader(heir).await.map_err(|error| StepError::Stopped(Box::new(error)))?;
+    shared.raft.trigger().transfer_leader(successor).await.map_err(|error| AutopilotError::Stopped(Box::new(error)))?;
     let wait = shared.raft.wait(Some(shared.timing.election_max * 3));
     let ended = wait.metrics(|metrics| metrics.current_term > term, "the next term").await;
-    ended.map(drop).map_err(|_| StepError::NoElection)
+    ended.map(drop).map_err(|_| AutopilotError::NoElection)
 }
 
 #[cfg(test)]

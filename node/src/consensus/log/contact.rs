@@ -1,18 +1,20 @@
-//! Remembers when a voter last heard from a leader, so that the next leader knows how old all leases are.
+//! Tracks when a voter last had contact with a leader. The next leader uses this to bound the age of outstanding
+//! leases.
 //!
-//! A leader grants a lease only after a majority has confirmed it, later than the request. Each majority that elects a later
-//! leader has a voter of that one. Voters report their last contact with their vote. So no earlier leader has granted a
-//! lease that was asked for after the latest of these times.
+//! A leader only grants a lease after a majority has confirmed its leadership, and that confirmation happens after the
+//! lease was requested. Any majority that elects a later leader overlaps with that majority in at least one voter.
+//! Voters report their last contact time when they vote, so no earlier leader can have granted a lease that was
+//! requested after the latest reported time.
 //!
-//! **Invariant:** the time here is never too early. It is noted before the leader gets its answer. A process that starts
-//! knows nothing of the one before it, so its start counts as a contact.
+//! **Invariant:** the recorded time is never earlier than the actual last contact. It is updated before responding to
+//! the leader. Process startup also counts as a contact, because a new process knows nothing about its predecessor.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The last time at which this node, or a voter that has voted for it, may have confirmed a leader.
+/// An upper bound on the last time a leader was acknowledged, either by this node or by any node that voted for it.
 #[derive(Debug)]
 pub(crate) struct LeaderContact(Mutex<Instant>);
 
@@ -21,16 +23,19 @@ impl LeaderContact {
         Self(Mutex::new(started))
     }
 
-    pub(super) fn note(&self, at: Instant) {
+    pub(super) fn record(&self, at: Instant) {
         let mut last = self.0.lock();
         *last = at.max(*last);
     }
 
-    /// Notes a voter's report, which has arrived `now`. The time that it has travelled makes the contact seem later.
-    pub(super) fn note_report(&self, silence: Duration, now: Instant) {
-        // A time before the start of this clock is earlier than any that is noted.
+    /// Records the last contact reported by a voter. `now` is the time the report was received, and `silence` is how
+    /// long the voter had gone without contact.
+    ///
+    /// Network latency makes the contact appear more recent than it was, which errs on the safe side.
+    pub(super) fn record_report(&self, silence: Duration, now: Instant) {
+        // If the subtraction underflows, the contact is older than any recorded time and can be ignored.
         if let Some(at) = now.checked_sub(silence) {
-            self.note(at);
+            self.record(at);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Describes who leads the log and who votes, as one node knows it.
+//! A node's local view of the placement log's leader and voters.
 
 use std::collections::BTreeMap;
 
@@ -7,45 +7,46 @@ use outpost_proto::{
     id::{NodeId, RaftId},
 };
 
-use super::peers::Peers;
+use super::peers::PeerConnections;
 use crate::membership::Members;
 
-/// The role of a node in the consensus.
+/// The role of a node in the placement log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum RaftRole {
     Leader,
     Voter,
-    /// The node catches up, to vote soon; or it has just ceased to vote.
+    /// The node is catching up before being promoted to voter, or has just been demoted.
     Learner,
+    /// The node is not a Raft member and streams the log from another node.
     #[default]
     Watcher,
 }
 
-/// The leader and the voters, as this node knows them.
+/// This node's view of the current leader and voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Leadership {
     pub(crate) term: u64,
-    /// `None` during an election, and when the leader has no majority.
+    /// The current leader, or `None` if an election is in progress or the leader has lost its quorum.
     pub(crate) leader: Option<(RaftId, NodeId)>,
-    /// This node leads, a majority has confirmed that lately, and this node has applied all that was decided before its
-    /// term.
+    /// Whether this node is the leader, has recently been confirmed by a quorum, and has applied all entries from
+    /// earlier terms.
     pub(crate) is_me: bool,
-    pub(crate) role: Role,
-    /// The voters, as far as this node knows. While they change, these are the old and the new ones.
+    pub(crate) role: RaftRole,
+    /// The known voters. During a membership change, this includes both the old and the new voters.
     pub(crate) voters: BTreeMap<RaftId, NodeId>,
-    /// A change of the voters is under way, and may need this node to end.
-    pub(crate) is_in_change: bool,
-    /// This node knows this from its own membership, and not from watching another node.
+    /// Whether an ongoing membership change may need this node in order to complete.
+    pub(crate) is_reconfiguring: bool,
+    /// Whether this information comes from the local Raft state rather than from a watched node.
     pub(super) own: bool,
 }
 
 impl Leadership {
-    /// Returns whether this node leads, and does so in this term.
-    pub(super) fn leads_in(&self, term: u64) -> bool {
+    /// Returns `true` if this node is the leader of `term`.
+    pub(super) fn is_leader_in(&self, term: u64) -> bool {
         self.is_me && self.term == term
     }
 
-    /// Returns the voters that do not run, in the order of their names.
+    /// Returns the names of the voters that are not running, in sorted order.
     pub(super) fn missing_voters(&self, members: &Members) -> Vec<&str> {
         let mut missing = Vec::new();
         for (raft_id, node) in &self.voters {
@@ -57,31 +58,32 @@ impl Leadership {
         missing
     }
 
-    /// Names the voters that are missing for a majority, and says what to do. Returns `None` if a majority runs.
+    /// Returns a message that lists the missing voters and explains how to restore quorum, or `None` if a majority of
+    /// the voters is running.
     pub(crate) fn missing_majority(&self, members: &Members) -> Option<String> {
         let missing = self.missing_voters(members);
         let all = self.voters.len();
         let lacking = (all / 2 + 1).saturating_sub(all - missing.len());
         (lacking > 0 && all > 0).then(|| {
             format!(
-                "the cluster waits for a majority of its voters; missing: {}. Start at least {lacking} of these with its \
-                 data directory, or mend the network. To have fewer nodes, stop them while the others run. If their data is \
-                 gone for good, see \"A lost majority\" in docs/cluster.md",
+                "waiting for a majority of the voters (missing: {}); start at least {lacking} of the missing voters \
+                 with their original data directories, or restore network connectivity. If the data is permanently \
+                 lost, see \"Recovering from quorum loss\" in docs/cluster.md",
                 missing.join(", ")
             )
         })
     }
 
-    /// Describes a cluster that has a majority of its voters, and no leader that responds.
+    /// Returns a status message for a cluster that has a quorum but no responsive leader.
     pub(crate) fn pending_election(&self) -> String {
         let state = match &self.leader {
-            Some((_, node)) => format!("the last leader, {node}, does not respond"),
+            Some((_, node)) => format!("the last known leader, {node}, is not responding"),
             None => "an election is in progress".to_owned(),
         };
-        format!("{state}; if this lasts, check for CPU starvation, and the network and disks of the voters")
+        format!("{state}; if this persists, check the voters for CPU starvation, network problems and slow disks")
     }
 
-    pub(crate) fn to_wire(&self, peers: &Peers) -> wire::Leader {
+    pub(crate) fn to_wire(&self, peers: &PeerConnections) -> wire::Leader {
         let voters = self.voters.iter();
         let voters = voters.map(|(raft_id, node)| wire::Voter { node: node.to_string(), raft_id: *raft_id }).collect();
         let (raft_id, node) = match &self.leader {
@@ -92,7 +94,7 @@ impl Leadership {
         wire::Leader { raft_id, node, address, term: self.term, voters }
     }
 
-    /// Returns the leader and the voters, as another node has reported them.
+    /// Converts another node's report into a `Leadership`.
     pub(crate) fn from_wire(leader: wire::Leader) -> Self {
         let voters =
             leader.voters.iter().filter_map(|voter| Some((voter.raft_id, NodeId::parse(&voter.node).ok()?))).collect();

@@ -1,105 +1,117 @@
-//! The leader's table of leases: when it last heard from each node. Pure: callers pass the time.
+//! The leader's lease table, which records the last renewal of each node. This module performs no I/O, and callers pass
+//! in the current time.
 //!
-//! A node may serve for some time after its last request. Another node may take over only after a longer time since the
-//! leader's last grant. Only the leader has this table, and only in memory. A new leader knows nothing, and so waits for a
-//! whole lease before it believes that a node is silent.
+//! A node may serve for a limited time after its last renewal request, and the leader waits for a longer time after its
+//! last grant before failing over. The table exists only in the leader's memory. A new leader starts with an empty
+//! table and therefore waits for a full lease duration before it considers any lease expired.
 //!
-//! The last leader is the exception, since its silence has caused the election. Its lease counts from the voters' last
-//! contact with a leader, which is later than each request that was granted: see `contact`. That would be safe for every node.
-//! But other nodes need time to find the new leader, and must not lose their modules meanwhile.
+//! The previous leader is an exception, since its failure is what triggered the election. Its lease is measured from
+//! the voters' last contact with a leader, which is later than any request that was granted (see `contact`). The same
+//! rule would be safe for all nodes, but the others need time to discover the new leader and should not lose their
+//! modules in the meantime.
 //!
-//! **Why this is safe.** The leader grants a lease only after a majority has confirmed, later than the node's request, that
-//! it leads. A later leader therefore begins after that, and waits for a whole lease: longer than the node may go on.
-//! Before a take-over, the silent node is *held*: it gets no grant until the entry of the take-over was applied. The next
-//! grant has that entry's index, which the node has to apply first. A leader that loses its place in between can't finish
-//! the take-over, since its proposal is bound to its term. A leader that leads again in the same term may go on with the
-//! take-over, so a hold lasts for the whole term.
+//! # Why this is safe
+//!
+//! The leader only grants a lease once a majority has confirmed its leadership after the request was made. Any later
+//! leader takes office after that point and waits for a full lease duration, which is longer than the node is allowed
+//! to serve.
+//!
+//! Before a failover, the unresponsive node is put on *hold*, which denies its renewals until the failover entry has
+//! been applied. Its next grant includes the index of that entry, which the node must apply before serving again. A
+//! leader that is deposed in between cannot complete the failover, because the proposal is bound to its term. A leader
+//! that regains its quorum within the same term can resume the failover, so a hold remains in effect throughout the
+//! term.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use outpost_proto::id::{Incarnation, NodeId};
 use tokio::time::Instant;
 
-use crate::machine::probes::{self, Rule};
+use crate::machine::probes::{self, SafetyRule};
 
-/// The table of leases.
+/// Tracks the leases granted by this node while it is the leader.
 #[derive(Debug)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseTable {
     lease: Duration,
-    /// The term in which this node leads, and the time since when it does.
-    leads: Option<(u64, Instant)>,
-    predecessor: Option<Predecessor>,
+    /// The term in which this node is the leader and the time at which it took office, or `None` if it is not the
+    /// leader.
+    leader_term: Option<(u64, Instant)>,
+    predecessor: Option<PreviousLeader>,
     nodes: BTreeMap<Incarnation, LastRequest>,
-    /// The nodes that are being taken over from, each with the term in which it gets no grant.
+    /// Nodes that are being failed over, each with the Raft term during which its lease renewals are denied.
     held: BTreeMap<Incarnation, u64>,
 }
 
-/// The node that led before this one.
+/// The leader that preceded this node.
 #[derive(Debug, Clone)]
-pub(crate) struct Predecessor {
+pub(crate) struct PreviousLeader {
     pub(crate) node: NodeId,
-    /// No earlier leader has granted a lease that was asked for after this time.
+    /// No lease granted by an earlier leader was requested after this time.
     pub(crate) last_contact: Instant,
 }
 
-/// The last request of a node.
+/// A node's most recent renewal request.
 #[derive(Debug, Clone, Copy)]
 struct LastRequest {
     at: Instant,
     applied: u64,
 }
 
-impl Leases {
-    /// Creates a table. Nobody takes over from a node before `lease` has passed since the node's last request.
+impl LeaseTable {
+    /// Creates an empty table in which a lease expires `lease` after the node's last request.
     pub(crate) fn new(lease: Duration) -> Self {
-        Self { lease, leads: None, predecessor: None, nodes: BTreeMap::new(), held: BTreeMap::new() }
+        Self { lease, leader_term: None, predecessor: None, nodes: BTreeMap::new(), held: BTreeMap::new() }
     }
 
-    /// Notes that this node leads from now on. Forgets what it knew of another term.
-    pub(crate) fn lead(&mut self, term: u64, now: Instant, predecessor: Option<Predecessor>) {
-        if self.leads.is_none_or(|(known, _)| known != term) {
-            self.leads = Some((term, now));
+    /// Records that this node is the leader of `term`, discarding any renewals from a different term.
+    pub(crate) fn lead(&mut self, term: u64, now: Instant, predecessor: Option<PreviousLeader>) {
+        if self.leader_term.is_none_or(|(known, _)| known != term) {
+            self.leader_term = Some((term, now));
             self.predecessor = predecessor;
             self.nodes.clear();
         }
     }
 
-    /// Notes that this node leads no more.
+    /// Records that this node is no longer the leader.
     pub(crate) fn step_down(&mut self) {
-        self.leads = None;
+        // Holds are retained, because this node may regain its quorum in the same term and resume the failover.
+        self.leader_term = None;
         self.nodes.clear();
     }
 
-    /// Notes that a node asked at `asked`, and has applied `applied`. Returns whether the node gets a grant.
-    pub(crate) fn renew(&mut self, incarnation: &Incarnation, asked: Instant, applied: u64) -> bool {
-        if self.leads.is_none_or(|(term, _)| self.held.get(incarnation) == Some(&term)) {
+    /// Records a renewal requested at `requested_at` by a node that has applied the log up to `applied`. Returns `true`
+    /// if the lease is granted.
+    pub(crate) fn renew(&mut self, incarnation: &Incarnation, requested_at: Instant, applied: u64) -> bool {
+        if self.leader_term.is_none_or(|(term, _)| self.held.get(incarnation) == Some(&term)) {
             return false;
         }
-        // An older process of this name may still run, and serves until its own lease has ended.
+        // An older process with the same node name may still be serving, so keep its entry until its lease expires.
         self.nodes.retain(|known, seen| {
             let older = known.node == incarnation.node && known.generation < incarnation.generation;
-            !older || asked.saturating_duration_since(seen.at) < self.lease
+            !older || requested_at.saturating_duration_since(seen.at) < self.lease
         });
-        let seen = self.nodes.entry(incarnation.clone()).or_insert(LastRequest { at: asked, applied });
-        seen.at = seen.at.max(asked);
+        let seen = self.nodes.entry(incarnation.clone()).or_insert(LastRequest { at: requested_at, applied });
+        // Requests can be processed out of order, so never move either value backwards.
+        seen.at = seen.at.max(requested_at);
         seen.applied = seen.applied.max(applied);
         true
     }
 
-    /// Notes that a node is about to join, so that it does not count as silent before its first request.
-    pub(crate) fn joins(&mut self, incarnation: &Incarnation, now: Instant) {
-        if self.leads.is_some() {
+    /// Records that a node is joining, so that it is not considered unresponsive before its first renewal.
+    pub(crate) fn record_join(&mut self, incarnation: &Incarnation, now: Instant) {
+        if self.leader_term.is_some() {
             self.nodes.entry(incarnation.clone()).or_insert(LastRequest { at: now, applied: 0 });
         }
     }
 
-    /// Returns whether a node may not serve any more: no leader has granted it anything for one lease.
+    /// Returns `true` if the node's lease has expired, meaning that no leader has renewed it for a full lease duration.
     pub(crate) fn expired(&self, now: Instant, incarnation: &Incarnation) -> bool {
-        let Some((_, since)) = self.leads else { return false };
-        let lease = self.waited_for();
+        let Some((_, since)) = self.leader_term else { return false };
+        let lease = self.failover_delay();
         let led_for = now.saturating_duration_since(since);
         let earlier_grants_ended = match self.predecessor.as_ref().filter(|it| it.node == incarnation.node) {
-            // After a long time without a leader, the node may be alive, and needs time to find this one.
+            // If the cluster was leaderless for a long time, the previous leader may still be alive, so give it time to
+            // discover the new leader.
             Some(predecessor) => {
                 now.saturating_duration_since(predecessor.last_contact) >= lease && led_for >= lease / 2
             }
@@ -109,23 +121,25 @@ impl Leases {
             && self.nodes.get(incarnation).is_none_or(|seen| now.saturating_duration_since(seen.at) >= lease)
     }
 
-    /// Returns how long a node must be silent before another node takes over.
-    fn waited_for(&self) -> Duration {
-        if probes::is_broken(Rule::FailoverWaitsForLease) {
+    /// Returns how long a node must go without renewing its lease before it can be failed over.
+    fn failover_delay(&self) -> Duration {
+        // The simulation breaks this rule on purpose to verify that its checks detect an early failover.
+        if probes::is_broken(SafetyRule::FailoverWaitsForLease) {
             return self.lease / 4;
         }
         self.lease
     }
 
-    /// Returns whether a node asked within the last lease.
+    /// Returns `true` if the node has requested a renewal within the last lease duration.
     pub(crate) fn renewing(&self, now: Instant, incarnation: &Incarnation) -> bool {
-        self.nodes.get(incarnation).is_some_and(|seen| now.saturating_duration_since(seen.at) < self.waited_for())
+        self.nodes.get(incarnation).is_some_and(|seen| now.saturating_duration_since(seen.at) < self.failover_delay())
     }
 
-    /// Begins to take over from a node whose lease has ended. The node gets no grant until [`Leases::release`]. Returns the
-    /// term that the proposals have to be bound to; `None` if the lease has not ended.
+    /// Puts a node with an expired lease on hold, denying its renewals until [`LeaseTable::release`] is called.
+    ///
+    /// Returns the term to which the failover proposals must be bound, or `None` if the lease has not expired.
     pub(crate) fn hold(&mut self, now: Instant, incarnation: &Incarnation) -> Option<u64> {
-        let (term, _) = self.leads?;
+        let (term, _) = self.leader_term?;
         if !self.expired(now, incarnation) {
             return None;
         }
@@ -133,23 +147,23 @@ impl Leases {
         Some(term)
     }
 
-    /// Ends a take-over that was applied here, or was given up.
+    /// Releases the hold on a node once its failover has been applied locally or abandoned.
     pub(crate) fn release(&mut self, incarnation: &Incarnation) {
-        // The node was silent before, and still counts as silent until it asks again.
+        // The lease remains expired until the node renews it.
         self.held.remove(incarnation);
     }
 
-    /// Returns the index that a node last reported as applied; 0 if it has reported nothing to this leader.
+    /// Returns the last applied index reported by a node, or 0 if it has not reported to this leader yet.
     pub(crate) fn applied(&self, incarnation: &Incarnation) -> u64 {
         self.nodes.get(incarnation).map_or(0, |seen| seen.applied)
     }
 
-    /// Makes the lease at least this long, since nodes may have different settings.
-    pub(crate) fn at_least(&mut self, lease: Duration) {
+    /// Raises the lease duration to at least `lease`, to accommodate nodes that are configured with a longer one.
+    pub(crate) fn raise_duration(&mut self, lease: Duration) {
         self.lease = self.lease.max(lease);
     }
 
-    /// Returns the nodes that asked within the last lease.
+    /// Returns the nodes that have requested a renewal within the last lease duration.
     pub(crate) fn live(&self, now: Instant) -> impl Iterator<Item = &Incarnation> {
         self.nodes.keys().filter(move |incarnation| self.renewing(now, incarnation))
     }
@@ -170,32 +184,32 @@ mod tests {
     fn new_leader_waits_one_lease_before_any_lease_expires() {
         let now = Instant::now();
         let a = incarnation("a", 1);
-        let mut leases = Leases::new(LEASE);
-        assert!(!leases.expired(now + LEASE * 9, &a), "it does not lead");
+        let mut leases = LeaseTable::new(LEASE);
+        assert!(!leases.expired(now + LEASE * 9, &a), "leases should only expire on the leader");
         leases.lead(3, now, None);
         assert!(!leases.expired(now + LEASE - SECOND, &a));
         assert!(leases.expired(now + LEASE, &a));
         leases.lead(4, now + LEASE, None);
-        assert!(!leases.expired(now + LEASE, &a), "another term begins anew");
+        assert!(!leases.expired(now + LEASE, &a), "a new term should restart the wait");
         leases.lead(4, now + LEASE * 2, None);
-        assert!(leases.expired(now + LEASE * 2, &a), "to hear of the same term again changes nothing");
+        assert!(leases.expired(now + LEASE * 2, &a), "repeating the same term should have no effect");
     }
 
     #[test]
-    fn lease_of_the_last_leader_counts_from_the_last_contact() {
+    fn previous_leader_lease_is_measured_from_last_contact() {
         let crash = Instant::now();
         let last_leader = incarnation("a", 1);
-        let predecessor = Predecessor { node: last_leader.node.clone(), last_contact: crash };
-        let mut leases = Leases::new(LEASE);
+        let predecessor = PreviousLeader { node: last_leader.node.clone(), last_contact: crash };
+        let mut leases = LeaseTable::new(LEASE);
         leases.lead(4, crash + SECOND * 3, Some(predecessor.clone()));
         assert!(!leases.expired(crash + LEASE - SECOND, &last_leader));
         assert!(leases.expired(crash + LEASE, &last_leader));
         assert!(
             !leases.expired(crash + LEASE, &incarnation("b", 1)),
-            "another node has a whole lease to find the leader"
+            "other nodes should have a full lease duration to find the leader"
         );
         assert!(leases.renew(&last_leader, crash + SECOND * 4, 1));
-        assert!(!leases.expired(crash + LEASE, &last_leader), "it has only lost the lead");
+        assert!(!leases.expired(crash + LEASE, &last_leader), "the previous leader should be able to renew");
 
         let late_election = crash + LEASE * 9;
         leases.lead(5, late_election, Some(predecessor));
@@ -207,30 +221,33 @@ mod tests {
     fn lease_expires_one_period_after_last_renewal() {
         let now = Instant::now();
         let a = incarnation("a", 1);
-        let mut leases = Leases::new(LEASE);
-        assert!(!leases.renew(&a, now, 1), "nobody to grant");
+        let mut leases = LeaseTable::new(LEASE);
+        assert!(!leases.renew(&a, now, 1), "only the leader should grant leases");
         leases.lead(3, now, None);
         assert!(leases.renew(&a, now + SECOND * 20, 1));
-        assert!(leases.renew(&a, now + SECOND * 10, 1), "answers overtake each other");
+        assert!(leases.renew(&a, now + SECOND * 10, 1), "out-of-order requests should be granted");
         assert!(!leases.expired(now + SECOND * 27, &a));
         assert!(leases.renewing(now + SECOND * 27, &a));
         assert!(leases.expired(now + SECOND * 28, &a));
         assert!(!leases.renewing(now + SECOND * 28, &a));
-        assert!(leases.expired(now + SECOND * 20, &incarnation("a", 2)), "a process that never asked");
+        assert!(
+            leases.expired(now + SECOND * 20, &incarnation("a", 2)),
+            "a process that never renewed should be expired"
+        );
     }
 
     #[test]
-    fn held_node_gets_no_lease() {
+    fn held_node_cannot_renew() {
         let now = Instant::now();
         let a = incarnation("a", 1);
-        let mut leases = Leases::new(LEASE);
+        let mut leases = LeaseTable::new(LEASE);
         leases.lead(3, now, None);
         assert!(leases.renew(&a, now, 1));
-        assert_eq!(leases.hold(now + SECOND, &a), None, "it may still serve");
+        assert_eq!(leases.hold(now + SECOND, &a), None, "a node with a valid lease should not be held");
         let later = now + LEASE;
         assert_eq!(leases.hold(later, &a), Some(3));
         assert!(!leases.renew(&a, later, 1));
-        assert!(leases.expired(later, &a), "asking does not help");
+        assert!(leases.expired(later, &a), "a denied renewal should not extend the lease");
         leases.release(&a);
         assert!(leases.renew(&a, later, 1));
         assert!(!leases.expired(later, &a));
@@ -243,41 +260,41 @@ mod tests {
     fn hold_lasts_for_its_whole_term() {
         let now = Instant::now();
         let a = incarnation("a", 1);
-        let mut leases = Leases::new(LEASE);
+        let mut leases = LeaseTable::new(LEASE);
         let later = now + LEASE;
         leases.lead(3, now, None);
         assert_eq!(leases.hold(later, &a), Some(3));
         assert!(leases.renew(&incarnation("a", 2), later, 1));
-        assert!(!leases.renew(&a, later, 1), "a newer process of the node ends no hold");
+        assert!(!leases.renew(&a, later, 1), "a newer generation should not release the hold");
         leases.step_down();
         leases.lead(3, later, None);
-        assert!(!leases.renew(&a, later, 1), "take-overs that waited for their turn can still be proposed");
+        assert!(!leases.renew(&a, later, 1), "the hold should persist because queued failovers can still be proposed");
         leases.lead(4, later, None);
-        assert!(leases.renew(&a, later, 1), "take-overs of an earlier term change nothing");
+        assert!(leases.renew(&a, later, 1), "holds from an earlier term should be ignored");
     }
 
     #[test]
-    fn applied_index_is_what_nodes_reported_in_this_term() {
+    fn applied_index_is_tracked_per_term() {
         let now = Instant::now();
         let a = incarnation("a", 1);
-        let mut leases = Leases::new(LEASE);
+        let mut leases = LeaseTable::new(LEASE);
         leases.lead(3, now, None);
         assert_eq!(leases.applied(&a), 0);
         assert!(leases.renew(&a, now, 5));
-        assert!(leases.renew(&a, now, 4), "answers overtake each other");
+        assert!(leases.renew(&a, now, 4), "out-of-order requests should be granted");
         assert_eq!(leases.applied(&a), 5);
         leases.lead(4, now, None);
-        assert_eq!(leases.applied(&a), 0, "another term begins anew");
+        assert_eq!(leases.applied(&a), 0, "a new term should reset the index");
     }
 
     #[test]
     fn expiry_waits_for_the_longest_configured_lease() {
         let now = Instant::now();
         let a = incarnation("a", 1);
-        let mut leases = Leases::new(LEASE);
+        let mut leases = LeaseTable::new(LEASE);
         leases.lead(3, now, None);
-        leases.at_least(LEASE * 3);
-        leases.at_least(SECOND);
+        leases.raise_duration(LEASE * 3);
+        leases.raise_duration(SECOND);
         assert!(!leases.expired(now + LEASE * 3 - SECOND, &a));
         assert!(leases.expired(now + LEASE * 3, &a));
     }

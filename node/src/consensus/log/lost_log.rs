@@ -1,8 +1,9 @@
-//! Finds out whether the cluster's log is gone for good. Then nobody will ever lead again, and the nodes have to join
-//! another cluster.
+//! Detects permanent loss of the placement log. Once the log is lost, no leader can be elected again and the nodes have
+//! to join a different cluster.
 //!
-//! **Only a voter that is back with another log counts as gone.** A voter that is silent may come back with everything.
-//! Only seeds are asked, since this node would join them if it started anew.
+//! **A voter only counts as lost if it has come back with a different log.** An unresponsive voter may still return
+//! with its data intact. Only the seeds are probed, because those are the nodes that this node would join after a
+//! restart.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,23 +23,26 @@ use super::{
     shared::{LogLoss, SharedState},
 };
 
-/// Checks the log for as long as the node runs. The log counts as lost only after the time that it takes to call a voter
-/// dead: until then, this node may only be late to hear of a new leader.
+/// Periodically checks whether the log has been lost.
+///
+/// A loss is only reported after it has been observed for `timing.dead_after`, because this node may simply not have
+/// learned about a new leader yet.
 pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut since = None;
     loop {
-        sleep(shared.timing.ask * 2).await;
-        let is_led = is_led(&shared);
-        let gone = if is_led { None } else { look(&shared).await };
-        // Nobody should join a cluster that may be gone. Only a leader ends the doubt: a voter is also silent while it starts
-        // anew, and would then learn of the lost cluster again.
-        if is_led || gone.is_some() {
-            shared.doubtful.store(!is_led, Ordering::Relaxed);
+        sleep(shared.timing.probe_interval * 2).await;
+        let has_leader = has_leader(&shared);
+        let wiped_voters = if has_leader { None } else { probe_voters(&shared).await };
+        // Stop advertising a cluster that may be lost, so that no node joins it. Only seeing a leader clears the flag.
+        // A missing response does not, because a voter is also unresponsive while it restarts, and would otherwise
+        // rediscover the lost cluster.
+        if has_leader || wiped_voters.is_some() {
+            shared.maybe_lost.store(!has_leader, Ordering::Relaxed);
         }
-        since = if gone.is_some() { Some(since.unwrap_or_else(Instant::now)) } else { None };
-        let lost = match (gone, since) {
-            (Some(gone), Some(since)) if since.elapsed() >= shared.timing.dead_after => {
-                Some(tell(&shared, &gone).await)
+        since = if wiped_voters.is_some() { Some(since.unwrap_or_else(Instant::now)) } else { None };
+        let lost = match (wiped_voters, since) {
+            (Some(wiped_voters), Some(since)) if since.elapsed() >= shared.timing.dead_after => {
+                Some(describe_loss(&shared, &wiped_voters).await)
             }
             _ => None,
         };
@@ -51,58 +55,64 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
     }
 }
 
-fn is_led(shared: &SharedState) -> bool {
-    // The lock is released before members are read, since two locks at a time could deadlock: see `Operators::watch`.
+fn has_leader(shared: &SharedState) -> bool {
+    // Release the leadership lock before reading the members. Holding both could deadlock with a task that acquires
+    // them in the opposite order.
     let leadership = shared.leadership.borrow().clone();
     let leader = leadership.leader.as_ref();
     leadership.is_me
         || leader.and_then(|(id, node)| shared.peers.find(*id, Some(node))).is_some_and(|(_, member)| member.alive)
 }
 
-async fn look(shared: &SharedState) -> Option<Vec<NodeId>> {
+async fn probe_voters(shared: &SharedState) -> Option<Vec<NodeId>> {
     let voters = shared.leadership.borrow().voters.clone();
-    let asked = shared.seed_addresses().into_iter().map(|seed| hello(shared, seed, None));
-    let mut responses: Vec<HelloResponse> = join_all(asked).await.into_iter().filter_map(Result::ok).collect();
-    // This node may itself be a voter that is back with another log.
+    let requests = shared.seed_addresses().into_iter().map(|seed| hello(shared, seed, None));
+    let mut responses: Vec<HelloResponse> = join_all(requests).await.into_iter().filter_map(Result::ok).collect();
+    // This node may itself be a voter that has come back with a different log.
     responses.push(HelloResponse { node: shared.node.to_string(), raft_id: shared.me(), ..HelloResponse::default() });
-    gone(&voters, &responses, &shared.cluster.borrow())
+    wiped_voters(&voters, &responses, &shared.cluster.borrow())
 }
 
-async fn tell(shared: &SharedState, gone: &[NodeId]) -> LogLoss {
+async fn describe_loss(shared: &SharedState, wiped_voters: &[NodeId]) -> LogLoss {
     let in_log = shared.bound.lock().await.is_some() || shared.raft.is_initialized().await.unwrap_or(true);
     let restart_helps = !(shared.identity.persistent && in_log);
-    let who = gone.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    let process = wiped_voters.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     let remedy = if restart_helps {
-        "This node has to start anew, to join the cluster that is there now"
+        "restart this node to join the new cluster"
     } else {
-        "This node has a part of that log: stop it, move its data directory away, and start it again"
+        "this node still has part of the old log, so stop it, move its data directory aside, and start it again"
     };
-    let reason =
-        format!("the placement log of this cluster is lost: most voters are back without it ({who}). {remedy}");
+    let reason = format!(
+        "the placement log has been lost because a majority of the voters ({process}) restarted without their data; \
+             {remedy}"
+    );
     LogLoss { reason, restart_helps }
 }
 
-/// Returns the voters that are back with another log. Returns `None` if the remaining voters can be a majority, or if an
-/// answer names a leader that this node has yet to hear of.
-fn gone(voters: &BTreeMap<RaftId, NodeId>, responses: &[HelloResponse], cluster: &str) -> Option<Vec<NodeId>> {
-    let there: BTreeSet<RaftId> = responses.iter().map(|response| response.raft_id).collect();
+/// Returns the voters that have restarted with a different log, but only if their loss makes a quorum impossible.
+///
+/// Returns `None` if the other voters can still form a majority, or if a response reports a leader that this node has
+/// not learned about yet.
+fn wiped_voters(voters: &BTreeMap<RaftId, NodeId>, responses: &[HelloResponse], cluster: &str) -> Option<Vec<NodeId>> {
+    let responding: BTreeSet<RaftId> = responses.iter().map(|response| response.raft_id).collect();
+    // A reported leader is credible if it is a voter that we do not know about, or if it has responded itself.
     for response in responses.iter().filter(|response| response.cluster == cluster) {
         if let Some(leader) = &response.leader
             && leader.raft_id != 0
-            && (!voters.contains_key(&leader.raft_id) || there.contains(&leader.raft_id))
+            && (!voters.contains_key(&leader.raft_id) || responding.contains(&leader.raft_id))
         {
             return None;
         }
     }
-    let mut gone = Vec::new();
+    let mut wiped_voters = Vec::new();
     for (raft_id, node) in voters {
         let is_back = responses.iter().any(|response| response.node == node.as_str());
-        if is_back && !there.contains(raft_id) {
-            gone.push(node.clone());
+        if is_back && !responding.contains(raft_id) {
+            wiped_voters.push(node.clone());
         }
     }
-    let lost = !gone.is_empty() && voters.len() - gone.len() <= voters.len() / 2;
-    lost.then_some(gone)
+    let lost = !wiped_voters.is_empty() && voters.len() - wiped_voters.len() <= voters.len() / 2;
+    lost.then_some(wiped_voters)
 }
 
 #[cfg(test)]
@@ -117,16 +127,17 @@ mod tests {
         let voters = |count: usize| (1..).zip(names.iter().take(count).cloned()).collect::<BTreeMap<_, _>>();
         let response =
             |node: &str, raft_id| HelloResponse { node: node.to_owned(), raft_id, ..HelloResponse::default() };
-        let gone =
-            |count, responses: &[HelloResponse]| super::gone(&voters(count), responses, "c").map(|gone| gone.len());
-        assert_eq!(gone(1, &[]), None, "silence");
-        assert_eq!(gone(1, &[response("a", 1)]), None, "it is back with everything");
-        assert_eq!(gone(1, &[response("x", 9)]), None, "somebody else");
-        assert_eq!(gone(1, &[response("a", 9)]), Some(1));
-        assert_eq!(gone(3, &[response("a", 9)]), None, "two of three can go on");
-        assert_eq!(gone(3, &[response("a", 9), response("b", 8)]), Some(2));
+        let wiped_voters = |count, responses: &[HelloResponse]| {
+            super::wiped_voters(&voters(count), responses, "c").map(|wiped_voters| wiped_voters.len())
+        };
+        assert_eq!(wiped_voters(1, &[]), None, "an unresponsive voter is not lost");
+        assert_eq!(wiped_voters(1, &[response("a", 1)]), None, "the voter returned with its log");
+        assert_eq!(wiped_voters(1, &[response("x", 9)]), None, "the responding node is not a voter");
+        assert_eq!(wiped_voters(1, &[response("a", 9)]), Some(1));
+        assert_eq!(wiped_voters(3, &[response("a", 9)]), None, "two of three voters still form a quorum");
+        assert_eq!(wiped_voters(3, &[response("a", 9), response("b", 8)]), Some(2));
         let leader = Some(Leader { raft_id: 7, ..Leader::default() });
         let late = HelloResponse { cluster: "c".to_owned(), leader, ..response("d", 4) };
-        assert_eq!(gone(1, &[response("a", 9), late]), None, "others vote by now");
+        assert_eq!(wiped_voters(1, &[response("a", 9), late]), None, "the voter set has since changed");
     }
 }

@@ -1,4 +1,5 @@
-//! Applies committed entries to the [`State`], which is in memory, and keeps a snapshot of it in the store.
+//! The Raft state machine, which applies committed entries to the in-memory [`State`] and saves snapshots to the log
+//! store.
 
 use std::{io, sync::Arc};
 
@@ -17,12 +18,12 @@ use tokio::sync::watch;
 
 use super::{
     recent::{RecentEntries, watch_entry},
-    store::{FORMAT, Store, StoreError},
-    types::{ApplyResult, Entry, LogId, Request, Snapshot, SnapshotMeta, Types},
+    store::{FORMAT, LogStoreError, RaftLogStore},
+    types::{ApplyResult, LogId, LogWrite, RaftLogEntry, RaftSnapshot, RaftTypes, SnapshotMeta},
 };
 use crate::machine::disk;
 
-/// Publishes a state, unless a newer one is known.
+/// Publishes `state` to subscribers unless a newer state has already been published.
 pub(crate) fn publish(states: &watch::Sender<Arc<State>>, state: &Arc<State>) {
     states.send_if_modified(|known| {
         let newer = state.index > known.index;
@@ -33,67 +34,67 @@ pub(crate) fn publish(states: &watch::Sender<Arc<State>>, state: &Arc<State>) {
     });
 }
 
-/// The state machine: [`State`], and the last entry that it has applied.
+/// The Raft state machine for the placement [`State`].
 #[derive(Debug)]
-pub(crate) struct Machine {
-    store: Store,
-    applied: Image,
+pub(crate) struct PlacementStateMachine {
+    store: RaftLogStore,
+    applied: SnapshotContents,
     states: watch::Sender<Arc<State>>,
     recent: Arc<RecentEntries>,
 }
 
-/// All that the entries up to one have made: the content of a snapshot.
+/// The contents of a snapshot, which is the result of applying all entries up to and including `last`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Image {
+struct SnapshotContents {
     last: Option<LogId>,
-    membership: StoredMembershipOf<Types>,
+    membership: StoredMembershipOf<RaftTypes>,
     state: Arc<State>,
 }
 
-/// The first line of a snapshot.
+/// The snapshot header, encoded as the first line of a snapshot.
 #[derive(Serialize, Deserialize)]
-struct Header {
+struct SnapshotHeader {
     format: u32,
-    /// The digest of the rest, in hexadecimal.
+    /// Hex-encoded SHA-256 digest of the snapshot body.
     sha256: String,
 }
 
-/// The reasons why a snapshot can't be decoded.
+/// Error returned when a snapshot cannot be decoded.
 #[derive(Debug, thiserror::Error)]
-enum DecodeError {
-    #[error("the snapshot has no header")]
+enum DecodeSnapshotError {
+    #[error("snapshot header is missing")]
     NoHeader,
-    #[error("snapshot header: {0}")]
+    #[error("invalid snapshot header: {0}")]
     Header(serde_json::Error),
-    #[error("the snapshot has format {0}, not {FORMAT}")]
+    #[error("unsupported snapshot format {0} (expected {FORMAT})")]
     Format(u32),
-    #[error("the snapshot's digest does not match")]
+    #[error("snapshot checksum mismatch")]
     Digest,
-    #[error("snapshot: {0}")]
+    #[error("invalid snapshot body: {0}")]
     Body(serde_json::Error),
 }
 
-impl Image {
+impl SnapshotContents {
     fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let body = serde_json::to_vec(self)?;
         let mut snapshot =
-            serde_json::to_vec(&Header { format: FORMAT, sha256: HEXLOWER.encode(&Sha256::digest(&body)) })?;
+            serde_json::to_vec(&SnapshotHeader { format: FORMAT, sha256: HEXLOWER.encode(&Sha256::digest(&body)) })?;
         snapshot.push(b'\n');
         snapshot.extend(body);
         Ok(snapshot)
     }
 
-    fn decode(snapshot: &[u8]) -> Result<Self, DecodeError> {
-        let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or(DecodeError::NoHeader)?;
+    fn decode(snapshot: &[u8]) -> Result<Self, DecodeSnapshotError> {
+        let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or(DecodeSnapshotError::NoHeader)?;
         let (header, body) = snapshot.split_at(end + 1);
-        let header: Header = serde_json::from_slice(header).map_err(DecodeError::Header)?;
+        let header: SnapshotHeader = serde_json::from_slice(header).map_err(DecodeSnapshotError::Header)?;
         if header.format != FORMAT {
-            return Err(DecodeError::Format(header.format));
+            return Err(DecodeSnapshotError::Format(header.format));
         }
         if header.sha256 != HEXLOWER.encode(&Sha256::digest(body)) {
-            return Err(DecodeError::Digest);
+            return Err(DecodeSnapshotError::Digest);
         }
-        let mut applied: Self = serde_json::from_slice(body).map_err(DecodeError::Body)?;
+        let mut applied: Self = serde_json::from_slice(body).map_err(DecodeSnapshotError::Body)?;
         Arc::make_mut(&mut applied.state).share_programs();
         Ok(applied)
     }
@@ -103,38 +104,42 @@ impl Image {
     }
 }
 
-impl Machine {
-    /// Loads the state machine as of the last snapshot. Raft applies the entries after it again.
+impl PlacementStateMachine {
+    /// Loads the state machine from the latest snapshot. Raft then replays the entries that follow the snapshot.
     ///
-    /// Blocks on the disk.
+    /// This function performs blocking I/O.
     ///
     /// # Errors
-    /// Returns a [`StoreError`] if the snapshot is damaged or can't be read.
+    /// Returns a [`LogStoreError`] if the snapshot is corrupt or cannot be read.
     pub(crate) fn load(
-        store: Store,
+        store: RaftLogStore,
         states: watch::Sender<Arc<State>>,
         recent: Arc<RecentEntries>,
-    ) -> Result<Self, StoreError> {
+    ) -> Result<Self, LogStoreError> {
         let applied = match store.snapshot()? {
-            None => Image::default(),
-            Some(snapshot) => Image::decode(&snapshot).map_err(|problem| store.damaged(problem.to_string()))?,
+            None => SnapshotContents::default(),
+            Some(snapshot) => {
+                SnapshotContents::decode(&snapshot).map_err(|problem| store.corrupt(problem.to_string()))?
+            }
         };
         publish(&states, &applied.state);
         Ok(Self { store, applied, states, recent })
     }
 
-    /// Applies one entry. Watchers see the new state only once it is published.
-    fn apply_entry(&mut self, entry: &Entry) -> serde_json::Result<ApplyResult> {
-        // One copy serves all entries until the next publication, since watchers still hold the last state.
+    /// Applies a single entry. The new state is not visible to subscribers until it is published.
+    fn apply_entry(&mut self, entry: &RaftLogEntry) -> serde_json::Result<ApplyResult> {
+        // Subscribers still hold the last published state, so this clones it once. Later entries in the same batch
+        // reuse the clone.
         let state = Arc::make_mut(&mut self.applied.state);
         let index = entry.log_id.index;
+        // Entries without an effect are still sent to watchers as empty entries, because watchers reject gaps.
         let mut for_watchers = wire::Entry { index, ..wire::Entry::default() };
         let response = match &entry.payload {
-            EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
+            EntryPayload::Normal(LogWrite { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
                 ApplyResult::OtherTerm
             }
-            EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => ApplyResult::Nothing,
-            EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
+            EntryPayload::Normal(LogWrite { proposal: None, .. }) | EntryPayload::Blank => ApplyResult::Nothing,
+            EntryPayload::Normal(LogWrite { proposal: Some(proposal), .. }) => {
                 for_watchers = watch_entry(index, proposal, state)?;
                 ApplyResult::Applied(state.apply(index, proposal))
             }
@@ -150,26 +155,26 @@ impl Machine {
     }
 }
 
-/// Runs work on the store where it does not hold up other tasks.
+/// Runs a blocking store operation without stalling the async runtime.
 async fn on_disk<T: Send + 'static>(
-    store: &Store,
-    work: impl FnOnce(&Store) -> io::Result<T> + Send + 'static,
+    store: &RaftLogStore,
+    work: impl FnOnce(&RaftLogStore) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let store = store.clone();
     disk::blocking(move || work(&store)).await.map_err(|error| io::Error::other(error.to_string()))?
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<RaftTypes> for PlacementStateMachine {
     type SnapshotData = Vec<u8>;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembershipOf<Types>)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembershipOf<RaftTypes>)> {
         Ok((self.applied.last, self.applied.membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
     {
         let mut responses = Vec::new();
         while let Some((entry, responder)) = entries.try_next().await? {
@@ -178,7 +183,7 @@ impl RaftStateMachine<Types> for Machine {
                 responses.push((responder, response));
             }
         }
-        // A proposer finds its change in the state as soon as it has its answer.
+        // Publish before responding, so that a proposer sees its own change as soon as it receives the response.
         publish(&self.states, &self.applied.state);
         for (responder, response) in responses {
             responder.send(response);
@@ -191,40 +196,42 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
-        let applied = Image::decode(&snapshot).map_err(io::Error::other)?;
+        let applied = SnapshotContents::decode(&snapshot).map_err(io::Error::other)?;
         if applied.last != meta.last_log_id {
-            return Err(io::Error::other("the snapshot is not what its sender says it is"));
+            return Err(io::Error::other("the last log ID in the snapshot does not match its metadata"));
         }
         on_disk(&self.store, move |store| Ok(store.save_snapshot(&snapshot)?)).await?;
         self.applied = applied;
+        // The buffered entries no longer lead up to the current state, so watchers have to fetch the full state.
         self.recent.clear();
         publish(&self.states, &self.applied.state);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let Some(snapshot) = on_disk(&self.store, |store| Ok(store.snapshot()?)).await? else { return Ok(None) };
-        let meta = Image::decode(&snapshot).map_err(|problem| self.store.damaged(problem.to_string()))?.meta();
-        Ok(Some(Snapshot { meta, snapshot }))
+        let meta =
+            SnapshotContents::decode(&snapshot).map_err(|problem| self.store.corrupt(problem.to_string()))?.meta();
+        Ok(Some(RaftSnapshot { meta, snapshot }))
     }
 }
 
-/// The builder of a snapshot. The snapshot has the state as it was when the builder was made.
+/// Builds a snapshot of the state as it was when the builder was created.
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
-    store: Store,
-    applied: Image,
+    store: RaftLogStore,
+    applied: SnapshotContents,
 }
 
-impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
+impl RaftSnapshotBuilder<RaftTypes> for SnapshotBuilder {
     type SnapshotData = Vec<u8>;
 
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let applied = self.applied.clone();
         on_disk(&self.store, move |store| {
             let snapshot = applied.encode()?;
             store.save_snapshot(&snapshot)?;
-            Ok(Snapshot { meta: applied.meta(), snapshot })
+            Ok(RaftSnapshot { meta: applied.meta(), snapshot })
         })
         .await
     }

@@ -1,8 +1,8 @@
-//! Sends Raft's messages to other members.
+//! The client side of the Raft transport.
 //!
-//! A member is dialled by its id, at the address that gossip has at the time of the call. Gossip may be wrong, and
-//! addresses change hands. So each message names the cluster and both ends, and a member refuses the messages that are not
-//! for it.
+//! Members are addressed by Raft ID, which is resolved to an address through gossip on each call. Gossip can be wrong
+//! and addresses can be reassigned, so every message includes the cluster ID and the IDs of the sender and recipient.
+//! Members reject messages that are not addressed to them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,62 +26,63 @@ use tonic::Request;
 
 use super::{
     contact::LeaderContact,
-    peers::{Peers, response_within},
-    types::{Peer, Snapshot, SnapshotMeta, Types, Vote},
+    peers::{PeerConnections, response_within},
+    types::{RaftMember, RaftSnapshot, RaftTypes, SnapshotMeta, Vote},
 };
 
-/// The size from which an append may take longer than a heartbeat, in bytes. On a slow link, it would never arrive.
+/// Size in bytes at which an append request is given an extended timeout. On a slow link, a large request could never
+/// complete within one heartbeat interval.
 ///
-/// A small append keeps the short limit. Raft sends nothing new while it waits, and a member whose answers are held up
-/// needs the next entries for its lease.
-const LARGE: usize = 16 << 10;
-/// The number of heartbeats that a large append may take.
-const LARGE_HEARTBEATS: u32 = 12;
+/// Smaller requests keep the short timeout, because Raft sends nothing else to a member while waiting for its response.
+/// A long wait would hold up the entries that the member needs before it can use its lease.
+const LARGE_APPEND_BYTES: usize = 16 << 10;
+/// Timeout for a large append request, as a multiple of the heartbeat interval.
+const LARGE_APPEND_HEARTBEATS: u32 = 12;
 
-/// The answer to a request for a vote.
+/// The response to a vote request.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Ballot {
-    pub(super) response: VoteResponse<Types>,
-    /// The time since the voter's [`LeaderContact`].
+pub(super) struct VoteReply {
+    pub(super) response: VoteResponse<RaftTypes>,
+    /// Time elapsed since the voter last had contact with a leader. See [`LeaderContact`].
     pub(super) silence: Duration,
 }
 
-/// The message that comes with a snapshot.
+/// Metadata sent along with a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SnapshotHead {
+pub(super) struct InstallSnapshotMessage {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
 }
 
-/// The factory of Raft's connections.
+/// Creates the connections that Raft uses to reach other members.
 #[derive(Debug, Clone)]
-pub(crate) struct Network {
-    pub(crate) peers: Arc<Peers>,
+pub(crate) struct RaftTransport {
+    pub(crate) peers: Arc<PeerConnections>,
     pub(crate) me: RaftId,
-    /// The id of the cluster; empty before it is known.
+    /// The cluster ID, which is empty until it is known.
     pub(crate) cluster: watch::Receiver<String>,
     pub(crate) contact: Arc<LeaderContact>,
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Connection;
+impl RaftNetworkFactory<RaftTypes> for RaftTransport {
+    type Network = RaftConnection;
 
-    async fn new_client(&mut self, target: RaftId, peer: &Peer) -> Connection {
-        Connection { network: self.clone(), target, node: peer.node() }
+    async fn new_client(&mut self, target: RaftId, peer: &RaftMember) -> RaftConnection {
+        RaftConnection { network: self.clone(), target, node: peer.node() }
     }
 }
 
-/// The connection of one member to another.
+/// A connection to another Raft member.
 #[derive(Debug)]
-pub(crate) struct Connection {
-    network: Network,
+pub(crate) struct RaftConnection {
+    network: RaftTransport,
     target: RaftId,
-    /// The target's name in the log. Gossip is only asked for its address.
+    /// The target's node name as recorded in the log. Gossip is only trusted to provide the address.
     node: Option<NodeId>,
 }
 
-/// The methods of the consensus service.
-enum Method {
+/// An RPC method of the consensus service.
+enum RaftMethod {
     Append,
     Vote,
     PreVote,
@@ -89,26 +90,26 @@ enum Method {
     TransferLeader,
 }
 
-/// Each error on the way counts as "unreachable", since Raft then waits before it tries again.
-fn unreachable(error: impl ToString) -> Unreachable<Types> {
+/// Converts a transport error to [`Unreachable`], which makes Raft back off before retrying.
+fn unreachable(error: impl ToString) -> Unreachable<RaftTypes> {
     Unreachable::from_string(error.to_string())
 }
 
-impl Connection {
-    /// Calls the member, and returns its answer within the limit. A large append gets more time.
+impl RaftConnection {
+    /// Calls the member and waits up to `limit` for its response. The timeout is extended for large append requests.
     async fn call<T: DeserializeOwned>(
         &self,
-        method: Method,
+        method: RaftMethod,
         message: &impl Serialize,
         limit: Duration,
-    ) -> Result<T, Unreachable<Types>> {
-        let Network { peers, me, cluster, .. } = &self.network;
+    ) -> Result<T, Unreachable<RaftTypes>> {
+        let RaftTransport { peers, me, cluster, .. } = &self.network;
         let Some((node, member)) = peers.find(self.target, self.node.as_ref()) else {
-            return Err(unreachable(format!("gossip does not know where member {:x} is", self.target)));
+            return Err(unreachable(format!("no known address for Raft member {:x}", self.target)));
         };
         let body = serde_json::to_vec(message).map_err(unreachable)?;
-        let is_large = matches!(method, Method::Append) && body.len() >= LARGE;
-        let limit = if is_large { limit * LARGE_HEARTBEATS } else { limit };
+        let is_large = matches!(method, RaftMethod::Append) && body.len() >= LARGE_APPEND_BYTES;
+        let limit = if is_large { limit * LARGE_APPEND_HEARTBEATS } else { limit };
         let mut request = Request::new(ConsensusRequest {
             cluster: cluster.borrow().clone(),
             from: *me,
@@ -119,71 +120,72 @@ impl Connection {
         request.set_timeout(limit);
         let mut client = peers.consensus(member.address, &node);
         let call: BoxFuture<'_, _> = match method {
-            Method::Append => Box::pin(client.append(request)),
-            Method::Vote => Box::pin(client.vote(request)),
-            Method::PreVote => Box::pin(client.pre_vote(request)),
-            Method::InstallSnapshot(snapshot) => {
+            RaftMethod::Append => Box::pin(client.append(request)),
+            RaftMethod::Vote => Box::pin(client.vote(request)),
+            RaftMethod::PreVote => Box::pin(client.pre_vote(request)),
+            RaftMethod::InstallSnapshot(snapshot) => {
                 request.get_mut().snapshot = snapshot;
                 Box::pin(client.install_snapshot(request))
             }
-            Method::TransferLeader => Box::pin(client.transfer_leader(request)),
+            RaftMethod::TransferLeader => Box::pin(client.transfer_leader(request)),
         };
         let response = response_within(limit, call).await.map_err(unreachable)?;
         serde_json::from_slice(&response.body).map_err(unreachable)
     }
 }
 
-impl RaftNetworkV2<Types> for Connection {
+impl RaftNetworkV2<RaftTypes> for RaftConnection {
     type SnapshotData = Vec<u8>;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        // This is the serializable form of the result. It has no conflict hint, so the leader uses a binary search.
-        let result: StreamAppendResult<Types> = self.call(Method::Append, &request, option.hard_ttl()).await?;
+    ) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
+        // `StreamAppendResult` is the serializable form of the result. It carries no conflict hint, so the leader falls
+        // back to a binary search.
+        let result: StreamAppendResult<RaftTypes> = self.call(RaftMethod::Append, &request, option.hard_ttl()).await?;
         Ok(result.map_err(Into::into))
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let ballot: Ballot = self.call(Method::Vote, &request, option.hard_ttl()).await?;
-        self.network.contact.note_report(ballot.silence, Instant::now());
-        Ok(ballot.response)
+    ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
+        let vote_reply: VoteReply = self.call(RaftMethod::Vote, &request, option.hard_ttl()).await?;
+        self.network.contact.record_report(vote_reply.silence, Instant::now());
+        Ok(vote_reply.response)
     }
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Method::PreVote, &request, option.hard_ttl()).await?)
+    ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
+        Ok(self.call(RaftMethod::PreVote, &request, option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot,
+        snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let head = SnapshotHead { vote, meta: snapshot.meta };
+    ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
+        let head = InstallSnapshotMessage { vote, meta: snapshot.meta };
         tokio::select! {
-            response = self.call(Method::InstallSnapshot(snapshot.snapshot), &head, option.hard_ttl()) => Ok(response?),
+            response = self.call(RaftMethod::InstallSnapshot(snapshot.snapshot), &head, option.hard_ttl()) => Ok(response?),
             closed = cancel => Err(closed.into()),
         }
     }
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<Types>,
+        request: TransferLeaderRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Method::TransferLeader, &request, option.hard_ttl()).await?)
+    ) -> Result<TransferLeaderResponse<RaftTypes>, RPCError<RaftTypes>> {
+        Ok(self.call(RaftMethod::TransferLeader, &request, option.hard_ttl()).await?)
     }
 }
 
@@ -206,63 +208,64 @@ mod tests {
     const HEARTBEAT: Duration = Duration::from_millis(200);
     const SILENCE: Duration = Duration::from_millis(50);
 
-    /// A member that takes longer than a heartbeat for entries, and has heard from a leader a moment ago.
+    /// A mock member that takes longer than a heartbeat interval to append entries and was recently contacted by a
+    /// leader.
     struct SlowMember;
 
-    type Reply = Result<Response<ConsensusResponse>, Status>;
+    type ConsensusResult = Result<Response<ConsensusResponse>, Status>;
 
-    fn reply(message: &impl Serialize) -> Reply {
+    fn reply(message: &impl Serialize) -> ConsensusResult {
         Ok(Response::new(ConsensusResponse { body: serde_json::to_vec(message).unwrap() }))
     }
 
     #[tonic::async_trait]
     impl Consensus for SlowMember {
-        async fn append(&self, _: Request<ConsensusRequest>) -> Reply {
+        async fn append(&self, _: Request<ConsensusRequest>) -> ConsensusResult {
             sleep(HEARTBEAT * 2).await;
-            reply(&StreamAppendResult::<Types>::Ok(None))
+            reply(&StreamAppendResult::<RaftTypes>::Ok(None))
         }
 
-        async fn vote(&self, _: Request<ConsensusRequest>) -> Reply {
-            reply(&Ballot { response: VoteResponse::new(Vote::new(2, 1), None, true), silence: SILENCE })
+        async fn vote(&self, _: Request<ConsensusRequest>) -> ConsensusResult {
+            reply(&VoteReply { response: VoteResponse::new(Vote::new(2, 1), None, true), silence: SILENCE })
         }
 
-        async fn pre_vote(&self, _: Request<ConsensusRequest>) -> Reply {
+        async fn pre_vote(&self, _: Request<ConsensusRequest>) -> ConsensusResult {
             Err(Status::unimplemented(""))
         }
 
-        async fn install_snapshot(&self, _: Request<ConsensusRequest>) -> Reply {
+        async fn install_snapshot(&self, _: Request<ConsensusRequest>) -> ConsensusResult {
             Err(Status::unimplemented(""))
         }
 
-        async fn transfer_leader(&self, _: Request<ConsensusRequest>) -> Reply {
+        async fn transfer_leader(&self, _: Request<ConsensusRequest>) -> ConsensusResult {
             Err(Status::unimplemented(""))
         }
     }
 
-    /// Connects to a [`SlowMember`], from a node that has started a second ago.
-    async fn connect(servers: &mut JoinSet<Result<(), tonic::transport::Error>>) -> Connection {
+    /// Connects to a [`SlowMember`] from a node that started one second ago.
+    async fn connect(servers: &mut JoinSet<Result<(), tonic::transport::Error>>) -> RaftConnection {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let node = NodeId::parse("a").unwrap();
         let member = Member { raft_id: 7, alive: true, ..Member::new(1, incoming.local_addr().unwrap()) };
         servers.spawn(Server::builder().serve_with_incoming(ConsensusServer::new(SlowMember), incoming));
         let members = watch::channel(Arc::new([(node.clone(), Arc::new(member))].into())).1;
-        let mut network = Network {
-            peers: Arc::new(Peers::new(members, HEARTBEAT * 10, NodeTls::default())),
+        let mut network = RaftTransport {
+            peers: Arc::new(PeerConnections::new(members, HEARTBEAT * 10, NodeTls::default())),
             me: 1,
             cluster: watch::channel(String::new()).1,
             contact: Arc::new(LeaderContact::new(Instant::now() - Duration::from_secs(1))),
         };
-        network.new_client(7, &Peer::new(&node)).await
+        network.new_client(7, &RaftMember::new(&node)).await
     }
 
     #[tokio::test]
-    async fn only_a_large_append_may_take_longer_than_a_heartbeat() {
+    async fn only_large_appends_get_an_extended_timeout() {
         let mut servers = JoinSet::new();
         let mut connection = connect(&mut servers).await;
         let request = |entries: u64| AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
             prev_log_id: None,
-            entries: (0..entries).map(|index| blank_ent::<Types>(1, 1, index)).collect(),
+            entries: (0..entries).map(|index| blank_ent::<RaftTypes>(1, 1, index)).collect(),
             leader_commit: None,
         };
         let large = connection.append_entries(request(500), RPCOption::new(HEARTBEAT)).await;
@@ -275,9 +278,9 @@ mod tests {
     async fn candidate_learns_the_last_contact_of_its_voter() {
         let mut servers = JoinSet::new();
         let mut connection = connect(&mut servers).await;
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let request = VoteRequest::new(Vote::new(2, 1), None);
         connection.vote(request, RPCOption::new(HEARTBEAT * 50)).await.unwrap();
-        assert!(connection.network.contact.last() >= asked - SILENCE);
+        assert!(connection.network.contact.last() >= sent_at - SILENCE);
     }
 }

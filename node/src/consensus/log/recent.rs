@@ -1,4 +1,4 @@
-//! Keeps the entries that were applied last, so that a watcher can catch up without the whole state.
+//! Buffers recently applied entries, so that a watcher can catch up without fetching the entire state.
 
 use outpost_placement::{Proposal, State};
 use outpost_proto::cluster::v1 as wire;
@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 
 use super::tail::Tail;
 
-/// The most entries that are kept.
+/// Maximum number of buffered entries.
 const MAX_ENTRIES: usize = 1024;
-/// The most bytes of entries that are kept.
+/// Maximum total size of the buffered entries, in bytes.
 const MAX_BYTES: usize = 8 << 20;
 
-/// Returns the entry of a proposal, as watchers get it. `before` is the state that the proposal is applied to.
+/// Encodes a proposal as an entry for watchers. `before` is the state prior to applying the proposal.
 pub(super) fn watch_entry(index: u64, proposal: &Proposal, before: &State) -> serde_json::Result<wire::Entry> {
     let (abridged, same_as) = before.abridge(proposal).unzip();
     let same_program_as = same_as.map(String::from).unwrap_or_default();
@@ -19,7 +19,7 @@ pub(super) fn watch_entry(index: u64, proposal: &Proposal, before: &State) -> se
     Ok(wire::Entry { index, proposal, same_program_as })
 }
 
-/// The entries that were applied last.
+/// A bounded buffer of recently applied entries.
 #[derive(Debug)]
 pub(crate) struct RecentEntries(Mutex<Tail<wire::Entry>>);
 
@@ -39,7 +39,7 @@ impl RecentEntries {
         self.0.lock().truncate(0);
     }
 
-    /// Returns the entries after `index`; `None` if some of them are gone.
+    /// Returns all entries after `index`, or `None` if some of them are no longer buffered.
     pub(super) fn after(&self, index: u64) -> Option<Vec<wire::Entry>> {
         let tail = self.0.lock();
         if index < tail.next()? { tail.read(&(index + 1..)) } else { None }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recent_entries_are_given_without_holes() {
+    fn recent_entries_are_returned_without_gaps() {
         let recent = RecentEntries::default();
         let last = 14 + MAX_ENTRIES as u64;
         let count_after = |index| recent.after(index).map(|entries| entries.len());
@@ -59,7 +59,7 @@ mod tests {
         for index in 5..=last {
             recent.push(wire::Entry { index, ..wire::Entry::default() });
         }
-        assert_eq!(count_after(3), None, "some are gone");
+        assert_eq!(count_after(3), None, "some of the entries were evicted");
         assert_eq!(count_after(14), Some(MAX_ENTRIES));
         assert_eq!(count_after(last), Some(0));
         assert_eq!(count_after(last + 1), None, "the watcher is ahead");

@@ -1,4 +1,4 @@
-//! Takes proposals and renewals of leases to the leader, which may be this node.
+//! Routes proposals and lease renewals to the leader, which may be the local node.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use openraft::{
     ReadPolicy,
     errors::{ClientWriteError, ForwardReason, RaftError},
 };
-use outpost_placement::{Command, Outcome, Proposal, Registration};
+use outpost_placement::{Command, Proposal, ProposalResult, Registration};
 use outpost_proto::{
     cluster::v1 as wire,
     id::{Incarnation, NodeId, RaftId},
@@ -18,49 +18,53 @@ use tracing::debug;
 use super::{
     peers::response_within,
     shared::SharedState,
-    types::{ApplyResult, Peer, Request},
+    types::{ApplyResult, LogWrite, RaftMember},
 };
 
-/// The largest proposal, in bytes of JSON.
+/// Maximum size of a JSON-encoded proposal, in bytes.
 pub(crate) const MAX_PROPOSAL: usize = 1 << 20;
 
-/// The reasons why it is not known that a proposal was applied.
+/// Error returned when a proposal was not applied or its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
-    /// Nothing was proposed.
-    #[error("no leader of the placement log was found in {waited:?}: {status}")]
+    /// No leader was found, so the change was not proposed.
+    #[error("timed out after {waited:?} waiting for a placement log leader: {status}")]
     NoLeader { waited: Duration, status: String },
-    /// The change may be applied, now or later.
-    #[error("the placement log did not answer in {waited:?}; the change may still be made: {last}")]
+    /// The outcome is unknown. The change may have been applied, or may be applied later.
+    #[error(
+        "timed out after {waited:?} waiting for the placement log; the change may still be applied (last error: \
+         {last})"
+    )]
     Unknown { waited: Duration, last: String },
-    /// The change was not applied, and will not be.
-    #[error("this node leads no more")]
-    LostLead,
-    #[error("a proposal of {0} bytes is too large for the placement log")]
+    /// This node lost leadership. The change was not applied and never will be.
+    #[error("this node is no longer the leader")]
+    NotLeader,
+    #[error("proposal is {0} bytes, which exceeds the size limit of the placement log")]
     TooLarge(usize),
-    #[error("the placement log has ended: {0}")]
+    #[error("the placement log has stopped: {0}")]
     Ended(String),
 }
 
-/// The answer to a request for a lease.
+/// The leader's response to a lease request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Renewal {
-    /// The node may serve for a while, counted from its request, as soon as it has applied this index.
+pub(crate) enum LeaseResponse {
+    /// The lease was granted. It is measured from the time of the request and can be used once the node has applied
+    /// `must_apply`.
     Granted { must_apply: u64 },
-    /// A newer process of the same name has taken this node's place.
+    /// The node has been replaced by a newer process with the same name.
     Superseded { by: u64 },
-    /// The cluster does not know this process, which has to register.
+    /// The process is not registered with the cluster.
     Unknown,
-    /// The node was silent for a whole lease, and others are taking over. It should ask again soon.
+    /// The node's lease has expired and its modules are being failed over. The request should be retried shortly.
     Held,
 }
 
-/// The reasons why a request for a lease had no answer.
+/// Error returned when a lease request does not reach a leader.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RenewError {
-    #[error("no leader of the placement log is known: {0}")]
+    #[error("the placement log has no known leader: {0}")]
     NoLeader(String),
-    #[error("the leader, node `{node}`, did not answer: {problem}")]
+    #[error("lease request to leader `{node}` failed: {problem}")]
     Unreachable { node: NodeId, problem: String },
 }
 
@@ -72,47 +76,51 @@ impl RenewError {
 
 /// The result of an attempt to write an entry.
 pub(crate) enum WriteOutcome {
-    Applied(u64, Outcome),
-    /// The entry is not in the log. The node that is named here may lead.
+    Applied(u64, ProposalResult),
+    /// The entry was not applied because the node is not the leader. Contains a hint about the current leader, if
+    /// available.
     NotLeader(Option<(RaftId, NodeId)>),
     Unknown(String),
     Ended(String),
 }
 
 impl SharedState {
-    /// Adds an entry, if this node leads.
-    pub(crate) async fn write(&self, request: Request, limit: Duration) -> WriteOutcome {
+    /// Appends an entry to the log if this node is the leader.
+    pub(crate) async fn write(&self, request: LogWrite, limit: Duration) -> WriteOutcome {
         if let Some(Proposal { command: Command::Register(Registration { node, record, .. }), .. }) = &request.proposal
         {
-            // This comes before anybody plans with the node: a node that has just joined does not count as silent.
+            // Update the lease table before the planner can see the new node, so that it is not mistaken for an
+            // unresponsive one.
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
-            self.leases.lock().joins(&incarnation, Instant::now());
+            self.leases.lock().record_join(&incarnation, Instant::now());
         }
         match timeout(limit, self.raft.client_write(request)).await {
             Ok(Ok(written)) => match written.data {
                 ApplyResult::Applied(outcome) => WriteOutcome::Applied(written.log_id.index, outcome),
                 ApplyResult::OtherTerm => WriteOutcome::NotLeader(None),
-                ApplyResult::Nothing => WriteOutcome::Unknown("the entry was none of ours".to_owned()),
+                ApplyResult::Nothing => {
+                    WriteOutcome::Unknown("the committed entry did not contain a proposal".to_owned())
+                }
             },
-            // A leader that no majority answers refuses new entries. But it may lead again in this term, and then commit its
-            // earlier ones. So its refusal must not pass for the end of the term.
+            // A leader that has lost its quorum rejects new entries, but it may regain the quorum in the same term and
+            // then commit its earlier entries. This rejection must therefore not be mistaken for the end of the term.
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))))
                 if forward.reason == ForwardReason::LeaseExpired =>
             {
-                WriteOutcome::Unknown("no majority answers the leader".to_owned())
+                WriteOutcome::Unknown("the leader cannot reach a quorum".to_owned())
             }
-            // A transfer of the lead is never taken back, so its refusal does count as the end of the term.
+            // A leadership transfer cannot be undone, so a rejection caused by one does mean that the term is over.
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                let node = forward.leader_node.as_ref().and_then(Peer::node);
+                let node = forward.leader_node.as_ref().and_then(RaftMember::node);
                 WriteOutcome::NotLeader(forward.leader_id.zip(node))
             }
             Ok(Err(RaftError::APIError(error))) => WriteOutcome::Unknown(error.to_string()),
             Ok(Err(RaftError::Fatal(error))) => WriteOutcome::Ended(error.to_string()),
-            Err(_) => WriteOutcome::Unknown("no majority has confirmed it".to_owned()),
+            Err(_) => WriteOutcome::Unknown("timed out waiting for a quorum to commit the entry".to_owned()),
         }
     }
 
-    pub(super) async fn propose(&self, proposal: Proposal) -> Result<Outcome, ProposeError> {
+    pub(super) async fn propose(&self, proposal: Proposal) -> Result<ProposalResult, ProposeError> {
         let encoded = serde_json::to_vec(&proposal).unwrap_or_default();
         if encoded.len() > MAX_PROPOSAL {
             return Err(ProposeError::TooLarge(encoded.len()));
@@ -120,35 +128,38 @@ impl SharedState {
         let waited = self.timing.propose;
         let deadline = Instant::now() + waited;
         let mut changes = self.leadership.subscribe();
-        // The leader that the last node named.
+        // The leader suggested by the node we contacted last.
         let mut hint = None;
         let mut unknown = None;
         while Instant::now() < deadline {
             let leader = hint.take().or_else(|| changes.borrow_and_update().leader.clone());
-            // An attempt that takes longer than an election is better made again.
+            // If an attempt takes longer than an election, leadership may have changed, so it is better to retry.
             let limit = (self.timing.election_max * 2).min(deadline - Instant::now());
             let written = match &leader {
                 None => WriteOutcome::NotLeader(None),
                 Some((me, _)) if *me == self.me() => {
-                    self.write(Request { proposal: Some(proposal.clone()), term: None }, limit).await
+                    self.write(LogWrite { proposal: Some(proposal.clone()), term: None }, limit).await
                 }
                 Some((other, node)) => self.forward(*other, node, encoded.clone(), limit).await,
             };
             match written {
                 WriteOutcome::Applied(index, outcome) => {
                     let mut states = self.states.subscribe();
-                    // The change is decided, even if this node does not hear of it in time.
+                    // The change is committed, so report success even if it does not reach this node before the
+                    // deadline.
                     let _ = timeout_at(deadline, states.wait_for(|state| state.index >= index)).await;
                     return Ok(outcome);
                 }
                 WriteOutcome::NotLeader(Some(other)) if leader.as_ref() != Some(&other) => {
                     hint = Some(other);
+                    // Follow the hint almost immediately. The short delay prevents a busy loop if two nodes point to
+                    // each other.
                     sleep(Duration::from_millis(5)).await;
                     continue;
                 }
                 WriteOutcome::NotLeader(_) => {}
                 WriteOutcome::Unknown(problem) => {
-                    debug!(problem, "proposing again");
+                    debug!(problem, "proposal outcome unknown; retrying");
                     unknown = Some(problem);
                 }
                 WriteOutcome::Ended(reason) => return Err(ProposeError::Ended(reason)),
@@ -158,13 +169,14 @@ impl SharedState {
                 () = sleep_until(deadline.min(Instant::now() + self.timing.heartbeat / 2)) => {}
             }
         }
+        // If any attempt had an unknown outcome, we cannot claim that the change was not applied.
         match unknown {
             Some(last) => Err(ProposeError::Unknown { waited, last }),
             None => Err(ProposeError::NoLeader { waited, status: self.status() }),
         }
     }
 
-    /// Forwards a proposal to another node, which adds the entry.
+    /// Forwards an encoded proposal to the presumed leader.
     async fn forward(&self, leader: RaftId, node: &NodeId, proposal: Vec<u8>, limit: Duration) -> WriteOutcome {
         let Some((node, member)) = self.peers.find(leader, Some(node)) else { return WriteOutcome::NotLeader(None) };
         let cluster = self.cluster.borrow().clone();
@@ -175,19 +187,20 @@ impl SharedState {
             Ok(Some(wire::propose_response::Result::Applied(applied))) => {
                 match serde_json::from_slice(&applied.outcome) {
                     Ok(outcome) => WriteOutcome::Applied(applied.index, outcome),
-                    Err(error) => WriteOutcome::Unknown(format!("the leader's answer can't be read: {error}")),
+                    Err(error) => WriteOutcome::Unknown(format!("failed to decode the leader's response: {error}")),
                 }
             }
             Ok(Some(wire::propose_response::Result::NotLeader(leader))) => {
                 WriteOutcome::NotLeader(NodeId::parse(&leader.node).ok().map(|node| (leader.raft_id, node)))
             }
-            Ok(None) => WriteOutcome::Unknown("the leader's answer can't be read".to_owned()),
+            Ok(None) => WriteOutcome::Unknown("the leader returned an empty or unrecognized response".to_owned()),
+            // The peer failed the cluster ID check before writing anything, so the change is known not to be applied.
             Err(status) if status.code() == Code::FailedPrecondition => WriteOutcome::NotLeader(None),
             Err(status) => WriteOutcome::Unknown(status.message().to_owned()),
         }
     }
 
-    pub(super) async fn renew(&self, applied: u64) -> Result<Renewal, RenewError> {
+    pub(super) async fn renew(&self, applied: u64) -> Result<LeaseResponse, RenewError> {
         let incarnation = Incarnation { node: self.node.clone(), generation: self.identity.generation };
         let leader = self.leadership.borrow().leader.clone();
         let Some((raft_id, node)) = leader else { return Err(RenewError::NoLeader(self.status())) };
@@ -196,7 +209,7 @@ impl SharedState {
             return renewed.ok_or_else(|| RenewError::NoLeader(self.status()));
         }
         let Some((found, member)) = self.peers.find(raft_id, Some(&node)) else {
-            return Err(RenewError::unreachable(&node, "gossip does not know where it is"));
+            return Err(RenewError::unreachable(&node, "the leader's address is unknown"));
         };
         let limit = self.timing.lease / 2;
         let mut request = tonic::Request::new(wire::RenewRequest {
@@ -212,52 +225,56 @@ impl SharedState {
         use wire::renew_response::Result as Reply;
         match response.result {
             Some(Reply::Granted(must_apply)) => {
-                self.decided.send_replace(must_apply);
-                Ok(Renewal::Granted { must_apply })
+                self.leader_index.send_replace(must_apply);
+                Ok(LeaseResponse::Granted { must_apply })
             }
-            Some(Reply::SupersededBy(by)) => Ok(Renewal::Superseded { by }),
-            Some(Reply::Unknown(_)) => Ok(Renewal::Unknown),
-            Some(Reply::Held(_)) => Ok(Renewal::Held),
-            Some(Reply::NotLeader(_)) | None => Err(RenewError::unreachable(&node, "it leads no more")),
+            Some(Reply::SupersededBy(by)) => Ok(LeaseResponse::Superseded { by }),
+            Some(Reply::Unknown(_)) => Ok(LeaseResponse::Unknown),
+            Some(Reply::Held(_)) => Ok(LeaseResponse::Held),
+            Some(Reply::NotLeader(_)) | None => Err(RenewError::unreachable(&node, "the node is no longer the leader")),
         }
     }
 
-    /// Grants a lease as the leader. Returns `None` if this node does not lead.
-    pub(crate) async fn grant(&self, incarnation: &Incarnation, applied: u64) -> Option<Renewal> {
-        let asked = Instant::now();
-        if !self.leadership.borrow().is_me || !self.confirm(asked).await {
+    /// Handles a lease request on the leader. Returns `None` if this node is not the leader.
+    pub(crate) async fn grant(&self, incarnation: &Incarnation, applied: u64) -> Option<LeaseResponse> {
+        let requested_at = Instant::now();
+        if !self.leadership.borrow().is_me || !self.confirm(requested_at).await {
             return None;
         }
         match self.states.borrow().nodes.get(&incarnation.node) {
             Some(record) if record.generation > incarnation.generation => {
-                return Some(Renewal::Superseded { by: record.generation });
+                return Some(LeaseResponse::Superseded { by: record.generation });
             }
             Some(record) if record.generation == incarnation.generation && !record.left => {}
-            Some(_) | None => return Some(Renewal::Unknown),
+            Some(_) | None => return Some(LeaseResponse::Unknown),
         }
-        if !self.leases.lock().renew(incarnation, asked, applied) {
-            // The node is held, or this one has just lost the lead.
-            return self.leadership.borrow().is_me.then_some(Renewal::Held);
+        if !self.leases.lock().renew(incarnation, requested_at, applied) {
+            // Either the node is on hold for a failover, or we have just lost leadership.
+            return self.leadership.borrow().is_me.then_some(LeaseResponse::Held);
         }
-        // The index is read after the table, so it covers each take-over that was finished before.
-        Some(Renewal::Granted { must_apply: self.states.borrow().index })
+        // Read the index after updating the lease table, so that it covers every failover that completed before this
+        // grant.
+        Some(LeaseResponse::Granted { must_apply: self.states.borrow().index })
     }
 
-    /// Returns whether a majority confirms, later than `asked`, that this node leads. Then this node has also applied all
-    /// that was committed before. Callers that ask at the same time share one round.
-    async fn confirm(&self, asked: Instant) -> bool {
+    /// Returns `true` if a quorum confirms this node's leadership at some point after `requested_at`.
+    ///
+    /// On success, this node has also applied all previously committed entries. Concurrent callers share a single
+    /// confirmation round.
+    async fn confirm(&self, requested_at: Instant) -> bool {
+        // Callers queue on this lock. A round that started after our request also confirms leadership for us.
         let mut confirmed = self.confirmed.lock().await;
-        if confirmed.is_some_and(|at| at >= asked) {
+        if confirmed.is_some_and(|at| at >= requested_at) {
             return true;
         }
         let started = Instant::now();
-        // This node is one of the majority.
-        self.contact.note(started);
+        // This node is part of the quorum, so its own confirmation counts as a leader contact.
+        self.contact.record(started);
         let confirms = timeout(self.timing.election_min, self.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await;
-        let yes = matches!(confirms, Ok(Ok(_)));
-        if yes {
+        let is_confirmed = matches!(confirms, Ok(Ok(_)));
+        if is_confirmed {
             *confirmed = Some(started);
         }
-        yes
+        is_confirmed
     }
 }

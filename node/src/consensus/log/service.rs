@@ -1,4 +1,4 @@
-//! Answers the requests that any node may make of the placement log.
+//! The placement gRPC service, which handles bootstrap, proposal, watch and lease requests from other nodes.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,24 +24,24 @@ use tonic::{Request, Response, Status, codegen::BoxStream};
 use super::{
     bootstrap,
     leadership::Leadership,
-    requests::{MAX_PROPOSAL, Renewal, WriteOutcome},
+    requests::{LeaseResponse, MAX_PROPOSAL, WriteOutcome},
     shared::SharedState,
-    store::Promise,
+    store::BootstrapPromise,
     types,
 };
 use crate::security::{self, Peer};
 
-/// The service `outpost.cluster.v1.Placement`.
+/// Implementation of the `outpost.cluster.v1.Placement` service.
 #[derive(Debug)]
-pub(crate) struct Service {
+pub(crate) struct PlacementService {
     pub(crate) shared: Arc<SharedState>,
 }
 
-impl Service {
-    fn of_this_name(&self, name: &str) -> Result<(), Status> {
+impl PlacementService {
+    fn check_cluster_name(&self, name: &str) -> Result<(), Status> {
         if self.shared.cluster_name != name {
             let mine = &self.shared.cluster_name;
-            return Err(Status::failed_precondition(format!("this node's cluster is called `{mine}`, not `{name}`")));
+            return Err(Status::failed_precondition(format!("cluster name mismatch: expected `{mine}`, got `{name}`")));
         }
         Ok(())
     }
@@ -51,21 +51,21 @@ impl Service {
     }
 }
 
-/// Returns the response of a node that does not give its promise.
-fn refusal(reason: String) -> Response<ElectResponse> {
+/// Builds a response that rejects a request to create a cluster.
+fn rejection(reason: String) -> Response<ElectResponse> {
     Response::new(ElectResponse { agreed: false, reason })
 }
 
 #[tonic::async_trait]
-impl Placement for Service {
+impl Placement for PlacementService {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
-        self.of_this_name(&request.get_ref().cluster_name)?;
+        self.check_cluster_name(&request.get_ref().cluster_name)?;
         let shared = &self.shared;
         Ok(Response::new(HelloResponse {
             node: shared.node.to_string(),
             generation: shared.identity.generation,
             raft_id: shared.me(),
-            cluster: shared.founded(),
+            cluster: shared.advertised_cluster(),
             initial_voters: shared.initial_voters.iter().map(NodeId::to_string).collect(),
             leader: Some(self.leader()),
             clock_ms: shared.clock.own().0,
@@ -74,15 +74,15 @@ impl Placement for Service {
     }
 
     async fn elect(&self, request: Request<ElectRequest>) -> Result<Response<ElectResponse>, Status> {
-        // The first of the voters begins the cluster.
+        // Only the initial voter with the lowest name is allowed to create the cluster.
         let first = request.get_ref().voters.iter().map(|voter| voter.node.as_str()).min().unwrap_or_default();
-        security::speaks_for(&request, first)?;
+        security::verify_sender(&request, first)?;
         let request = request.into_inner();
-        self.of_this_name(&request.cluster_name)?;
+        self.check_cluster_name(&request.cluster_name)?;
         let shared = &self.shared;
-        let founded = shared.founded();
-        if !founded.is_empty() {
-            return Ok(refusal(format!("node `{}` belongs to cluster {founded} already", shared.node)));
+        let advertised_cluster = shared.advertised_cluster();
+        if !advertised_cluster.is_empty() {
+            return Ok(rejection(format!("node `{}` already belongs to cluster {advertised_cluster}", shared.node)));
         }
         let mut voters = BTreeMap::new();
         for voter in &request.voters {
@@ -90,19 +90,23 @@ impl Placement for Service {
             voters.insert(node, voter.raft_id);
         }
         if !voters.keys().eq(shared.initial_voters.iter()) {
-            return Ok(refusal(format!("node `{}` was told of other initial voters", shared.node)));
+            return Ok(rejection(format!("node `{}` is configured with different initial voters", shared.node)));
         }
         if voters.get(&shared.node) != Some(&shared.me()) {
-            return Ok(refusal(format!("node `{}` has another data directory than that", shared.node)));
+            return Ok(rejection(format!(
+                "the Raft ID in the request does not match the data directory of node `{}`",
+                shared.node
+            )));
         }
         if request.cluster.is_empty() {
-            return Ok(refusal("the cluster has no name".to_owned()));
+            return Ok(rejection("the request is missing a cluster ID".to_owned()));
         }
-        let word = Promise { set: bootstrap::digest(&voters), cluster: request.cluster };
-        let holds = shared.elect(word.clone()).await.map_err(|error| Status::internal(error.to_string()))?;
-        if holds != word {
-            return Ok(refusal(format!(
-                "node `{}` has given its word for other members; delete its data directory to take that back",
+        let promise = BootstrapPromise { set: bootstrap::digest(&voters), cluster: request.cluster };
+        let in_effect = shared.elect(promise.clone()).await.map_err(|error| Status::internal(error.to_string()))?;
+        if in_effect != promise {
+            return Ok(rejection(format!(
+                "node `{}` has already agreed to create a cluster with a different set of initial voters; delete its \
+                 data directory to start over",
                 shared.node
             )));
         }
@@ -115,21 +119,24 @@ impl Placement for Service {
         self.shared.check_cluster(&request.cluster)?;
         let shared = &self.shared;
         if request.proposal.len() > MAX_PROPOSAL {
-            return Err(Status::invalid_argument(format!("a proposal has {MAX_PROPOSAL} bytes at the most")));
+            return Err(Status::invalid_argument(format!("proposal exceeds the limit of {MAX_PROPOSAL} bytes")));
         }
         let proposal: Proposal = serde_json::from_slice(&request.proposal)
-            .map_err(|error| Status::invalid_argument(format!("can't read the proposal: {error}")))?;
+            .map_err(|error| Status::invalid_argument(format!("failed to decode proposal: {error}")))?;
+        // A node must not be able to register, pass the state check, or leave on behalf of another node.
         match &proposal.command {
-            Command::Register(registration) => security::may_speak_for(peer.as_ref(), registration.node.as_str())?,
-            Command::PassTrial(who) | Command::Leave(who) => security::may_speak_for(peer.as_ref(), who.node.as_str())?,
+            Command::Register(registration) => security::verify_peer_node(peer.as_ref(), registration.node.as_str())?,
+            Command::PassStateCheck(process) | Command::Leave(process) => {
+                security::verify_peer_node(peer.as_ref(), process.node.as_str())?
+            }
             _ => {}
         }
-        match &proposal.asked {
-            Some(asked) => security::may_speak_for(peer.as_ref(), &asked.node)?,
-            None => security::may_speak_for(peer.as_ref(), &proposal.by)?,
+        match &proposal.operator_request {
+            Some(asked) => security::verify_peer_node(peer.as_ref(), &asked.node)?,
+            None => security::verify_peer_node(peer.as_ref(), &proposal.author)?,
         }
         let written =
-            shared.write(types::Request { proposal: Some(proposal), term: None }, shared.timing.propose).await;
+            shared.write(types::LogWrite { proposal: Some(proposal), term: None }, shared.timing.propose).await;
         let result = match written {
             WriteOutcome::Applied(index, outcome) => {
                 let outcome = serde_json::to_vec(&outcome).map_err(|error| Status::internal(error.to_string()))?;
@@ -148,7 +155,7 @@ impl Placement for Service {
         let WatchRequest { cluster, after } = request.into_inner();
         self.shared.check_cluster(&cluster)?;
         let shared = self.shared.clone();
-        let mut tick = interval(shared.timing.ask);
+        let mut tick = interval(shared.timing.probe_interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let watching = ChangeStream {
             after,
@@ -156,38 +163,38 @@ impl Placement for Service {
             states: shared.states.subscribe(),
             leadership: shared.leadership.subscribe(),
             tick,
-            ends: false,
+            is_closing: false,
             shared,
         };
         Ok(Response::new(Box::pin(stream::unfold(watching, ChangeStream::next))))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
-        security::speaks_for(&request, &request.get_ref().node)?;
+        security::verify_sender(&request, &request.get_ref().node)?;
         let RenewRequest { cluster, node, generation, applied } = request.into_inner();
         self.shared.check_cluster(&cluster)?;
         let node = NodeId::parse(&node).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = match self.shared.grant(&Incarnation { node, generation }, applied).await {
-            Some(Renewal::Granted { must_apply }) => renew_response::Result::Granted(must_apply),
-            Some(Renewal::Superseded { by }) => renew_response::Result::SupersededBy(by),
-            Some(Renewal::Unknown) => renew_response::Result::Unknown(true),
-            Some(Renewal::Held) => renew_response::Result::Held(true),
+            Some(LeaseResponse::Granted { must_apply }) => renew_response::Result::Granted(must_apply),
+            Some(LeaseResponse::Superseded { by }) => renew_response::Result::SupersededBy(by),
+            Some(LeaseResponse::Unknown) => renew_response::Result::Unknown(true),
+            Some(LeaseResponse::Held) => renew_response::Result::Held(true),
             None => renew_response::Result::NotLeader(self.leader()),
         };
         Ok(Response::new(RenewResponse { result: Some(result) }))
     }
 }
 
-/// The stream of changes to one watcher.
+/// The stream of changes sent to a single watcher.
 struct ChangeStream {
     shared: Arc<SharedState>,
-    /// The index that the watcher knows once it has read the queue.
+    /// Index that the watcher will have reached once it has consumed `queue`.
     after: u64,
     queue: VecDeque<Change>,
     states: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
     tick: Interval,
-    ends: bool,
+    is_closing: bool,
 }
 
 impl ChangeStream {
@@ -196,18 +203,19 @@ impl ChangeStream {
             if let Some(change) = self.queue.pop_front() {
                 return Some((Ok(WatchResponse { change: Some(change) }), self));
             }
-            if self.ends {
+            if self.is_closing {
                 return None;
             }
             let leadership = self.leadership.borrow_and_update().clone();
-            // A node without a leader of its own may be cut off without knowing it. Its watchers should look elsewhere.
+            // If the local Raft state has no leader, this node may be partitioned without knowing it. Close the stream
+            // so that the watcher switches to another node.
             if !leadership.own {
-                self.ends = true;
+                self.is_closing = true;
                 self.queue.push_back(Change::Leader(leadership.to_wire(&self.shared.peers)));
                 continue;
             }
             if let Err(status) = self.catch_up() {
-                self.ends = true;
+                self.is_closing = true;
                 return Some((Err(status), self));
             }
             if !self.queue.is_empty() {
@@ -219,17 +227,19 @@ impl ChangeStream {
                 _ = self.tick.tick() => {}
                 () = self.shared.stop.cancelled() => return None,
             }
+            // The periodic leader report doubles as a keepalive for the stream.
             let leader = self.leadership.borrow().to_wire(&self.shared.peers);
             self.queue.push_back(Change::Leader(leader));
         }
     }
 
-    /// Queues the changes that the watcher does not know yet.
+    /// Queues the entries that the watcher is missing, or the full state if those entries are no longer buffered.
     fn catch_up(&mut self) -> Result<(), Status> {
         let state = self.states.borrow_and_update().clone();
         if state.index <= self.after {
             return Ok(());
         }
+        // A new watcher always receives the full state instead of replaying the log from the start.
         if self.after > 0
             && let Some(entries) = self.shared.recent.after(self.after)
         {

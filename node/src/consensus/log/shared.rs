@@ -1,4 +1,4 @@
-//! Holds what the tasks and the services of the log share.
+//! State shared between the log's background tasks and gRPC services.
 
 use std::{
     net::SocketAddr,
@@ -21,67 +21,70 @@ use tonic::Status;
 
 use super::{
     contact::LeaderContact,
-    leadership::{Leadership, Role},
-    lease_table::Leases,
-    machine::Machine,
-    peers::Peers,
+    leadership::{Leadership, RaftRole},
+    lease_table::LeaseTable,
+    machine::PlacementStateMachine,
+    peers::PeerConnections,
     recent::RecentEntries,
-    store::{Store, StoreError},
+    store::{LogStoreError, RaftLogStore},
     timing::Timing,
-    types::Types,
+    types::RaftTypes,
 };
-use crate::{machine::ClusterClock, membership::Identity, security::Datagrams, util::Opaque};
+use crate::{machine::ClusterClock, membership::NodeIdentity, security::DatagramStats, util::Opaque};
 
-/// The report on a log that is gone for good.
+/// A report that the placement log has been permanently lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LogLoss {
-    /// A text for people: what has become of the log, and what to do.
+    /// Human-readable description of what happened and how to recover.
     pub(crate) reason: String,
-    /// A restart makes the node join another cluster. That is not so if the node has a part of the log on its disk.
+    /// Whether a restart is enough for the node to join another cluster. This is `false` if the node still has part of
+    /// the old log on disk.
     pub(crate) restart_helps: bool,
 }
 
-/// The state that the log's tasks and services share.
+/// State shared between the log's background tasks and gRPC services.
 pub(crate) struct SharedState {
-    pub(super) identity: Identity,
+    pub(super) identity: NodeIdentity,
     pub(super) node: NodeId,
     pub(super) cluster_name: String,
     pub(super) initial_voters: Vec<NodeId>,
     pub(super) seeds: Option<watch::Receiver<Vec<SocketAddr>>>,
     pub(super) max_voters: u32,
     pub(super) zone_label: String,
-    pub(super) datagrams: Option<Arc<Datagrams>>,
+    pub(super) datagrams: Option<Arc<DatagramStats>>,
     pub(super) clock: ClusterClock,
-    /// The reason why the clock is not trusted, as a text for people.
+    /// Human-readable reason why the local clock is not trusted, if any.
     pub(super) clock_problem: watch::Sender<Option<String>>,
     pub(super) timing: Timing,
-    pub(super) store: Store,
-    /// The cluster that the store is bound to.
+    pub(super) store: RaftLogStore,
+    /// ID of the cluster that the log store is bound to, if any.
     pub(super) bound: AsyncMutex<Option<String>>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) raft: Opaque<Raft<Types, Machine>>,
-    /// The id of the cluster, as messages name it; empty before it is known.
+    pub(super) peers: Arc<PeerConnections>,
+    pub(super) raft: Opaque<Raft<RaftTypes, PlacementStateMachine>>,
+    /// Cluster ID used in messages, which is empty until it is known.
     pub(super) cluster: watch::Sender<String>,
     pub(super) recent: Arc<RecentEntries>,
     pub(super) states: watch::Sender<Arc<State>>,
     pub(super) leadership: watch::Sender<Leadership>,
-    /// The leader and the voters, as a watched node has reported them; `None` while this node knows by itself.
-    pub(super) heard: watch::Sender<Option<Leadership>>,
-    /// The index that the leader has applied, as it last reported. Sent anew with each answer.
-    pub(super) decided: watch::Sender<u64>,
-    /// The last term whose leader this node knew by itself. Reports of earlier terms are out of date.
+    /// Leadership as reported by a watched node, or `None` while the local Raft state is authoritative.
+    pub(super) reported: watch::Sender<Option<Leadership>>,
+    /// Applied index last reported by the leader. Subscribers are notified on every lease grant, even if the index is
+    /// unchanged.
+    pub(super) leader_index: watch::Sender<u64>,
+    /// The most recent term in which the local Raft state identified a leader. Reports about earlier terms are ignored
+    /// as stale.
     pub(super) own_term: AtomicU64,
-    /// The progress of the search for a cluster, as a text for people.
-    pub(super) search: watch::Sender<String>,
-    /// The last step of the autopilot, as a text for people.
+    /// Human-readable bootstrap status.
+    pub(super) bootstrap_status: watch::Sender<String>,
+    /// Human-readable description of the autopilot's most recent step.
     pub(super) autopilot: watch::Sender<String>,
     pub(super) contact: Arc<LeaderContact>,
-    /// The report on the log's loss, if the log is gone for good.
+    /// Set if the log has been permanently lost.
     pub(super) lost: watch::Sender<Option<LogLoss>>,
-    /// The log may be gone for good.
-    pub(super) doubtful: AtomicBool,
-    pub(super) leases: Mutex<Leases>,
-    /// The time at which this node last began to ask a majority whether it leads, and the majority agreed.
+    /// Whether the log is suspected to be permanently lost.
+    pub(super) maybe_lost: AtomicBool,
+    pub(super) leases: Mutex<LeaseTable>,
+    /// Start time of the most recent successful leadership confirmation.
     pub(super) confirmed: AsyncMutex<Option<Instant>>,
     pub(super) stop: CancellationToken,
     pub(super) ended: watch::Sender<Option<String>>,
@@ -94,32 +97,36 @@ impl SharedState {
         self.identity.raft_id
     }
 
-    /// Returns the addresses of the seeds that are known now.
+    /// Returns the currently known seed addresses.
     pub(super) fn seed_addresses(&self) -> Vec<SocketAddr> {
         self.seeds.as_ref().map(|seeds| seeds.borrow().clone()).unwrap_or_default()
     }
 
-    /// Returns a command as this node's proposal.
+    /// Wraps `command` in a proposal authored by this node.
     pub(super) fn proposal(&self, command: Command) -> Proposal {
         Proposal::new(self.clock.now(), self.node.to_string(), command)
     }
 
-    /// Refuses a message that is meant for another cluster, and each message before this node has found its cluster.
+    /// Rejects messages addressed to a different cluster. All messages are rejected until this node has joined a
+    /// cluster.
     pub(super) fn check_cluster(&self, cluster: &str) -> Result<(), Status> {
         let mine = self.cluster.borrow();
         if mine.is_empty() || *mine != cluster {
-            return Err(Status::failed_precondition(format!("this node is of cluster `{}`, not `{cluster}`", *mine)));
+            return Err(Status::failed_precondition(format!(
+                "cluster ID mismatch: expected `{}`, got `{cluster}`",
+                *mine
+            )));
         }
         Ok(())
     }
 
-    /// Returns what Raft has last reported of itself.
-    pub(super) fn metrics(&self) -> RaftMetrics<Types> {
+    /// Returns the latest Raft metrics.
+    pub(super) fn metrics(&self) -> RaftMetrics<RaftTypes> {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Binds the store to a cluster before the first message of its members is accepted.
-    pub(crate) async fn bind(&self, cluster: &str) -> Result<(), StoreError> {
+    /// Binds the log store to `cluster`. This must be done before accepting any Raft message from that cluster.
+    pub(crate) async fn bind(&self, cluster: &str) -> Result<(), LogStoreError> {
         let mut bound = self.bound.lock().await;
         if bound.as_deref() != Some(cluster) {
             self.store.bind(cluster).await?;
@@ -130,7 +137,7 @@ impl SharedState {
 
     pub(super) fn obstacle(&self) -> Option<String> {
         if let Some(reason) = &*self.ended.borrow() {
-            return Some(format!("the placement log has ended: {reason}"));
+            return Some(format!("the placement log has stopped: {reason}"));
         }
         if let Some(difference) = self.datagrams.as_ref().and_then(|datagrams| datagrams.clock_difference())
             && self.leadership.borrow().leader.is_none()
@@ -144,13 +151,14 @@ impl SharedState {
             return Some(missing);
         }
         if self.cluster.borrow().is_empty() || self.states.borrow().cluster.is_empty() {
-            return Some(self.search.borrow().clone());
+            return Some(self.bootstrap_status.borrow().clone());
         }
         let missing = leadership.missing_voters(&self.peers.members()).join(", ");
         if leadership.leader.is_none() && !missing.is_empty() {
             return Some(format!(
-                "no leader is elected; missing: {missing}. If that lasts, start these nodes with their data directories: \
-                 after a stop of one node at a time, the last one has the only vote"
+                "no leader has been elected (missing voters: {missing}); if this persists, start the missing voters \
+                 with their original data directories. If the nodes were stopped one at a time, the last node to stop \
+                 is the only voter"
             ));
         }
         None
@@ -162,15 +170,15 @@ impl SharedState {
         }
         let Leadership { leader, role, voters, term, .. } = self.leadership.borrow().clone();
         let role = match role {
-            Role::Leader => "leads",
-            Role::Voter => "votes",
-            Role::Learner => "learns, to vote soon",
-            Role::Watcher => "watches",
+            RaftRole::Leader => "leader",
+            RaftRole::Voter => "voter",
+            RaftRole::Learner => "learner",
+            RaftRole::Watcher => "watcher",
         };
         let voters: Vec<&str> = voters.values().map(NodeId::as_str).collect();
-        let leader = leader.map_or_else(|| "nobody leads".to_owned(), |(_, node)| format!("{node} leads"));
+        let leader = leader.map_or_else(|| "none".to_owned(), |(_, node)| node.to_string());
         let autopilot = self.autopilot.borrow();
         let autopilot = if autopilot.is_empty() { String::new() } else { format!("; {}", *autopilot) };
-        format!("{role}; {leader} in term {term}; voters: {}{autopilot}", voters.join(", "))
+        format!("role: {role}; leader: {leader}; term: {term}; voters: {}{autopilot}", voters.join(", "))
     }
 }

@@ -1,16 +1,16 @@
-//! Stores the placement log and its snapshot in one redb file, or in memory.
+//! Storage for the placement log and its snapshot, backed by a single redb file or by memory.
 //!
 //! ```text
-//! Raft ─ vote, entries ─▶ Store ─▶ redb (one transaction, one fsync each) ─▶ only then the answer
-//!      ◀──────── entries ── (its end is in memory, too: `tail`)
-//!      └ committed entries ─▶ Machine: State in memory, rebuilt from the last snapshot and the entries after it
+//! Raft ─ vote, entries ─▶ log store ─▶ redb (one transaction and one fsync per write) ─▶ acknowledgment
+//!      ◀──────── entries ── (recent entries are also cached in memory, see `tail`)
+//!      └ committed entries ─▶ state machine: in-memory State, rebuilt from the latest snapshot and later entries
 //! ```
 //!
-//! **Invariant:** votes, entries and snapshots are on disk before anybody hears of them, and in the order in which they
-//! were given: each write is awaited before the next one begins. The last committed entry is written down only with the
-//! next entry; after a start, the leader reports it again.
+//! **Invariant:** votes, entries and snapshots are durable before they are acknowledged, and are written in the order
+//! in which they were submitted, because each write completes before the next one starts. The commit index is only
+//! persisted along with the next append. After a restart, the leader reports it again.
 //!
-//! **Invariant:** an error of the disk is never retried. It ends the log, and with it the process.
+//! **Invariant:** disk errors are never retried. They stop the log, which in turn terminates the process.
 
 use std::{
     fmt::Debug,
@@ -31,99 +31,103 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     tail::Tail,
-    types::{Entry, LogId, Types, Vote},
+    types::{LogId, RaftLogEntry, RaftTypes, Vote},
 };
 use crate::machine::disk;
 
-/// The name of the file in the data directory.
+/// Name of the log file within the data directory.
 const FILE: &str = "placement.redb";
-/// The version of the layout of the file and of snapshots.
+/// Format version of the log file and of snapshots.
 pub(super) const FORMAT: u32 = 1;
-/// The most entries that are kept in memory.
+/// Maximum number of entries cached in memory.
 const TAIL_ENTRIES: usize = 512;
-/// The most bytes of entries that are kept in memory, and that are read for one message.
-const READ_AT_ONCE: usize = 4 << 20;
-/// The table of entries by index, as JSON.
+/// Maximum size in bytes of the in-memory entry cache, and of the entries read from disk for a single message.
+const MAX_READ_BYTES: usize = 4 << 20;
+/// Table of JSON-encoded log entries, keyed by index.
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
-/// The table of everything else by name, as JSON.
+/// Table of JSON-encoded metadata, such as the vote and the snapshot, keyed by name.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
-/// The reasons why the log can't be opened, read or written.
+/// Error returned when the log cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StoreError {
+pub(crate) enum LogStoreError {
     #[error(
-        "the placement log in {place} is damaged: {problem}; restore it, or delete the directory so that \
-         the node joins as a new one"
+        "the placement log in {location} is corrupt: {problem}; restore it from a backup, or delete the data \
+         directory to rejoin the cluster as a new node"
     )]
-    Damaged { place: String, problem: String },
-    #[error("the placement log in {place} is used by another process")]
-    InUse { place: String },
-    #[error("the placement log in {place} was written by another version of this program: {problem}")]
-    Version { place: String, problem: String },
+    Corrupt { location: String, problem: String },
+    #[error("the placement log in {location} is in use by another process")]
+    InUse { location: String },
+    #[error("the placement log in {location} was written by an incompatible version of this program: {problem}")]
+    Version { location: String, problem: String },
     #[error(
-        "the placement log in {place} belongs to another node's identity; restore the files that belong together, or \
-         delete the directory so that the node joins as a new one"
+        "the placement log in {location} belongs to a different node identity; restore the matching log and identity \
+         files, or delete the data directory to rejoin the cluster as a new node"
     )]
-    Foreign { place: String },
-    #[error("can't read or write the placement log in {place}: {problem}")]
-    Io { place: String, problem: String },
+    WrongOwner { location: String },
+    #[error("failed to access the placement log in {location}: {problem}")]
+    Io { location: String, problem: String },
 }
 
-/// The node that a log belongs to.
+/// Identity of the node that owns a log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
+pub(crate) struct LogOwner {
     pub(crate) raft_id: RaftId,
     pub(crate) marker: String,
 }
 
-/// The promise that a node gives once, for the members that a new cluster begins with.
+/// A node's one-time promise to create a cluster with a specific set of initial voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Promise {
-    /// A digest of the names and ids of the members.
+pub(crate) struct BootstrapPromise {
+    /// Digest of the names and Raft IDs of the initial voters.
     pub(crate) set: String,
-    /// The id of the cluster.
+    /// ID of the cluster to be created.
     pub(crate) cluster: String,
 }
 
-/// The votes and entries. Cheap to clone; clones are the same log.
+/// Persistent storage for Raft votes, entries and snapshots.
+///
+/// The store is cheap to clone, and all clones refer to the same log.
 #[derive(Clone)]
-pub(crate) struct Store {
-    file: Arc<File>,
-    /// The end of the log. New entries are read again at once, to be sent and to be applied, and no one has to wait for the
-    /// disk then.
+pub(crate) struct RaftLogStore {
+    file: Arc<RaftLogFile>,
+    /// Cache of the most recent entries. New entries are read back immediately to be replicated and applied, and the
+    /// cache serves those reads without disk I/O.
     ///
-    /// **Invariant:** each entry here is on disk as well. It is added after it was written, and removed before it is removed
-    /// there.
-    tail: Arc<Mutex<Tail<Entry>>>,
-    /// The last entry that this process knows to be committed.
+    /// **Invariant:** every cached entry is also on disk. Entries are cached after they are written, and evicted before
+    /// they are deleted from disk.
+    tail: Arc<Mutex<Tail<RaftLogEntry>>>,
+    /// ID of the last entry known to be committed.
     committed: Arc<Mutex<Option<LogId>>>,
 }
 
-struct File {
-    /// `None` once the log was closed.
+struct RaftLogFile {
+    /// The open database, or `None` after the log has been closed.
     database: RwLock<Option<Database>>,
-    /// The path of the file, for messages.
-    place: String,
+    /// Location of the log, for use in error messages.
+    location: String,
 }
 
-debug_fields!(Store {});
+debug_fields!(RaftLogStore {});
 
-type Transaction<'a> = &'a redb::WriteTransaction;
+type WriteTxn<'a> = &'a redb::WriteTransaction;
 
-impl Store {
-    /// Opens the log in a data directory, which is created if needed; in memory without one. A new log belongs to `owner`.
+impl RaftLogStore {
+    /// Opens the log in `data_dir`, creating the directory if necessary, or creates an in-memory log if `data_dir` is
+    /// `None`.
     ///
-    /// Blocks on the disk.
+    /// A newly created log is assigned to `owner`. This function performs blocking I/O.
     ///
     /// # Errors
-    /// Returns a [`StoreError`] if the log is damaged, in use or another node's, or if the disk fails.
-    pub(crate) fn open(data_dir: Option<&Path>, owner: &Owner) -> Result<Self, StoreError> {
+    /// Returns a [`LogStoreError`] if the log is corrupt, already in use or owned by another node, or if an I/O error
+    /// occurs.
+    pub(crate) fn open(data_dir: Option<&Path>, owner: &LogOwner) -> Result<Self, LogStoreError> {
         let file = match data_dir {
-            None => File::in_memory()?,
-            Some(dir) => File::open(dir)?,
+            None => RaftLogFile::in_memory()?,
+            Some(dir) => RaftLogFile::open(dir)?,
         };
-        let place = file.place.clone();
-        let tail = Arc::new(Mutex::new(Tail::new(TAIL_ENTRIES, READ_AT_ONCE)));
+        let location = file.location.clone();
+        let tail = Arc::new(Mutex::new(Tail::new(TAIL_ENTRIES, MAX_READ_BYTES)));
         let store = Self { file: Arc::new(file), tail, committed: Arc::default() };
         let format: Option<u32> = store.file.get("format")?;
         match format {
@@ -133,124 +137,132 @@ impl Store {
                 put(transaction, "owner", owner)
             })?,
             Some(FORMAT) => {
-                let known: Option<Owner> = store.file.get("owner")?;
+                let known: Option<LogOwner> = store.file.get("owner")?;
                 if known.as_ref() != Some(owner) {
-                    return Err(StoreError::Foreign { place });
+                    return Err(LogStoreError::WrongOwner { location });
                 }
             }
             Some(other) => {
-                return Err(StoreError::Version { place, problem: format!("format {other}, not {FORMAT}") });
+                return Err(LogStoreError::Version {
+                    location,
+                    problem: format!("found format {other}, expected {FORMAT}"),
+                });
             }
         }
         if let Some(dir) = data_dir {
-            store.file.settle(dir)?;
+            store.file.sync_dir(dir)?;
         }
         Ok(store)
     }
 
-    /// Returns the cluster whose members may add to this log; `None` before it is known.
+    /// Returns the ID of the cluster that this log is bound to, if any.
     ///
-    /// Blocks on the disk.
+    /// This method performs blocking I/O.
     ///
     /// # Errors
-    /// Returns a [`StoreError`] if the disk fails or the log is damaged.
-    pub(crate) fn cluster(&self) -> Result<Option<String>, StoreError> {
+    /// Returns a [`LogStoreError`] if an I/O error occurs or the log is corrupt.
+    pub(crate) fn cluster(&self) -> Result<Option<String>, LogStoreError> {
         self.file.get("cluster")
     }
 
-    /// Binds this log to a cluster, for good. Returns once that is on disk.
-    pub(crate) async fn bind(&self, cluster: &str) -> Result<(), StoreError> {
+    /// Permanently binds this log to `cluster`. The binding is durable when this returns.
+    pub(crate) async fn bind(&self, cluster: &str) -> Result<(), LogStoreError> {
         let cluster = cluster.to_owned();
         self.run(move |file| file.write(|transaction| put(transaction, "cluster", &cluster))).await
     }
 
-    /// Returns the promise that this node gave for the members of a new cluster, if it gave one.
-    pub(crate) async fn elected(&self) -> Result<Option<Promise>, StoreError> {
+    /// Returns the bootstrap promise that this node has made, if any.
+    pub(crate) async fn elected(&self) -> Result<Option<BootstrapPromise>, LogStoreError> {
         self.run(|file| file.get("elected")).await
     }
 
-    /// Gives a promise, unless one was given already. Returns the promise that holds, once it is on disk.
+    /// Durably records a bootstrap promise unless one already exists, and returns the promise that is in effect.
     ///
     /// # Cancel safety
-    /// The promise may be given although nobody waits for it any more.
-    pub(crate) async fn elect(&self, word: Promise) -> Result<Promise, StoreError> {
+    /// The promise may still be recorded after the future is dropped.
+    pub(crate) async fn elect(&self, promise: BootstrapPromise) -> Result<BootstrapPromise, LogStoreError> {
         self.run(move |file| {
-            let mut holds = word.clone();
+            let mut in_effect = promise.clone();
             file.write(|transaction| {
                 if let Some(given) = transaction.open_table(META)?.get("elected")? {
-                    holds = serde_json::from_slice(given.value())?;
+                    in_effect = serde_json::from_slice(given.value())?;
                     return Ok(());
                 }
-                put(transaction, "elected", &word)?;
-                put(transaction, "cluster", &word.cluster)
+                put(transaction, "elected", &promise)?;
+                put(transaction, "cluster", &promise.cluster)
             })?;
-            Ok(holds)
+            Ok(in_effect)
         })
         .await
     }
 
-    /// Returns the last snapshot, if there is one. Blocks on the disk.
-    pub(super) fn snapshot(&self) -> Result<Option<Vec<u8>>, StoreError> {
+    /// Returns the latest snapshot, if any. This method performs blocking I/O.
+    pub(super) fn snapshot(&self) -> Result<Option<Vec<u8>>, LogStoreError> {
         self.file.with(|database| {
             let table = database.begin_read()?.open_table(META)?;
             Ok(table.get("snapshot")?.map(|snapshot| snapshot.value().to_vec()))
         })
     }
 
-    /// Replaces the snapshot. Blocks until that is on disk.
-    pub(super) fn save_snapshot(&self, snapshot: &[u8]) -> Result<(), StoreError> {
+    /// Replaces the stored snapshot, blocking until the write is durable.
+    pub(super) fn save_snapshot(&self, snapshot: &[u8]) -> Result<(), LogStoreError> {
         self.file.write(|transaction| {
             transaction.open_table(META)?.insert("snapshot", snapshot)?;
             Ok(())
         })
     }
 
-    /// Returns the error for content of this log that makes no sense.
-    pub(super) fn damaged(&self, problem: String) -> StoreError {
-        StoreError::Damaged { place: self.file.place.clone(), problem }
+    /// Creates an error indicating that this log is corrupt.
+    pub(super) fn corrupt(&self, problem: String) -> LogStoreError {
+        LogStoreError::Corrupt { location: self.file.location.clone(), problem }
     }
 
-    /// Closes the file, once current reads and writes are done. After that, nothing can be read or written.
+    /// Closes the log file after in-flight operations have completed. All subsequent reads and writes fail.
     pub(crate) async fn close(&self) {
         let file = self.file.clone();
         let closing = disk::blocking(move || *file.database.write() = None);
-        // An error means that the runtime is ending, and the file with it.
+        // This only fails if the runtime is shutting down, in which case the file is closed anyway.
         let _ = closing.await;
     }
 
-    /// Returns the entries of a range: from memory if they are there, or else from disk. From disk come at most `limit`
-    /// bytes, but always the first entry.
-    async fn entries(&self, range: impl RangeBounds<u64> + Send + 'static, limit: usize) -> io::Result<Vec<Entry>> {
+    /// Returns the entries in `range`, from the cache if possible and from disk otherwise.
+    ///
+    /// Reads from disk are limited to `limit` bytes, but always include the first entry.
+    async fn entries(
+        &self,
+        range: impl RangeBounds<u64> + Send + 'static,
+        limit: usize,
+    ) -> io::Result<Vec<RaftLogEntry>> {
         if let Some(entries) = self.tail.lock().read(&range) {
             return Ok(entries);
         }
         self.run(move |file| file.entries(range, limit)).await.map_err(io::Error::from)
     }
 
-    /// Runs work on the disk where it does not hold up other tasks.
+    /// Runs a blocking file operation without stalling the async runtime.
     async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&File) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
+        work: impl FnOnce(&RaftLogFile) -> Result<T, LogStoreError> + Send + 'static,
+    ) -> Result<T, LogStoreError> {
         let file = self.file.clone();
-        disk::blocking(move || work(&file))
-            .await
-            .unwrap_or_else(|error| Err(StoreError::Io { place: self.file.place.clone(), problem: error.to_string() }))
+        disk::blocking(move || work(&file)).await.unwrap_or_else(|error| {
+            Err(LogStoreError::Io { location: self.file.location.clone(), problem: error.to_string() })
+        })
     }
 }
 
-/// An error inside a transaction.
-struct Problem {
-    damaged: bool,
+/// An error that occurred within a database transaction.
+struct TransactionFailure {
+    corrupt: bool,
     text: String,
 }
 
 macro_rules! problem_from {
     ($($error:ident),*) => {$(
-        impl From<redb::$error> for Problem {
+        impl From<redb::$error> for TransactionFailure {
             fn from(error: redb::$error) -> Self {
                 let error = redb::Error::from(error);
-                Self { damaged: matches!(error, redb::Error::Corrupted(_)), text: error.to_string() }
+                Self { corrupt: matches!(error, redb::Error::Corrupted(_)), text: error.to_string() }
             }
         }
     )*};
@@ -258,73 +270,74 @@ macro_rules! problem_from {
 
 problem_from!(CommitError, SetDurabilityError, StorageError, TableError, TransactionError);
 
-impl From<serde_json::Error> for Problem {
+impl From<serde_json::Error> for TransactionFailure {
     fn from(error: serde_json::Error) -> Self {
-        Self { damaged: true, text: error.to_string() }
+        Self { corrupt: true, text: error.to_string() }
     }
 }
 
-fn put(transaction: Transaction<'_>, name: &str, value: &impl Serialize) -> Result<(), Problem> {
+fn put(transaction: WriteTxn<'_>, name: &str, value: &impl Serialize) -> Result<(), TransactionFailure> {
     let value = serde_json::to_vec(value)?;
     transaction.open_table(META)?.insert(name, value.as_slice())?;
     Ok(())
 }
 
-impl File {
-    fn in_memory() -> Result<Self, StoreError> {
-        let place = "memory".to_owned();
+impl RaftLogFile {
+    fn in_memory() -> Result<Self, LogStoreError> {
+        let location = "memory".to_owned();
         let backend = redb::backends::InMemoryBackend::new();
         match Builder::new().set_cache_size(4 << 20).create_with_backend(backend) {
-            Ok(database) => Ok(Self { database: RwLock::new(Some(database)), place }),
-            Err(error) => Err(StoreError::Io { place, problem: error.to_string() }),
+            Ok(database) => Ok(Self { database: RwLock::new(Some(database)), location }),
+            Err(error) => Err(LogStoreError::Io { location, problem: error.to_string() }),
         }
     }
 
-    fn open(dir: &Path) -> Result<Self, StoreError> {
+    fn open(dir: &Path) -> Result<Self, LogStoreError> {
         let path: PathBuf = dir.join(FILE);
-        let place = path.display().to_string();
+        let location = path.display().to_string();
         std::fs::create_dir_all(dir)
-            .map_err(|error| StoreError::Io { place: place.clone(), problem: error.to_string() })?;
+            .map_err(|error| LogStoreError::Io { location: location.clone(), problem: error.to_string() })?;
         let opened = Builder::new().set_cache_size(16 << 20).set_check_integrity_on_open(true).create(&path);
         match opened {
-            Ok(database) => Ok(Self { database: RwLock::new(Some(database)), place }),
+            Ok(database) => Ok(Self { database: RwLock::new(Some(database)), location }),
             Err(DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch) => {
-                Err(StoreError::InUse { place })
+                Err(LogStoreError::InUse { location })
             }
             Err(error @ DatabaseError::UpgradeRequired(_)) => {
-                Err(StoreError::Version { place, problem: error.to_string() })
+                Err(LogStoreError::Version { location, problem: error.to_string() })
             }
+            // These two error kinds indicate an invalid or truncated file, so they are reported as corruption below.
             Err(DatabaseError::Storage(redb::StorageError::Io(error)))
                 if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) =>
             {
-                Err(StoreError::Io { place, problem: error.to_string() })
+                Err(LogStoreError::Io { location, problem: error.to_string() })
             }
-            Err(error) => Err(StoreError::Damaged { place, problem: error.to_string() }),
+            Err(error) => Err(LogStoreError::Corrupt { location, problem: error.to_string() }),
         }
     }
 
-    /// Makes sure that the file's name is on disk, too.
-    fn settle(&self, dir: &Path) -> Result<(), StoreError> {
+    /// Syncs the parent directory, so that the directory entry of a newly created log file is durable.
+    fn sync_dir(&self, dir: &Path) -> Result<(), LogStoreError> {
         let synced = std::fs::File::open(dir).and_then(|dir| dir.sync_all());
-        synced.map_err(|error| self.problem(Problem { damaged: false, text: error.to_string() }))
+        synced.map_err(|error| self.problem(TransactionFailure { corrupt: false, text: error.to_string() }))
     }
 
-    fn problem(&self, Problem { damaged, text: problem }: Problem) -> StoreError {
-        let place = self.place.clone();
-        if damaged { StoreError::Damaged { place, problem } } else { StoreError::Io { place, problem } }
+    fn problem(&self, TransactionFailure { corrupt, text: problem }: TransactionFailure) -> LogStoreError {
+        let location = self.location.clone();
+        if corrupt { LogStoreError::Corrupt { location, problem } } else { LogStoreError::Io { location, problem } }
     }
 
-    fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T, Problem>) -> Result<T, StoreError> {
+    fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T, TransactionFailure>) -> Result<T, LogStoreError> {
         let database = self.database.read();
         let worked = match &*database {
             Some(database) => work(database),
-            None => Err(Problem { damaged: false, text: "it was closed".to_owned() }),
+            None => Err(TransactionFailure { corrupt: false, text: "the log has been closed".to_owned() }),
         };
         worked.map_err(|problem| self.problem(problem))
     }
 
-    /// Runs one transaction, which is on disk when this returns.
-    fn write(&self, work: impl FnOnce(Transaction<'_>) -> Result<(), Problem>) -> Result<(), StoreError> {
+    /// Runs a write transaction, which is durable when this returns.
+    fn write(&self, work: impl FnOnce(WriteTxn<'_>) -> Result<(), TransactionFailure>) -> Result<(), LogStoreError> {
         self.with(|database| {
             let transaction = database.begin_write()?;
             work(&transaction)?;
@@ -333,9 +346,10 @@ impl File {
         })
     }
 
-    fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, StoreError> {
+    fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, LogStoreError> {
         self.with(|database| {
             let table = match database.begin_read()?.open_table(META) {
+                // The table does not exist until the first write to a new log.
                 Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
                 table => table?,
             };
@@ -344,7 +358,7 @@ impl File {
         })
     }
 
-    fn entries(&self, range: impl RangeBounds<u64>, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    fn entries(&self, range: impl RangeBounds<u64>, limit: usize) -> Result<Vec<RaftLogEntry>, LogStoreError> {
         self.with(|database| {
             let table = database.begin_read()?.open_table(ENTRIES)?;
             let mut entries = Vec::new();
@@ -361,28 +375,28 @@ impl File {
         })
     }
 
-    fn log_state(&self) -> Result<LogState<Types>, StoreError> {
+    fn log_state(&self) -> Result<LogState<RaftTypes>, LogStoreError> {
         let last = self.with(|database| {
             let table = database.begin_read()?.open_table(ENTRIES)?;
             let Some((_, value)) = table.last()? else { return Ok(None) };
-            Ok(Some(serde_json::from_slice::<Entry>(value.value())?.log_id))
+            Ok(Some(serde_json::from_slice::<RaftLogEntry>(value.value())?.log_id))
         })?;
         let last_purged_log_id = self.get("purged")?;
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
 }
 
-impl From<StoreError> for io::Error {
-    fn from(error: StoreError) -> Self {
+impl From<LogStoreError> for io::Error {
+    fn from(error: LogStoreError) -> Self {
         Self::other(error)
     }
 }
 
-impl RaftLogReader<Types> for Store {
+impl RaftLogReader<RaftTypes> for RaftLogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> io::Result<Vec<Entry>> {
+    ) -> io::Result<Vec<RaftLogEntry>> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
         self.entries(range, usize::MAX).await
     }
@@ -391,16 +405,16 @@ impl RaftLogReader<Types> for Store {
         Ok(self.run(|file| file.get("vote")).await?)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.entries(start..end, READ_AT_ONCE).await
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftLogEntry>> {
+        self.entries(start..end, MAX_READ_BYTES).await
     }
 }
 
-impl RaftLogStorage<Types> for Store {
+impl RaftLogStorage<RaftTypes> for RaftLogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        self.run(File::log_state).await.map_err(io::Error::from)
+    async fn get_log_state(&mut self) -> io::Result<LogState<RaftTypes>> {
+        self.run(RaftLogFile::log_state).await.map_err(io::Error::from)
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -412,8 +426,8 @@ impl RaftLogStorage<Types> for Store {
         Ok(self.run(move |file| file.write(|transaction| put(transaction, "vote", &vote))).await?)
     }
 
-    // The last committed entry is written down with the next entry, at no extra cost. After a start, the state is only as
-    // new as that, until a leader is heard.
+    // The commit index is persisted along with the next append, which avoids an extra fsync. As a result, the state may
+    // be slightly out of date after a restart, until a leader makes contact.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         *self.committed.lock() = committed;
         Ok(())
@@ -427,12 +441,12 @@ impl RaftLogStorage<Types> for Store {
         }
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<RaftTypes>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftLogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let entries: Vec<RaftLogEntry> = entries.into_iter().collect();
         let committed = *self.committed.lock();
         let appended = self
             .run(move |file| {
@@ -450,8 +464,9 @@ impl RaftLogStorage<Types> for Store {
                 Ok(written)
             })
             .await;
-        // An error ends Raft, which then waits for no callback.
+        // Returning an error stops Raft, so the callback does not need to be invoked in that case.
         let written = appended?;
+        // Cache the entries only after the transaction has committed (see the invariant on `tail`).
         let mut tail = self.tail.lock();
         for (entry, size) in written {
             tail.push(entry.log_id.index, entry, size);

@@ -1,16 +1,16 @@
-//! Keeps the end of a log in memory. Pure.
+//! An in-memory buffer for the most recent entries of a log.
 
 use std::{
     collections::VecDeque,
     ops::{Bound, RangeBounds},
 };
 
-/// The last entries of a log, without holes.
+/// A bounded, contiguous sequence of the most recent log entries.
 #[derive(Debug)]
 pub(super) struct Tail<T> {
-    /// The index of the first entry.
+    /// Index of the first buffered entry.
     first: u64,
-    /// Each entry, with its encoded size.
+    /// Buffered entries, paired with their encoded sizes.
     entries: VecDeque<(T, usize)>,
     bytes: usize,
     max_entries: usize,
@@ -22,12 +22,14 @@ impl<T: Clone> Tail<T> {
         Self { first: 0, entries: VecDeque::new(), bytes: 0, max_entries, max_bytes }
     }
 
-    /// Returns the index after the last entry.
+    /// Returns the index following the last entry, or `None` if the buffer is empty.
     pub(super) fn next(&self) -> Option<u64> {
         (!self.entries.is_empty()).then_some(self.first + self.entries.len() as u64)
     }
 
-    /// Adds an entry. If it does not follow the last one, it replaces all others.
+    /// Appends an entry, evicting the oldest entries if a limit is exceeded.
+    ///
+    /// If `index` does not directly follow the last entry, the buffer is cleared first.
     pub(super) fn push(&mut self, index: u64, entry: T, size: usize) {
         if self.next() != Some(index) {
             self.truncate(0);
@@ -40,14 +42,14 @@ impl<T: Clone> Tail<T> {
         }
     }
 
-    /// Removes the entries from `from` on.
+    /// Removes all entries with an index of `from` or higher.
     pub(super) fn truncate(&mut self, from: u64) {
         while self.next().is_some_and(|next| next > from) {
             self.bytes -= self.entries.pop_back().map_or(0, |(_, size)| size);
         }
     }
 
-    /// Removes the entries up to `last`.
+    /// Removes all entries up to and including `last`.
     pub(super) fn purge(&mut self, last: u64) {
         while self.first <= last
             && let Some((_, size)) = self.entries.pop_front()
@@ -57,7 +59,7 @@ impl<T: Clone> Tail<T> {
         }
     }
 
-    /// Returns the entries of a range; `None` if some of them may be missing.
+    /// Returns the entries in `range`, or `None` if the buffer may not contain all of them.
     pub(super) fn read(&self, range: &impl RangeBounds<u64>) -> Option<Vec<T>> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -132,7 +134,11 @@ mod tests {
         with_hole.push(5, 5, MAX_BYTES);
         assert_eq!((read(&with_hole, 4..5), read(&with_hole, 5..6)), (None, Some(vec![5])));
         with_hole.push(6, 6, MAX_BYTES + 1);
-        assert_eq!((read(&with_hole, 6..7), with_hole.bytes), (None, 0), "one that is larger than all may be");
+        assert_eq!(
+            (read(&with_hole, 6..7), with_hole.bytes),
+            (None, 0),
+            "an entry that exceeds the size limit should not be retained"
+        );
         let long = tail(0..2 * MAX_ENTRIES as u64);
         assert_eq!((long.entries.len(), read(&long, 0..1)), (MAX_ENTRIES, None));
     }

@@ -1,36 +1,36 @@
-//! Sets the pace of the log: heartbeats, elections, leases and snapshots.
+//! Timing parameters for heartbeats, elections, leases and snapshots.
 
 use std::{sync::Arc, time::Duration};
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-/// The time limit for sending a whole snapshot to a member.
+/// Timeout for sending a snapshot to a member.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The intervals and time limits of a log.
+/// Intervals and timeouts used by the placement log.
 #[derive(Debug, Clone)]
 pub(crate) struct Timing {
-    /// The interval of the leader's heartbeats.
+    /// Interval between leader heartbeats.
     pub(crate) heartbeat: Duration,
-    /// The shortest time that a voter waits for a leader before it stands for election.
+    /// Minimum time a voter waits without hearing from a leader before it starts an election.
     pub(crate) election_min: Duration,
-    /// The longest time that a voter waits for a leader before it stands for election. For as long, a voter that has heard
-    /// from a leader votes for nobody else.
+    /// Maximum time a voter waits without hearing from a leader before it starts an election. A voter also rejects
+    /// other candidates for this long after hearing from a leader.
     pub(crate) election_max: Duration,
-    /// The time after a node's last request to the leader in which nobody takes over its modules.
+    /// How long the leader must wait after a node's last lease request before failing over its modules.
     pub(crate) lease: Duration,
-    /// The time for which [`Log::propose`](super::Log::propose) tries.
+    /// Total time for which [`Log::propose`](super::Log::propose) keeps retrying.
     pub(crate) propose: Duration,
-    /// The interval at which the leader checks the voters.
+    /// Interval at which the leader re-evaluates the voter set.
     pub(crate) autopilot: Duration,
-    /// The time that a node must have been ready before it may vote.
+    /// Minimum time a node must have been ready before it is promoted to voter.
     pub(crate) settled: Duration,
-    /// The time that a voter must have been gone before it is replaced.
+    /// Time a voter must have been down before it is replaced.
     pub(crate) dead_after: Duration,
-    /// The number of entries after which there is a new snapshot.
+    /// Number of log entries between snapshots.
     pub(crate) snapshot_every: u64,
-    /// The interval at which a node that looks for a cluster asks, and at which a watched node gives a sign of life.
-    pub(crate) ask: Duration,
+    /// Interval between bootstrap probes, and between keepalive messages on a watch stream.
+    pub(crate) probe_interval: Duration,
 }
 
 impl Default for Timing {
@@ -45,29 +45,30 @@ impl Default for Timing {
             settled: Duration::from_secs(10),
             dead_after: Duration::from_secs(60),
             snapshot_every: 1000,
-            ask: Duration::from_secs(1),
+            probe_interval: Duration::from_secs(1),
         }
     }
 }
 
 impl Timing {
-    /// Returns the settings of Raft.
+    /// Builds the Raft configuration from these timing parameters.
     pub(super) fn raft_config(&self, cluster: &str) -> Result<Arc<Config>, ConfigError> {
         let config = Config {
             cluster_name: cluster.to_owned(),
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.election_max),
-            // A voter that was cut off or paused must not end the term of a healthy leader when it is back.
+            // Pre-vote prevents a voter that was partitioned or paused from deposing a healthy leader when it returns.
             enable_pre_vote: Some(true),
-            // Otherwise a former leader starts an election as soon as it restarts, without a pre-vote.
+            // With leader restore enabled, a former leader would start an election immediately on restart and skip the
+            // pre-vote.
             enable_leader_restore: Some(false),
-            // A constant delay: an unreachable member is retried once per heartbeat.
+            // Use a constant backoff, so that an unreachable member is retried once per heartbeat.
             backoff: Some(format!("{0}ms {0}ms {0}ms", millis(self.heartbeat))),
             install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: 256,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
-            // A member that lacks more entries than are kept gets a snapshot.
+            // Members that lag by more entries than this are sent a snapshot instead.
             max_in_snapshot_log_to_keep: self.snapshot_every,
             purge_batch_size: 64,
             ..Config::default()

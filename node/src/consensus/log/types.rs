@@ -1,43 +1,44 @@
-//! Names the types that Raft has here: entries, their results, and members.
+//! The `openraft` type configuration for the placement log.
 
 use std::fmt;
 
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, VoteOf};
-use outpost_placement::{Outcome, Proposal};
+use outpost_placement::{Proposal, ProposalResult};
 use outpost_proto::id::{NodeId, RaftId};
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// The types that Raft has here.
-    pub(crate) Types:
-        D = Request,
+    /// Type configuration for `openraft`.
+    pub(crate) RaftTypes:
+        D = LogWrite,
         R = ApplyResult,
         NodeId = RaftId,
-        Node = Peer,
+        Node = RaftMember,
 );
 
-pub(super) type Entry = EntryOf<Types>;
-pub(super) type LogId = LogIdOf<Types>;
-pub(super) type Snapshot = SnapshotOf<Types, Vec<u8>>;
-pub(super) type SnapshotMeta = SnapshotMetaOf<Types>;
-pub(super) type Vote = VoteOf<Types>;
+pub(super) type RaftLogEntry = EntryOf<RaftTypes>;
+pub(super) type LogId = LogIdOf<RaftTypes>;
+pub(super) type RaftSnapshot = SnapshotOf<RaftTypes, Vec<u8>>;
+pub(super) type SnapshotMeta = SnapshotMetaOf<RaftTypes>;
+pub(super) type Vote = VoteOf<RaftTypes>;
 
-/// The content of an entry.
+/// The application payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Request {
-    /// `None` for an entry that only shows that this node can write, and so that all entries before it are decided.
+pub(crate) struct LogWrite {
+    /// The proposed change, or `None` for a barrier entry. A barrier confirms that the leader can commit and that all
+    /// earlier entries have been resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proposal: Option<Proposal>,
-    /// The term that the entry is meant for. In the log of another term, the entry changes nothing.
+    /// Term that the entry is bound to, if any. The entry is ignored if it is appended in a different term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) term: Option<u64>,
 }
 
-impl fmt::Display for Request {
+impl fmt::Display for LogWrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.proposal {
-            Some(proposal) => write!(f, "a proposal by {}", proposal.by),
-            None => f.write_str("a proof of the lead"),
+            Some(proposal) => write!(f, "proposal by {}", proposal.author),
+            None => f.write_str("leader barrier"),
         }
     }
 }
@@ -46,20 +47,20 @@ impl fmt::Display for Request {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ApplyResult {
-    Applied(Outcome),
-    /// The entry was meant for another term, whose leader leads no more.
+    Applied(ProposalResult),
+    /// The entry was ignored because it was bound to a different term.
     OtherTerm,
-    /// The entry was not a proposal.
+    /// The entry did not contain a proposal.
     Nothing,
 }
 
-/// A member. The log has only its name; gossip has its address.
+/// A Raft member. Only the node name is stored in the log, and the address is resolved through gossip.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Peer {
+pub(crate) struct RaftMember {
     name: String,
 }
 
-impl Peer {
+impl RaftMember {
     pub(crate) fn new(node: &NodeId) -> Self {
         Self { name: node.as_str().to_owned() }
     }

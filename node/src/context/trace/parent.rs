@@ -1,4 +1,6 @@
-//! Reads and writes the header `traceparent`. OpenTelemetry's propagator would clear the flags that it does not know.
+//! Parsing and formatting of the `traceparent` header.
+//!
+//! OpenTelemetry's propagator is not used because it clears unknown flags.
 
 use data_encoding::HEXLOWER;
 use http::{HeaderMap, HeaderValue};
@@ -8,19 +10,19 @@ use super::TRACEPARENT;
 
 const SAMPLED: u8 = 1;
 
-/// A span, as the parent of others.
+/// The contents of a `traceparent` header, identifying the parent of new spans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Parent {
+pub(crate) struct TraceParent {
     pub(super) trace: TraceId,
     pub(super) span: SpanId,
     pub(super) flags: u8,
 }
 
-impl Parent {
-    /// The parent of the first span of a new trace.
+impl TraceParent {
+    /// Placeholder parent for the root span of a new trace.
     pub(super) const ROOT: Self = Self { trace: TraceId::INVALID, span: SpanId::INVALID, flags: SAMPLED };
 
-    /// Reads the header. A header that is malformed, or there twice, counts as absent.
+    /// Parses the `traceparent` header. Returns `None` if it is missing, malformed or duplicated.
     #[inline]
     pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
         if headers.is_empty() {
@@ -44,7 +46,7 @@ impl Parent {
         let trace = hex(parts.next())?;
         let span = hex(parts.next())?;
         let [flags] = hex(parts.next())?;
-        // A later version may have more fields.
+        // Future versions of the format are allowed to append fields.
         let is_valid = version != 0xff && (version > 0 || parts.next().is_none()) && trace != [0; 16] && span != [0; 8];
         is_valid.then(|| Self { trace: TraceId::from_bytes(trace), span: SpanId::from_bytes(span), flags })
     }
@@ -58,9 +60,9 @@ impl Parent {
     }
 }
 
-impl From<Parent> for HeaderValue {
-    fn from(Parent { trace, span, flags }: Parent) -> Self {
-        Self::try_from(format!("00-{trace}-{span}-{flags:02x}")).expect("hexadecimal digits are a header's value")
+impl From<TraceParent> for HeaderValue {
+    fn from(TraceParent { trace, span, flags }: TraceParent) -> Self {
+        Self::try_from(format!("00-{trace}-{span}-{flags:02x}")).expect("hex digits are valid in a header value")
     }
 }
 
@@ -71,22 +73,22 @@ mod tests {
     const IDS: &str = "000000000000000000000000000000ab-00000000000000cd";
 
     #[test]
-    fn flags_are_kept_and_later_versions_are_sent_as_version_0() {
+    fn flags_are_preserved_and_later_versions_are_sent_as_version_0() {
         for (read, flags, is_sampled) in
             [("00-IDS-03", "03", true), ("00-IDS-02", "02", false), ("01-IDS-01-more", "01", true)]
         {
-            let parent = Parent::parse(read.replace("IDS", IDS).as_bytes()).unwrap();
+            let parent = TraceParent::parse(read.replace("IDS", IDS).as_bytes()).unwrap();
             assert_eq!(HeaderValue::from(parent), format!("00-{IDS}-{flags}"));
             assert_eq!(parent.is_sampled(), is_sampled);
         }
     }
 
     #[test]
-    fn malformed_header_names_no_parent() {
+    fn malformed_header_is_ignored() {
         let ids = [IDS.replace("ab", "00"), IDS.replace("cd", "00"), IDS.to_uppercase(), IDS[1..].to_owned()];
         let others = ["", "00-IDS", "ff-IDS-01", "00-IDS-01-more", "00-IDS-+1"].map(|text| text.replace("IDS", IDS));
         for text in ids.iter().map(|ids| format!("00-{ids}-01")).chain(others) {
-            assert_eq!(Parent::parse(text.as_bytes()), None, "{text}");
+            assert_eq!(TraceParent::parse(text.as_bytes()), None, "{text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Begins a trace for work that no client has asked for: a task, or a reminder.
+//! Root spans for background work, such as tasks and reminders.
 
 use std::{future::poll_fn, pin::pin, sync::Arc};
 
@@ -8,13 +8,15 @@ use opentelemetry::{
 };
 use outpost_proto::id::ModuleName;
 
-use super::{Trace, parent::Parent, tracer::Tracer};
+use super::{Trace, parent::TraceParent, tracer::Tracer};
 use crate::{
     context::{CURRENT, caller::BaggageGuard},
     util::Opaque,
 };
 
-/// Runs work in a span, if its trace is sampled. The span begins a trace, unless the current call has one.
+/// Runs `work` in a span if its trace is sampled.
+///
+/// The span joins the trace of the current call, or starts a new trace if there is none.
 pub(crate) async fn in_span<F: Future>(
     tracer: Option<&Opaque<Tracer>>,
     module: &ModuleName,
@@ -27,7 +29,7 @@ pub(crate) async fn in_span<F: Future>(
     poll_fn(|cx| CURRENT.get().traced(baggage.id(), true).enter(|| work.as_mut().poll(cx))).await
 }
 
-/// Starts a span, and returns it with its trace. Returns `None` if the trace is not recorded.
+/// Starts a span and returns it along with its trace, or returns `None` if the trace is not being recorded.
 fn start(tracer: Option<&Opaque<Tracer>>, module: &ModuleName, name: &str) -> Option<(Context, Trace)> {
     let mut trace = Trace::current().or_else(|| new_trace(tracer?))?;
     let span = trace.start(|| {
@@ -37,10 +39,15 @@ fn start(tracer: Option<&Opaque<Tracer>>, module: &ModuleName, name: &str) -> Op
     Some((span, trace))
 }
 
-/// Begins a trace, if the tracer samples it.
+/// Starts a new trace, or returns `None` if it is not sampled.
 fn new_trace(tracer: &Opaque<Tracer>) -> Option<Trace> {
     if !tracer.samples(None) {
         return None;
     }
-    Some(Trace { parent: Parent::ROOT, fields: Arc::new([]), tracer: Some(tracer.clone()), outside: SpanId::INVALID })
+    Some(Trace {
+        parent: TraceParent::ROOT,
+        fields: Arc::new([]),
+        tracer: Some(tracer.clone()),
+        outside: SpanId::INVALID,
+    })
 }

@@ -1,4 +1,4 @@
-//! Decides which traces are sampled, and starts their spans.
+//! Trace sampling and span creation.
 
 use opentelemetry::{
     Context, KeyValue,
@@ -6,7 +6,7 @@ use opentelemetry::{
     trace::{SpanBuilder, Tracer as _},
 };
 
-use super::parent::Parent;
+use super::parent::TraceParent;
 
 #[derive(Debug)]
 pub(crate) struct Sampling {
@@ -14,7 +14,7 @@ pub(crate) struct Sampling {
     pub(crate) ratio: f64,
 }
 
-/// The source of a node's spans.
+/// Creates the spans for a node.
 #[derive(Debug)]
 pub(crate) struct Tracer {
     pub(crate) spans: BoxedTracer,
@@ -23,9 +23,9 @@ pub(crate) struct Tracer {
 }
 
 impl Tracer {
-    /// Decides whether the call of a client is sampled.
-    pub(super) fn samples(&self, parent: Option<Parent>) -> bool {
-        // The trace's id must not decide, since the client chooses it.
+    /// Makes the sampling decision for a client request.
+    pub(super) fn samples(&self, parent: Option<TraceParent>) -> bool {
+        // We cannot sample based on the trace ID, because it is controlled by the client.
         match parent {
             Some(parent) if self.sampling.follows_parent => parent.is_sampled(),
             _ => rand::random_bool(self.sampling.ratio),

@@ -1,4 +1,4 @@
-//! Translates between the codes of gRPC and the statuses of HTTP. Pure.
+//! Conversions between gRPC status codes and HTTP status codes.
 
 use http::StatusCode;
 use tonic::Code;
@@ -12,7 +12,7 @@ pub(crate) fn http_status(code: Code) -> StatusCode {
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Cancelled => StatusCode::from_u16(499).expect("the number has three digits"),
+        Code::Cancelled => StatusCode::from_u16(499).expect("499 is a valid status code"),
         Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -20,7 +20,7 @@ pub(crate) fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// Returns the code under which the metrics count a response.
+/// Returns the gRPC code under which an HTTP response is counted in metrics.
 pub(crate) fn code_of(status: StatusCode) -> Code {
     match status.as_u16() {
         ..=399 => Code::Ok,

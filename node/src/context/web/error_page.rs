@@ -1,4 +1,4 @@
-//! Turns the error of a call into a response for a visitor, and keeps internal details in the log.
+//! Converts call errors into HTTP responses without exposing internal details.
 
 use http::{HeaderValue, Response, StatusCode, header};
 use outpost_proto::keys::metadata as keys;
@@ -8,16 +8,19 @@ use tonic::{Code, Status};
 use super::error::http_status;
 use crate::{context::headers, util::LogThrottle};
 
-/// One throttle for each gRPC code, so that a flood of one error does not hide another.
+/// Log throttles indexed by gRPC code, so that a flood of one error does not suppress others.
 static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::new()) }; 17];
 
-/// Turns the error of a call into a plain-text response, with the HTTP status that `google.rpc.Code` names.
+/// Converts a gRPC status into a plain-text HTTP response.
 ///
-/// The visitor sees the message only if a module has rejected the request, with one of these codes: `InvalidArgument`,
-/// `NotFound`, `AlreadyExists`, `FailedPrecondition`, `OutOfRange`, `PermissionDenied` and `Unauthenticated`.
+/// The HTTP status code follows the standard mapping defined by `google.rpc.Code`.
 ///
-/// Any other message may name nodes, shards or libraries. The visitor gets the name of the HTTP status instead, and the
-/// message is logged: as a warning once a second for each code, and otherwise at the debug level.
+/// The error message is only included in the response if a module rejected the request with `InvalidArgument`,
+/// `NotFound`, `AlreadyExists`, `FailedPrecondition`, `OutOfRange`, `PermissionDenied` or `Unauthenticated`.
+///
+/// Other messages could reveal internal details such as nodes, shards or libraries, so the response contains the HTTP
+/// reason phrase instead and the message is logged. At most one warning per second is logged for each code, and the
+/// remaining errors are logged at debug level.
 ///
 /// ```
 /// use http::Response;
@@ -35,23 +38,25 @@ static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::ne
 #[must_use]
 pub fn error(status: Status) -> Response<String> {
     let reason = status.metadata().as_ref().get(keys::REASON);
+    // These errors have a more specific HTTP status than their gRPC code maps to.
     let http = match reason.map(HeaderValue::as_bytes) {
         Some(b"request-timeout") => StatusCode::REQUEST_TIMEOUT,
         Some(b"request-too-large") => StatusCode::PAYLOAD_TOO_LARGE,
         Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         _ => http_status(status.code()),
     };
-    let text = if is_for_visitors(&status) {
+    let text = if is_safe_to_expose(&status) {
         status.message()
     } else {
         log(&status, http);
+        // Status 499 is nonstandard, so it has no canonical reason phrase.
         http.canonical_reason().unwrap_or("Request Cancelled")
     };
     let mut response = Response::new(format!("{text}\n"));
     *response.status_mut() = http;
     let fields = response.headers_mut();
     fields.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    // A message may quote the request.
+    // The message may echo user input, so prevent browsers from sniffing it as HTML.
     fields.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if let Some(reason) = reason {
         fields.insert(keys::REASON, reason.clone());
@@ -59,8 +64,11 @@ pub fn error(status: Status) -> Response<String> {
     response
 }
 
-/// The node's marker is not enough: an error loses it when a module returns it from a call of its own.
-fn is_for_visitors(status: &Status) -> bool {
+/// Returns `true` if the status message is safe to show to end users.
+///
+/// Checking for framework headers is not sufficient, because they are stripped when a module propagates the error of a
+/// nested call.
+fn is_safe_to_expose(status: &Status) -> bool {
     let is_rejection = matches!(
         status.code(),
         Code::InvalidArgument
@@ -71,14 +79,14 @@ fn is_for_visitors(status: &Status) -> bool {
             | Code::PermissionDenied
             | Code::Unauthenticated
     );
-    is_rejection && !headers::is_of_a_node(status.metadata().as_ref())
+    is_rejection && !headers::is_framework_error(status.metadata().as_ref())
 }
 
 fn log(status: &Status, http: StatusCode) {
     let may_warn = THROTTLES[status.code() as usize].lock().may_log();
     if may_warn {
-        tracing::warn!(status = http.as_u16(), error = status.message(), "a web request failed");
+        tracing::warn!(status = http.as_u16(), error = status.message(), "web request failed");
     } else {
-        tracing::debug!(status = http.as_u16(), error = status.message(), "a web request failed");
+        tracing::debug!(status = http.as_u16(), error = status.message(), "web request failed");
     }
 }

@@ -1,24 +1,26 @@
-//! Finds the places between the frames of a WebSocket (RFC 6455, section 5.2), where a node may put one of its own. Pure.
+//! Tracks WebSocket frame boundaries (RFC 6455, section 5.2).
+//!
+//! A node can only inject a frame of its own, such as a close frame, at a frame boundary.
 
-/// A frame that closes a socket with code 1012, "service restart". A client should connect again after it.
+/// A close frame with status code 1012 (Service Restart), which prompts the client to reconnect.
 pub(crate) const CLOSE: [u8; 4] = [0x88, 2, 0x03, 0xf4];
 
-/// The place in the bytes that a server sends.
+/// Tracks the current position within a server-to-client stream of WebSocket frames.
 #[derive(Debug, Default)]
-pub(crate) struct Position {
+pub(crate) struct FrameCursor {
     head: [u8; 14],
-    /// The bytes of the current frame's head that have passed, while it is not whole.
-    have: usize,
-    /// The bytes of the current frame's payload that have yet to pass.
+    /// Number of header bytes seen so far, while the frame header is incomplete.
+    head_len: usize,
+    /// Number of payload bytes remaining in the current frame.
     payload: u64,
 }
 
-impl Position {
+impl FrameCursor {
     pub(crate) fn is_between_frames(&self) -> bool {
-        self.have == 0 && self.payload == 0
+        self.head_len == 0 && self.payload == 0
     }
 
-    /// Lets all bytes pass. Returns how many of them belong to frames that are whole now.
+    /// Advances past all of `bytes` and returns the offset of the last frame boundary within them.
     pub(crate) fn pass(&mut self, bytes: &[u8]) -> usize {
         let mut passed = 0;
         let mut whole = 0;
@@ -31,7 +33,7 @@ impl Position {
         whole
     }
 
-    /// Lets bytes pass until the current frame is whole. Returns their number.
+    /// Advances to the end of the current frame and returns the number of bytes consumed.
     pub(crate) fn finish_frame(&mut self, bytes: &[u8]) -> usize {
         let mut passed = 0;
         while passed < bytes.len() && !self.is_between_frames() {
@@ -40,28 +42,29 @@ impl Position {
         passed
     }
 
-    /// Lets a byte of a head pass, or a part of a payload.
+    /// Consumes one header byte or a run of payload bytes, and returns the number of bytes consumed.
     fn step(&mut self, bytes: &[u8]) -> usize {
         if self.payload > 0 {
             let part = self.payload.min(bytes.len() as u64);
             self.payload -= part;
             return part as usize;
         }
-        self.head[self.have] = bytes[0];
-        self.have += 1;
-        if let Some(length) = payload_length(&self.head[..self.have]) {
+        self.head[self.head_len] = bytes[0];
+        self.head_len += 1;
+        if let Some(length) = payload_length(&self.head[..self.head_len]) {
             self.payload = length;
-            self.have = 0;
+            self.head_len = 0;
         }
         1
     }
 }
 
-/// Returns the length that a frame's head announces, once the head is whole.
+/// Returns the payload length from a frame header, or `None` if the header is incomplete.
 fn payload_length(head: &[u8]) -> Option<u64> {
     let [_, second, rest @ ..] = head else { return None };
+    // If the mask bit is set, the header ends with a four-byte masking key.
     let mask = if second & 0x80 == 0 { 0 } else { 4 };
-    // The values 126 and 127 mean that the length follows in 2 or 8 bytes.
+    // The values 126 and 127 indicate an extended length of 2 and 8 bytes, respectively.
     let size = match second & 0x7f {
         126 => 2,
         127 => 8,
@@ -78,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn end_of_a_frame_is_found_wherever_the_bytes_were_divided() {
+    fn frame_boundaries_are_found_for_any_split_point() {
         let frame = |head: &[u8], size| [head, &vec![0x81; size]].concat();
         let frames = [
             frame(&[0x89, 0], 0),
@@ -90,7 +93,7 @@ mod tests {
         let all = frames.concat();
         let ends: Vec<usize> = (0..=frames.len()).map(|count| frames[..count].concat().len()).collect();
         for cut in 0..=all.len() {
-            let mut position = Position::default();
+            let mut position = FrameCursor::default();
             assert_eq!(Some(&position.pass(&all[..cut])), ends.iter().rfind(|end| **end <= cut));
             assert_eq!(position.is_between_frames(), ends.contains(&cut));
             assert_eq!(Some(&(cut + position.finish_frame(&all[cut..]))), ends.iter().find(|end| **end >= cut));

@@ -1,20 +1,20 @@
-//! Defines [`Mount`]: the requests that are for one web module. Pure.
+//! Matches HTTP requests to web modules by host and path prefix.
 
 use std::fmt;
 
-/// A host and a prefix of paths.
+/// The host and path prefix at which a web module is mounted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Mount {
-    /// A name, or `*.` and the end of names. Empty for all hosts.
+    /// A hostname or a wildcard such as `*.shop.example`. An empty string matches any host.
     pub(crate) host: String,
-    /// The segments that a path begins with, without a slash behind them. Empty for all paths.
+    /// The path prefix, without a trailing slash. An empty string matches any path.
     pub(crate) prefix: String,
-    /// Whether the module also gets the forms and WebSockets of other origins.
+    /// Whether cross-origin form submissions and WebSocket connections are allowed.
     pub(crate) allows_cross_origin: bool,
 }
 
 impl Mount {
-    /// Returns the declarations that can't be used, each with its problem.
+    /// Validates the mount, returning the name of each invalid option along with an error message.
     pub(crate) fn faults(&self) -> Vec<(&'static str, String)> {
         let Self { host, prefix, .. } = self;
         let mut faults = Vec::new();
@@ -22,22 +22,24 @@ impl Mount {
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) {
             faults.push((
                 "host",
-                format!("`{host}` is no host; write `shop.example` or `*.shop.example`, without a port"),
+                format!(
+                    "expected a hostname without a port, such as `shop.example` or `*.shop.example`, found `{host}`"
+                ),
             ));
         }
         let is_plain = prefix.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#*{}".contains(&byte));
         if !is_plain || !prefix.is_empty() && !prefix.starts_with('/') {
-            faults.push(("at", format!("`{prefix}` is no prefix of paths; write `/` or `/admin`, without patterns")));
+            faults.push(("at", format!("expected a literal path prefix, such as `/` or `/admin`, found `{prefix}`")));
         }
         faults
     }
 
-    pub(crate) fn has_same_place(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_location(&self, other: &Self) -> bool {
         self.host == other.host && self.prefix == other.prefix
     }
 
-    /// Returns whether a request is for this mount. `authority` may have a port.
-    pub(crate) fn takes(&self, authority: &str, path: &str) -> bool {
+    /// Returns `true` if a request matches this mount. `authority` may include a port.
+    pub(crate) fn matches(&self, authority: &str, path: &str) -> bool {
         let is_below = path.strip_prefix(&self.prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         is_below && (self.host.is_empty() || self.has_host(authority))
     }
@@ -47,12 +49,12 @@ impl Mount {
         self.host.strip_prefix('*').map_or(name == self.host, |end| name.ends_with(end))
     }
 
-    /// Returns a key by which the most specific of two mounts is the larger one. The host counts first.
+    /// Returns a sort key that is greater for more specific mounts. The host takes precedence over the path.
     pub(crate) fn specificity(&self) -> impl Ord + use<> {
         (!self.host.is_empty() && !self.host.starts_with('*'), self.host.len(), self.prefix.len())
     }
 
-    /// Returns the first path of the mount.
+    /// Returns the root path of the mount.
     pub(crate) fn path(&self) -> &str {
         if self.prefix.is_empty() { "/" } else { &self.prefix }
     }
@@ -69,11 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_specific_mount_takes_a_request_by_whole_segments() {
+    fn most_specific_mount_matches_on_whole_segments() {
         let mounts = [("", ""), ("", "/admin"), ("*.shop.example", ""), ("a.shop.example", "/api")];
         let mounts =
             mounts.map(|(host, prefix)| Mount { host: host.to_owned(), prefix: prefix.to_owned(), ..Mount::default() });
-        for (authority, path, wanted) in [
+        for (authority, path, expected) in [
             ("localhost:7000", "/admin", "/admin"),
             ("localhost", "/admin/users", "/admin"),
             ("[::1]:7000", "/administrator", "/"),
@@ -81,8 +83,9 @@ mod tests {
             ("a.shop.example", "/admin", "*.shop.example/"),
             ("myshop.example", "/", "/"),
         ] {
-            let taker = mounts.iter().filter(|mount| mount.takes(authority, path)).max_by_key(|it| it.specificity());
-            assert_eq!(taker.unwrap().to_string(), wanted, "{authority}{path}");
+            let matched =
+                mounts.iter().filter(|mount| mount.matches(authority, path)).max_by_key(|it| it.specificity());
+            assert_eq!(matched.unwrap().to_string(), expected, "{authority}{path}");
         }
     }
 }

@@ -1,24 +1,27 @@
-//! Lets a router tell the node which of its routes has answered.
+//! Lets a router report which route handled a request.
 
 use std::task::{Context, Poll};
 
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use http::{Method, Request, Response};
 
-/// The pattern of the route that has answered, such as `/orders/{id}`. As an extension of a response, it names the request
-/// in metrics, in traces and in the dashboard. [`routes`] sets it.
+/// The pattern of the route that handled a request, such as `/orders/{id}`.
 ///
-/// It must come from the program, and never from the request's own path: each route is a series of the metrics.
+/// When present as a response extension, the pattern is used to label the request in metrics, traces and the dashboard.
+/// The [`routes`] layer inserts it for you.
+///
+/// Never build a pattern from the request path. Each distinct value creates a new metric series, so doing so would lead
+/// to unbounded cardinality.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route(String);
 
 impl Route {
-    /// Wraps a pattern.
+    /// Creates a new `Route` from a pattern.
     pub fn new(pattern: impl Into<String>) -> Self {
         Self(pattern.into())
     }
 
-    /// Returns the name of a series. A client can make verbs up, so those share one.
+    /// Returns the metric label for this route. Nonstandard HTTP methods are reported as `OTHER` to limit cardinality.
     pub(super) fn with_verb(&self, verb: &Method) -> String {
         const VERBS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
         let verb = VERBS.into_iter().find(|known| *known == verb.as_str()).unwrap_or("OTHER");
@@ -26,18 +29,23 @@ impl Route {
     }
 }
 
-/// Returns a layer that gives each response a [`Route`]. `pattern` reads it from an extension of the request.
+/// Returns a layer that adds a [`Route`] extension to each response.
 ///
-/// With axum, write `router.layer(outpost::web::routes(MatchedPath::as_str))`.
+/// The `pattern` function extracts the route pattern from a request extension of type `T`. With axum, use
+/// `router.layer(outpost::web::routes(MatchedPath::as_str))`.
+///
+/// Metrics record each response under the gRPC code that is closest to its HTTP status, such as `NOT_FOUND` for 404.
+/// Statuses below 400 are recorded as `OK`. If there is no matching code, 4xx statuses are recorded as
+/// `INVALID_ARGUMENT` and 5xx statuses as `INTERNAL`.
 pub fn routes<T>(pattern: fn(&T) -> &str) -> RouteLayer<T> {
     RouteLayer(pattern)
 }
 
-/// The layer of [`routes`].
+/// Layer returned by [`routes`].
 #[derive(Debug, Clone)]
 pub struct RouteLayer<T>(fn(&T) -> &str);
 
-/// The service of [`routes`].
+/// Middleware produced by the [`routes`] layer.
 #[derive(Debug, Clone)]
 pub struct RouteService<S, T>(S, fn(&T) -> &str);
 
@@ -66,6 +74,7 @@ where
         let route = request.extensions().get().map(|matched| Route::new(self.1(matched)));
         let response = self.0.call(request).map_ok(move |mut response| {
             if let Some(route) = route {
+                // A route that the handler or an inner layer has already set takes precedence.
                 response.extensions_mut().get_or_insert(route);
             }
             response

@@ -1,4 +1,4 @@
-//! Delivers some entries of one stream in order, and saves the results.
+//! In-order delivery of a batch of outbox entries that belong to the same stream.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -15,52 +15,56 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::{
     Dispatcher,
-    lanes::{Permit, Rest},
+    lanes::{LanePermit, StreamStatus},
 };
 use crate::{
     context::headers,
     delivery::{
-        attempt::{self, Delivery, Details, Failure},
-        attempts::{self, Outcome},
+        attempt::{self, Deliverable, DeliveryError, DeliveryInfo},
+        attempts::{self, DeliveryOutcome},
         call::{self, SavedCall},
     },
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
     store::{
         engine::StoreError,
-        entry::{Entry, Report},
+        entry::{OutboxEntry, OutboxReport},
     },
     util::Backoff,
 };
 
-/// The delay before the store is asked again.
-const STORE_RETRY: Duration = Duration::from_secs(1);
-/// The delay after an attempt that did not reach the receiver.
-const POSTPONED: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-/// How often a troubled bucket tries such a receiver before other buckets get their turn.
-const TRIES: u32 = 5;
-/// The time for which results wait for a commit to join. A commit of their own would delay the next change.
+/// Delay before retrying a failed store request.
+const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Backoff for attempts that never reached the receiver.
+const POSTPONE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+/// Number of times a failing bucket tries an unreachable receiver before yielding to other buckets.
+const MAX_POSTPONED_TRIES: u32 = 5;
+/// How long to wait for another commit that delivery results can be batched with. Committing them separately would
+/// delay the next entity write.
 const LINGER: Duration = Duration::from_millis(5);
-/// The time after an activation in which each attempt of an older entry is saved first. Such an entry may have crashed the
-/// previous owner. At other times, that write would double the cost of an event.
+/// How long after activation to persist each delivery attempt in advance, for entries inherited from the previous
+/// owner.
+///
+/// One of these entries may have crashed the previous owner. Attempts are not persisted in advance after this period,
+/// because the extra write would double the cost of every event.
 const PROBATION: Duration = Duration::from_secs(10);
 
-/// A batch that is running. Dropping this ends it.
-pub(super) struct Batch {
+/// A batch of entries being delivered. The lane permit is released on drop.
+pub(super) struct DeliveryBatch {
     dispatcher: Arc<Dispatcher>,
-    permit: Permit,
-    entries: Vec<Arc<Entry>>,
-    /// The revision of the outbox that the entries are from.
+    permit: LanePermit,
+    entries: Vec<Arc<OutboxEntry>>,
+    /// Dispatcher revision at the time the batch was created.
     revision: u64,
-    /// The results that the store does not have yet.
-    reports: Vec<Report>,
+    /// Delivery results that have not been written to the store yet.
+    reports: Vec<OutboxReport>,
     delivered: u64,
-    rest: Rest,
+    status: StreamStatus,
 }
 
-impl Batch {
-    pub(super) fn new(dispatcher: Arc<Dispatcher>, permit: Permit, entries: Vec<Arc<Entry>>) -> Self {
+impl DeliveryBatch {
+    pub(super) fn new(dispatcher: Arc<Dispatcher>, permit: LanePermit, entries: Vec<Arc<OutboxEntry>>) -> Self {
         let revision = dispatcher.revision();
-        // A batch that is cut off leaves its stream to the store.
+        // Start out as `Retry`, so that the stream is reloaded from the store if the batch is cancelled.
         Self {
             dispatcher,
             permit,
@@ -68,47 +72,51 @@ impl Batch {
             revision,
             reports: Vec::new(),
             delivered: 0,
-            rest: Rest::Retry(STORE_RETRY),
+            status: StreamStatus::Retry(STORE_RETRY_DELAY),
         }
     }
 
     pub(super) async fn run(mut self) {
         let mut delivered = 0;
-        let mut rest = Rest::Nothing;
+        let mut status = StreamStatus::Drained;
         for entry in self.entries.clone() {
             if self.is_stale() {
-                rest = Rest::Retry(Duration::ZERO);
+                status = StreamStatus::Retry(Duration::ZERO);
                 break;
             }
             match self.deliver(&entry).await {
-                Rest::Nothing => delivered += 1,
-                blocked => rest = blocked,
+                StreamStatus::Drained => delivered += 1,
+                blocked => status = blocked,
             }
-            if rest != Rest::Nothing && !probes::is_broken(Rule::KeyKeepsItsOrder) {
+            // Stop at the first blocked entry, because later entries in the stream must not overtake it.
+            if status != StreamStatus::Drained && !probes::is_broken(SafetyRule::DeliveryIsOrderedByKey) {
                 break;
             }
         }
+        // Progress only counts once it is in the store. Otherwise, keep the initial `Retry` status.
         if self.save_reports(LINGER).await.is_ok() {
             self.delivered = delivered;
-            self.rest = rest;
+            self.status = status;
         }
     }
 
-    /// Returns whether an operator may have discarded the entries.
+    /// Returns `true` if an operator command may have discarded the entries since the batch was created.
     fn is_stale(&self) -> bool {
         self.dispatcher.revision() != self.revision
     }
 
-    async fn deliver(&mut self, entry: &Entry) -> Rest {
+    async fn deliver(&mut self, entry: &OutboxEntry) -> StreamStatus {
         let dispatcher = Arc::clone(&self.dispatcher);
         let engine = &dispatcher.engine;
-        let tries = if self.permit.is_troubled { TRIES } else { 1 };
+        let tries = if self.permit.has_failed { MAX_POSTPONED_TRIES } else { 1 };
         let mut delivery = EntryDelivery { batch: self, entry, is_marked: false, is_deleted: false };
         let mut outcome = engine.attempt(&mut delivery, entry.attempts()).await;
-        // The batch keeps its permit meanwhile. So a receiver that is down gets few calls, and the store gets no reads.
+        // Hold on to the permit while retrying. This throttles calls to a receiver that is down and avoids reloading
+        // the entries from the store.
         for failures in 1..tries {
-            let Outcome::Postponed(attempts, _) = &outcome else { break };
-            if timeout(POSTPONED.delay(failures), engine.context.draining()).await.is_ok() || delivery.batch.is_stale()
+            let DeliveryOutcome::Postponed(attempts, _) = &outcome else { break };
+            if timeout(POSTPONE_BACKOFF.delay(failures), engine.context.draining()).await.is_ok()
+                || delivery.batch.is_stale()
             {
                 break;
             }
@@ -117,50 +125,54 @@ impl Batch {
 
         let EntryDelivery { is_marked, is_deleted, .. } = delivery;
         match outcome {
-            Outcome::Delivered => {
+            DeliveryOutcome::Delivered => {
                 if !is_deleted {
-                    self.reports.push(Report { id: entry.id.clone(), attempts: None });
+                    self.reports.push(OutboxReport { id: entry.id.clone(), attempts: None });
                 }
-                Rest::Nothing
+                StreamStatus::Drained
             }
-            Outcome::Postponed(attempts, reason) => {
-                self.show(&reason);
+            DeliveryOutcome::Postponed(attempts, reason) => {
+                self.record_error(&reason);
+                // Clear the running flag, or the next attempt would be counted as following a crash.
                 if is_marked {
                     self.report(entry, &attempts);
                 }
-                Rest::Retry(POSTPONED.delay(1))
+                StreamStatus::Retry(POSTPONE_BACKOFF.delay(1))
             }
-            Outcome::Failed(attempts) | Outcome::NextPeriod(attempts) => {
-                self.show(&attempts.error);
+            DeliveryOutcome::Failed(attempts) | DeliveryOutcome::NextPeriod(attempts) => {
+                self.record_error(&attempts.error);
                 self.report(entry, &attempts);
                 let delay = attempts::time_to_retry(&attempts, engine.now());
-                if attempts.is_dead_letter { Rest::DeadLetter } else { Rest::Retry(delay) }
+                if attempts.is_dead_letter { StreamStatus::DeadLetter } else { StreamStatus::Retry(delay) }
             }
         }
     }
 
-    fn show(&self, error: &str) {
+    fn record_error(&self, error: &str) {
         self.dispatcher.lanes.lock().failed(&self.permit.receiver, error);
     }
 
-    fn report(&mut self, entry: &Entry, attempts: &Attempts) {
-        self.reports.push(Report { id: entry.id.clone(), attempts: Some(attempts.clone()) });
+    fn report(&mut self, entry: &OutboxEntry, attempts: &Attempts) {
+        self.reports.push(OutboxReport { id: entry.id.clone(), attempts: Some(attempts.clone()) });
     }
 
     async fn save_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
         if self.reports.is_empty() {
             return Ok(());
         }
-        // A durable receiver needs no report. The future is boxed, so that its batches do not carry its size.
+        // Box the future so that it doesn't inflate batches to durable receivers, which delete their own entries and
+        // never get here.
         self.write_reports(linger).boxed().await
     }
 
-    /// Waits through any failure of the store. Without the reports, the calls would be repeated again and again.
+    /// Writes the pending results to the store, retrying until it succeeds or the instance starts draining.
+    ///
+    /// Giving up any earlier would cause the calls to be redelivered indefinitely.
     async fn write_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
-        let reports: Arc<[Report]> = mem::take(&mut self.reports).into();
+        let reports: Arc<[OutboxReport]> = mem::take(&mut self.reports).into();
         while let Err(error) = self.dispatcher.rows.report(Arc::clone(&reports), linger).await {
-            self.show(&format!("the store can't save the result of a call: {error}"));
-            if timeout(STORE_RETRY, self.dispatcher.engine.context.draining()).await.is_ok() {
+            self.record_error(&format!("failed to store the delivery result: {error}"));
+            if timeout(STORE_RETRY_DELAY, self.dispatcher.engine.context.draining()).await.is_ok() {
                 return Err(error);
             }
         }
@@ -168,26 +180,26 @@ impl Batch {
     }
 }
 
-impl Drop for Batch {
+impl Drop for DeliveryBatch {
     fn drop(&mut self) {
         let stream = &self.entries[0].id.stream;
-        self.dispatcher.update(|lanes, now| lanes.batch_ends(&self.permit, stream, self.delivered, self.rest, now));
+        self.dispatcher.update(|lanes, now| lanes.finish_batch(&self.permit, stream, self.delivered, self.status, now));
     }
 }
 
 struct EntryDelivery<'a> {
-    batch: &'a mut Batch,
-    entry: &'a Entry,
-    /// Whether the store may have a running attempt of the entry.
+    batch: &'a mut DeliveryBatch,
+    entry: &'a OutboxEntry,
+    /// Whether the entry might already be marked as running in the store.
     is_marked: bool,
-    /// Whether the receiver has deleted the entry in its own commit.
+    /// Whether the receiver deleted the entry as part of its own commit.
     is_deleted: bool,
 }
 
 #[async_trait::async_trait]
-impl Delivery for EntryDelivery<'_> {
-    fn details(&self) -> Details {
-        Details {
+impl Deliverable for EntryDelivery<'_> {
+    fn details(&self) -> DeliveryInfo {
+        DeliveryInfo {
             kind: DeliveryKind::Call,
             name: self.entry.id.method.clone(),
             key: Some(Key::new(&self.entry.key)),
@@ -196,31 +208,36 @@ impl Delivery for EntryDelivery<'_> {
         }
     }
 
-    async fn start(&mut self, running: &Attempts) -> Result<(), Failure> {
+    async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
         let (activated, activated_at) = *self.batch.dispatcher.activated.lock();
         let is_on_probation = self.entry.sent_at < activated_at && activated.elapsed() < PROBATION;
+        // Skip the write if an earlier try already made it, or if there is no reason to suspect this entry of causing a
+        // crash.
         if self.is_marked || (running.crashes == 0 && !is_on_probation) {
             return Ok(());
         }
         self.is_marked = true;
         self.batch.report(self.entry, running);
-        self.batch.save_reports(Duration::ZERO).await.map_err(|error| Failure::Postponed(error.to_string()))
+        self.batch.save_reports(Duration::ZERO).await.map_err(|error| DeliveryError::Postponed(error.to_string()))
     }
 
-    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), Failure> {
-        let Entry { id, request, trace, .. } = self.entry;
+    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), DeliveryError> {
+        let OutboxEntry { id, request, trace, .. } = self.entry;
         let mut metadata = MetadataMap::new();
-        metadata.insert_bin(headers::ENTRY, MetadataValue::from_bytes(&id.encode_to_vec()));
+        metadata.insert_bin(headers::OUTBOX_ENTRY, MetadataValue::from_bytes(&id.encode_to_vec()));
         let mut extra: HeaderMap = metadata.into_headers();
-        let key = attempt::idempotency_key(call_id).expect("the call id of an attempt has one");
-        extra.insert(HeaderName::from_static(keys::IDEMPOTENCY_KEY), HeaderValue::try_from(key).expect("it is ASCII"));
+        let key = attempt::idempotency_key(call_id).expect("attempt call IDs always contain an idempotency key");
+        extra.insert(
+            HeaderName::from_static(keys::IDEMPOTENCY_KEY),
+            HeaderValue::try_from(key).expect("idempotency keys are ASCII"),
+        );
 
         let Dispatcher { engine, channel, .. } = &*self.batch.dispatcher;
         let call = SavedCall { method: &id.method, request, trace, call_id, timeout, headers: extra };
         let status = call.send(&engine.context, channel, "delivery").await;
 
-        // A method may have passed on the headers of its own calls, so the nonce must match.
-        self.is_deleted = status.metadata().get(headers::TAKEN) == Some(&id.nonce.into());
+        // Compare the nonce, because the method may have forwarded response headers from a nested call.
+        self.is_deleted = status.metadata().get(headers::OUTBOX_TAKEN) == Some(&id.nonce.into());
         if self.is_deleted {
             return Ok(());
         }

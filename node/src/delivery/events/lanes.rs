@@ -1,17 +1,21 @@
-//! Decides which outbox entries of a shard are delivered next. Pure.
+//! Scheduling of a shard's outbox entries. This module performs no I/O.
 //!
 //! ```text
 //! lane (a receiving module) ─▶ bucket (a hash of sending keys) ─▶ stream (one sending key, one receiving key)
 //! ```
 //!
-//! The entries of a stream are delivered in order, and different streams run concurrently. New entries wait in their bucket's
-//! inbox. If that is full, or if a stream is blocked, the bucket only remembers when to *scan* the store, one page at a time. So
-//! memory does not grow with the backlog. Buckets whose last delivery has failed may use only half of a lane, so a shard of the
-//! receiver that is down leaves room for the others.
+//! Entries within a stream are delivered in order, while different streams are delivered concurrently. New entries are
+//! buffered in their bucket's inbox. If the inbox is full or a stream is blocked, the entries stay in the store and the
+//! bucket schedules a paginated *scan* instead, which keeps memory usage independent of the backlog size.
 //!
-//! **Invariant:** an inbox takes an entry only if each earlier entry of its stream is delivered, running, or in the inbox.
+//! Buckets whose last delivery failed are limited to half of a lane's concurrency, so that one unavailable receiver
+//! shard cannot starve the others.
 //!
-//! **Invariant:** no entry is delivered while its save is in progress. A retry of that save would write it again.
+//! **Invariant:** an entry is added to an inbox only if all earlier entries in its stream are delivered, in flight or
+//! already in the inbox.
+//!
+//! **Invariant:** an entry is never delivered while its commit is in flight, because retrying the commit would insert
+//! it again.
 
 mod bucket;
 #[cfg(test)]
@@ -26,100 +30,102 @@ use std::{
 use outpost_proto::{admin::v1::Backlog, delivery::DeliveryKind, id::Timestamp};
 
 use crate::store::{
-    entry::Entry,
+    entry::OutboxEntry,
     outbox::{BucketSummary, EntryPage},
 };
-use bucket::{Bucket, least};
-pub(super) use bucket::{Cursor, Rest};
+use bucket::{Bucket, min_option};
+pub(super) use bucket::{BucketCursor, StreamStatus};
 
-/// A time since the shard's start.
-pub(super) type Tick = Duration;
+/// Time elapsed since the shard was started.
+pub(super) type ShardTime = Duration;
 
 #[derive(Debug)]
 pub(super) struct Lanes {
-    lanes: BTreeMap<String, Lane>,
-    /// The maximum number of reads and batches that a lane runs at a time.
-    width: usize,
-    /// The bytes of new entries that a lane keeps in memory.
-    room: usize,
-    /// The number of the next entry.
+    lanes: BTreeMap<String, ReceiverLane>,
+    /// Maximum number of concurrent reads and batches per lane.
+    concurrency: usize,
+    /// Maximum size of the new entries buffered by each lane, in bytes.
+    buffer_bytes: usize,
+    /// Sequence number to assign to the next entry.
     next_number: i64,
 }
 
 #[derive(Debug, Default)]
-struct Lane {
-    /// Buckets come and go with each event, and the map shifts its values each time. So they are boxed.
+struct ReceiverLane {
+    /// Buckets indexed by key hash. They are boxed because most events insert and remove a bucket, which shifts the
+    /// map's values.
     buckets: BTreeMap<u16, Box<Bucket>>,
     healthy: BucketQueue,
-    troubled: BucketQueue,
-    /// The bytes of the entries in the inboxes.
+    failing: BucketQueue,
+    /// Total size of the entries in all inboxes, in bytes.
     bytes: usize,
-    /// The approximate number of entries.
+    /// Approximate number of undelivered entries.
     waiting: u64,
     delivered: u64,
-    /// The error of the last attempt that has failed.
+    /// Error message from the most recent failed attempt.
     error: String,
 }
 
 #[derive(Debug, Default)]
 struct BucketQueue {
-    /// The buckets that have work, by its time.
-    waiting: BTreeSet<(Tick, u16)>,
+    /// Buckets with pending work, ordered by due time.
+    waiting: BTreeSet<(ShardTime, u16)>,
     running: usize,
 }
 
-/// A share of a lane's width, for work on one bucket.
+/// A permit to run one read or batch for a bucket. Each permit counts against the lane's concurrency limit.
 #[derive(Debug)]
-pub(super) struct Permit {
+pub(super) struct LanePermit {
     pub(super) receiver: String,
     pub(super) hash: u16,
-    pub(super) is_troubled: bool,
+    pub(super) has_failed: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Work {
-    /// Reads a page of the bucket from the store. [`Lanes::read_ends`] must follow.
-    Read(Cursor),
-    /// Delivers entries of one stream, in order. [`Lanes::batch_ends`] must follow.
-    Batch(Vec<Arc<Entry>>),
+pub(super) enum LaneWork {
+    /// Read a page of the bucket's entries from the store. The caller must then call [`Lanes::finish_read`].
+    Read(BucketCursor),
+    /// Deliver entries from a single stream in order. The caller must then call [`Lanes::finish_batch`].
+    Batch(Vec<Arc<OutboxEntry>>),
 }
 
-impl Lane {
-    fn queue(&mut self, is_troubled: bool) -> &mut BucketQueue {
-        if is_troubled { &mut self.troubled } else { &mut self.healthy }
+impl ReceiverLane {
+    fn queue(&mut self, has_failed: bool) -> &mut BucketQueue {
+        if has_failed { &mut self.failing } else { &mut self.healthy }
     }
 
     fn running(&self) -> usize {
-        self.healthy.running + self.troubled.running
+        self.healthy.running + self.failing.running
     }
 
-    /// Returns the time and the hash of the next bucket that the lane has room for.
-    fn next(&self, width: usize) -> Option<(Tick, u16)> {
-        if self.running() >= width {
+    /// Returns the due time and hash of the next bucket to process, or `None` if the lane is idle or at capacity.
+    fn next(&self, concurrency: usize) -> Option<(ShardTime, u16)> {
+        if self.running() >= concurrency {
             return None;
         }
-        if self.troubled.running >= width / 2 {
+        // Reserve half of the permits for healthy buckets, so that failing ones cannot starve them.
+        if self.failing.running >= concurrency / 2 {
             return self.healthy.waiting.first().copied();
         }
-        least(self.healthy.waiting.first(), self.troubled.waiting.first()).copied()
+        min_option(self.healthy.waiting.first(), self.failing.waiting.first()).copied()
     }
 
-    /// Changes a bucket, and keeps the queues and the byte count in step with it.
+    /// Applies `change` to a bucket and updates the queues and byte count to match.
     fn change<T>(&mut self, hash: u16, change: impl FnOnce(&mut Bucket) -> T) -> T {
-        let Self { buckets, healthy, troubled, .. } = self;
+        let Self { buckets, healthy, failing, .. } = self;
         let bucket = buckets.entry(hash).or_default();
-        let before = (bucket.due(), bucket.is_troubled);
+        let before = (bucket.due(), bucket.has_failed);
         self.bytes -= bucket.bytes();
         let changed = change(bucket);
         self.bytes += bucket.bytes();
-        let after = (bucket.due(), bucket.is_troubled);
+        let after = (bucket.due(), bucket.has_failed);
         if before != after {
-            if let (Some(at), is_troubled) = before {
-                let queue = if is_troubled { &mut *troubled } else { &mut *healthy };
+            if let (Some(at), has_failed) = before {
+                let queue = if has_failed { &mut *failing } else { &mut *healthy };
                 queue.waiting.remove(&(at, hash));
             }
-            if let (Some(at), is_troubled) = after {
-                let queue = if is_troubled { troubled } else { healthy };
+            if let (Some(at), has_failed) = after {
+                let queue = if has_failed { failing } else { healthy };
                 queue.waiting.insert((at, hash));
             }
         }
@@ -127,6 +133,7 @@ impl Lane {
             buckets.remove(&hash);
         }
         if self.buckets.is_empty() {
+            // The count is approximate, so reset it whenever the lane is known to be empty.
             self.waiting = 0;
             self.error.clear();
         }
@@ -135,67 +142,75 @@ impl Lane {
 }
 
 impl Lanes {
-    pub(super) fn new(width: usize, room: usize) -> Self {
-        Self { lanes: BTreeMap::new(), width, room, next_number: 0 }
+    pub(super) fn new(concurrency: usize, buffer_bytes: usize) -> Self {
+        Self { lanes: BTreeMap::new(), concurrency, buffer_bytes, next_number: 0 }
     }
 
-    /// Returns lanes whose entries are numbered by the database, and are visible only once they are committed.
-    pub(super) fn of_others(width: usize) -> Self {
-        Self { next_number: i64::MAX, ..Self::new(width, 0) }
+    /// Creates lanes for entries that the module writes in its own database transactions.
+    ///
+    /// These entries are numbered by the database and only become visible once committed, so they are always read from
+    /// the store.
+    pub(super) fn for_own_tables(concurrency: usize) -> Self {
+        Self { next_number: i64::MAX, ..Self::new(concurrency, 0) }
     }
 
-    fn lane(&mut self, receiver: &str) -> &mut Lane {
+    fn lane(&mut self, receiver: &str) -> &mut ReceiverLane {
         if !self.lanes.contains_key(receiver) {
-            self.lanes.insert(receiver.to_owned(), Lane::default());
+            self.lanes.insert(receiver.to_owned(), ReceiverLane::default());
         }
-        self.lanes.get_mut(receiver).expect("it was just added")
+        self.lanes.get_mut(receiver).expect("the lane was inserted above")
     }
 
-    /// Returns the approximate number of entries for a module.
+    /// Returns the approximate number of undelivered entries for `receiver`.
     pub(super) fn waiting(&self, receiver: &str) -> u64 {
         self.lanes.get(receiver).map_or(0, |lane| lane.waiting)
     }
 
-    /// Returns the number of an entry whose save begins. [`Lanes::save_ends`] must follow.
-    pub(super) fn save_begins(&mut self, receiver: &str, hash: u16) -> i64 {
+    /// Allocates a sequence number for an entry that is about to be committed.
+    ///
+    /// The caller must call [`Lanes::finish_save`] once the commit completes or is cancelled.
+    pub(super) fn begin_save(&mut self, receiver: &str, hash: u16) -> i64 {
         let number = self.next_number;
         self.next_number += 1;
         self.lane(receiver).change(hash, |bucket| bucket.unsaved.push(number));
         number
     }
 
-    /// Ends the save of an entry. Unless it `is_saved`, only the store knows whether it has the entry.
-    pub(super) fn save_ends(&mut self, entry: Arc<Entry>, is_saved: bool, now: Tick) {
-        let room = self.room;
+    /// Records that an entry's commit has finished.
+    ///
+    /// If `is_saved` is `false`, the outcome is unknown and the store is scanned to find out whether the entry exists.
+    pub(super) fn finish_save(&mut self, entry: Arc<OutboxEntry>, is_saved: bool, now: ShardTime) {
+        let buffer_bytes = self.buffer_bytes;
         let lane = self.lane(&entry.id.receiver);
-        let may_keep = is_saved && lane.bytes < room;
+        let can_buffer = is_saved && lane.bytes < buffer_bytes;
         lane.waiting += u64::from(is_saved);
-        lane.change(entry.id.hash(), |bucket| bucket.add(entry, may_keep, now));
+        lane.change(entry.id.hash(), |bucket| bucket.add(entry, can_buffer, now));
     }
 
-    /// Notes that a module may have written an entry in its own transaction.
-    pub(super) fn written(&mut self, receiver: &str, hash: u16, sent_at: Timestamp, now: Tick) {
+    /// Schedules a scan for an entry that the module may have written in its own transaction.
+    pub(super) fn written(&mut self, receiver: &str, hash: u16, sent_at: Timestamp, now: ShardTime) {
         let lane = self.lane(receiver);
         lane.waiting += 1;
         lane.change(hash, |bucket| bucket.scan_at(now, Some(sent_at)));
     }
 
-    /// Leaves all entries to the store, since somebody else may have changed them.
-    pub(super) fn forget(&mut self, now: Tick) {
+    /// Discards all buffered entries and schedules a rescan, in case the stored entries have been modified.
+    pub(super) fn invalidate(&mut self, now: ShardTime) {
         for lane in self.lanes.values_mut() {
             for hash in lane.buckets.keys().copied().collect::<Vec<_>>() {
-                lane.change(hash, |bucket| bucket.forget(now));
+                lane.change(hash, |bucket| bucket.invalidate(now));
             }
         }
     }
 
-    /// Takes a summary of all that the store has for the shard. Each bucket is then scanned.
-    pub(super) fn surveyed(&mut self, buckets: &[BucketSummary], now: Tick) {
-        self.forget(now);
+    /// Resets the lanes from a summary of the shard's stored entries and schedules a scan of every bucket.
+    pub(super) fn apply_summary(&mut self, buckets: &[BucketSummary], now: ShardTime) {
+        self.invalidate(now);
         for lane in self.lanes.values_mut() {
             lane.waiting = 0;
         }
         for summary in buckets {
+            // Continue numbering after the stored entries, so that new entries sort after them in their streams.
             self.next_number = self.next_number.max(summary.last_number.saturating_add(1));
             let lane = self.lane(&summary.receiver);
             lane.waiting += summary.entries;
@@ -206,62 +221,72 @@ impl Lanes {
         }
     }
 
-    /// Returns the time of the next work that may start.
-    pub(super) fn next(&self) -> Option<Tick> {
-        self.lanes.values().filter_map(|lane| lane.next(self.width)).map(|(at, _)| at).min()
+    /// Returns the earliest time at which more work can be started.
+    pub(super) fn next(&self) -> Option<ShardTime> {
+        self.lanes.values().filter_map(|lane| lane.next(self.concurrency)).map(|(at, _)| at).min()
     }
 
-    /// Starts work that is due.
-    pub(super) fn begin(&mut self, now: Tick) -> Option<(Permit, Work)> {
+    /// Claims the next piece of work that is due at `now`, if any.
+    pub(super) fn begin(&mut self, now: ShardTime) -> Option<(LanePermit, LaneWork)> {
         for (receiver, lane) in &mut self.lanes {
-            let Some((at, hash)) = lane.next(self.width) else { continue };
+            let Some((at, hash)) = lane.next(self.concurrency) else { continue };
             if at > now {
                 continue;
             }
-            let is_troubled = lane.buckets[&hash].is_troubled;
-            lane.queue(is_troubled).running += 1;
+            let has_failed = lane.buckets[&hash].has_failed;
+            lane.queue(has_failed).running += 1;
             let work = lane.change(hash, |bucket| match bucket.begin_batch(now) {
-                Some(entries) => Work::Batch(entries),
-                None => Work::Read(bucket.begin_read(at, self.next_number)),
+                Some(entries) => LaneWork::Batch(entries),
+                None => LaneWork::Read(bucket.begin_read(at, self.next_number)),
             });
-            return Some((Permit { receiver: receiver.clone(), hash, is_troubled }, work));
+            return Some((LanePermit { receiver: receiver.clone(), hash, has_failed }, work));
         }
         None
     }
 
-    /// Ends a read. `page` is `None` if it has failed. `time` is the cluster's time.
-    pub(super) fn read_ends(
+    /// Completes a page read and releases its permit.
+    ///
+    /// `page` is `None` if the read failed, and `time` is the current cluster time.
+    pub(super) fn finish_read(
         &mut self,
-        permit: &Permit,
-        cursor: &Cursor,
+        permit: &LanePermit,
+        cursor: &BucketCursor,
         page: Option<EntryPage>,
-        now: Tick,
+        now: ShardTime,
         time: Timestamp,
     ) {
         let lane = self.lane(&permit.receiver);
-        lane.queue(permit.is_troubled).running -= 1;
+        lane.queue(permit.has_failed).running -= 1;
         lane.change(permit.hash, |bucket| match page {
-            Some(page) => bucket.take_page(cursor, page, now, time),
+            Some(page) => bucket.apply_page(cursor, page, now, time),
             None => bucket.read_failed(now),
         });
     }
 
-    /// Ends the batch of a stream, which has `delivered` some of its entries.
-    pub(super) fn batch_ends(&mut self, permit: &Permit, stream: &[u8], delivered: u64, rest: Rest, now: Tick) {
+    /// Completes a batch and releases its permit. `delivered` is the number of entries that were delivered
+    /// successfully.
+    pub(super) fn finish_batch(
+        &mut self,
+        permit: &LanePermit,
+        stream: &[u8],
+        delivered: u64,
+        status: StreamStatus,
+        now: ShardTime,
+    ) {
         let lane = self.lane(&permit.receiver);
-        lane.queue(permit.is_troubled).running -= 1;
+        lane.queue(permit.has_failed).running -= 1;
         lane.waiting = lane.waiting.saturating_sub(delivered);
         lane.delivered += delivered;
-        lane.change(permit.hash, |bucket| bucket.end_batch(stream, rest, now));
+        lane.change(permit.hash, |bucket| bucket.end_batch(stream, status, now));
     }
 
-    /// Notes an error for operators.
+    /// Records the latest delivery error for `receiver`, to be shown in status output.
     pub(super) fn failed(&mut self, receiver: &str, error: &str) {
         error.clone_into(&mut self.lane(receiver).error);
     }
 
-    /// Describes each lane for operators. `time` is the cluster's time.
-    pub(super) fn describe(&self, now: Tick, time: Timestamp) -> Vec<Backlog> {
+    /// Returns a backlog summary for each lane. `time` is the current cluster time.
+    pub(super) fn describe(&self, now: ShardTime, time: Timestamp) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (receiver, lane) in &self.lanes {
             let oldest = lane.buckets.values().filter_map(|bucket| bucket.oldest()).min();

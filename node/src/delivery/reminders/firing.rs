@@ -1,4 +1,4 @@
-//! Makes one attempt to fire a reminder, and stores the result in its entity.
+//! Runs a single attempt at firing a reminder and persists the result in its entity.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,30 +14,30 @@ use super::{Reminders, reminder::SavedReminder, schedule::Alarm};
 use crate::{
     context::error::CallError,
     delivery::{
-        attempt::{Delivery, Details, Failure},
-        attempts::Outcome,
+        attempt::{Deliverable, DeliveryError, DeliveryInfo},
+        attempts::DeliveryOutcome,
         call::{self, SavedCall},
-        source::NO_METHOD,
+        source::MISSING_METHOD_PREFIX,
     },
 };
 
-/// The longest wait for the checkpoint that records an attempt.
+/// Maximum time to wait for the checkpoint that records an attempt.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A reminder that the schedule has handed out. Dropping this gives it back.
+/// A due reminder that has been checked out of the schedule. It is returned to the schedule on drop.
 pub(super) struct Firing {
     reminders: Arc<Reminders>,
     key: Key,
     alarm: Alarm,
-    /// Whether the entity may have saved this attempt as running.
+    /// Whether this attempt may have been persisted as running.
     is_marked: bool,
-    /// The reason why the attempt was postponed, or why its result could not be saved.
-    obstacle: Option<String>,
+    /// Reason the attempt was postponed or its result could not be persisted.
+    postpone_reason: Option<String>,
 }
 
 impl Firing {
     pub(super) fn new(reminders: Arc<Reminders>, key: Key, alarm: Alarm) -> Self {
-        Self { reminders, key, alarm, is_marked: false, obstacle: None }
+        Self { reminders, key, alarm, is_marked: false, postpone_reason: None }
     }
 
     pub(super) async fn fire(mut self) {
@@ -45,45 +45,47 @@ impl Firing {
         let checkpoints = reminders.engine.context.ownership.checkpoints();
         let mut earlier = self.alarm.reminder.attempts();
         if self.alarm.has_started {
-            // The mark is this instance's own: it could not save the result.
+            // We set the running flag ourselves and then failed to persist the result, so it doesn't indicate a crash.
             earlier.is_running = false;
-        } else if checkpoints.follows_crash() && self.alarm.reminder.due() <= reminders.began {
+        } else if checkpoints.recovered_from_crash() && self.alarm.reminder.due() <= reminders.started {
+            // The checkpoint can't tell us whether this reminder was running during the crash, so assume that it was.
             earlier.is_running |= earlier.crashes == 0;
         }
         let is_suspect = earlier.is_running || earlier.crashes > 0;
 
         let outcome = reminders.engine.attempt(&mut self, earlier).await;
         if let Err(error) = self.save(outcome).await {
-            self.obstacle = Some(error.to_string());
+            self.postpone_reason = Some(error.to_string());
         }
         if reminders.is_checkpointed && is_suspect {
-            // Another crash must not find this attempt running.
-            drop(checkpoints.ask());
+            // Request a checkpoint now, so that an unrelated crash later isn't blamed on this attempt.
+            drop(checkpoints.request());
         }
     }
 
-    async fn save(&mut self, outcome: Outcome) -> Result<(), CallError> {
+    async fn save(&mut self, outcome: DeliveryOutcome) -> Result<(), CallError> {
         let now = self.reminders.engine.now();
-        let ends = matches!(outcome, Outcome::Delivered | Outcome::NextPeriod(_));
+        let is_finished = matches!(outcome, DeliveryOutcome::Delivered | DeliveryOutcome::NextPeriod(_));
         let attempts = match outcome {
-            Outcome::Delivered => {
+            DeliveryOutcome::Delivered => {
                 self.reminders.schedule.count_delivery();
                 None
             }
-            Outcome::Failed(attempts) | Outcome::NextPeriod(attempts) => Some(attempts),
-            Outcome::Postponed(attempts, reason) => {
-                self.obstacle = Some(reason);
+            DeliveryOutcome::Failed(attempts) | DeliveryOutcome::NextPeriod(attempts) => Some(attempts),
+            DeliveryOutcome::Postponed(attempts, reason) => {
+                self.postpone_reason = Some(reason);
+                // If the attempt was never marked as running, there is nothing to undo in the entity.
                 if !self.is_marked {
                     return Ok(());
                 }
                 Some(attempts)
             }
         };
-        // Usually the method's commit has ended the firing. A method that only reads can't.
+        // The method's commit normally completes the firing, but failed and read-only methods don't commit.
         if self.is_pending() {
             self.edit(move |reminder| {
                 reminder.set_attempts(attempts);
-                !ends || reminder.advance(now)
+                !is_finished || reminder.advance(now)
             })
             .await?;
         }
@@ -94,7 +96,9 @@ impl Firing {
         self.reminders.schedule.has(&self.key, &self.alarm.reminder)
     }
 
-    /// Changes the reminder, and deletes it unless `edit` returns true. Returns whether the entity still had it.
+    /// Applies `edit` to the stored reminder, removing the reminder if `edit` returns `false`.
+    ///
+    /// Returns `false` if the entity no longer has the reminder.
     async fn edit(&self, edit: impl FnOnce(&mut SavedReminder) -> bool + Send) -> Result<bool, CallError> {
         let edit = Box::new(|reminders: &mut Vec<SavedReminder>| {
             let Some(index) = reminders.iter().position(|it| it.is_same_firing(&self.alarm.reminder)) else { return 0 };
@@ -108,9 +112,9 @@ impl Firing {
 }
 
 #[async_trait::async_trait]
-impl Delivery for Firing {
-    fn details(&self) -> Details {
-        Details {
+impl Deliverable for Firing {
+    fn details(&self) -> DeliveryInfo {
+        DeliveryInfo {
             kind: DeliveryKind::Reminder,
             name: self.alarm.reminder.name.clone(),
             key: Some(self.key.clone()),
@@ -123,38 +127,42 @@ impl Delivery for Firing {
         self.alarm.reminder.next_period(now)
     }
 
-    async fn start(&mut self, running: &Attempts) -> Result<(), Failure> {
+    async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
         let context = &self.reminders.engine.context;
         let method = &self.alarm.reminder.method;
-        if context.channel().lacks(method) {
-            return Err(Failure::Postponed(format!("{NO_METHOD} {method}; restore it, or discard its reminders")));
+        if context.channel().lacks_method(method) {
+            return Err(DeliveryError::Postponed(format!(
+                "{MISSING_METHOD_PREFIX} `{method}`; restore the method or discard its reminders"
+            )));
         }
+        // Set this before the write, which may be committed even if it returns an error.
         self.is_marked = true;
         let found = self.edit(|reminder| {
             reminder.set_attempts(Some(running.clone()));
             true
         });
-        if !found.await.map_err(|error| Failure::Postponed(error.to_string()))? {
-            return Err(Failure::Postponed("the reminder was cancelled".to_owned()));
+        if !found.await.map_err(|error| DeliveryError::Postponed(error.to_string()))? {
+            return Err(DeliveryError::Postponed("the reminder was cancelled".to_owned()));
         }
+        // A suspect must not run until its attempt is in a checkpoint, or another crash would go uncounted.
         if self.reminders.is_checkpointed && running.crashes > 0 {
             tokio::select! {
-                Ok(()) = timeout(CHECKPOINT_TIMEOUT, context.ownership.checkpoints().ask()) => {}
+                Ok(()) = timeout(CHECKPOINT_TIMEOUT, context.ownership.checkpoints().request()) => {}
                 _ = timeout(CHECKPOINT_TIMEOUT, context.draining()) => {
-                    return Err(Failure::Postponed("no checkpoint has recorded the attempt".to_owned()));
+                    return Err(DeliveryError::Postponed("the attempt has not been recorded in a checkpoint yet".to_owned()));
                 }
             }
         }
         Ok(())
     }
 
-    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), Failure> {
+    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), DeliveryError> {
         let context = &self.reminders.engine.context;
         let SavedReminder { method, request, trace, .. } = &self.alarm.reminder;
         self.reminders.schedule.expect_call(&self.key, call_id);
         let call = SavedCall { method, request, trace, call_id, timeout, headers: HeaderMap::new() };
         let status = call.send(context, &context.channel(), "reminder").await;
-        // A method can commit and still return an error.
+        // If the firing is no longer pending, treat it as delivered. A method can commit and still return an error.
         if self.is_pending() { call::result(&status) } else { Ok(()) }
     }
 }
@@ -162,6 +170,12 @@ impl Delivery for Firing {
 impl Drop for Firing {
     fn drop(&mut self) {
         let now = self.reminders.engine.now();
-        self.reminders.schedule.give_back(&self.key, &self.alarm.reminder, self.is_marked, self.obstacle.take(), now);
+        self.reminders.schedule.release(
+            &self.key,
+            &self.alarm.reminder,
+            self.is_marked,
+            self.postpone_reason.take(),
+            now,
+        );
     }
 }

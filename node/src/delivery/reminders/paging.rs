@@ -1,12 +1,12 @@
-//! Reads the reminders of sleeping entities from the node's store, shortly before they are due.
+//! Prefetches the reminders of unloaded entities from the store shortly before they are due.
 //!
 //! ```text
 //! due times ──────────┬───────────────┬──────────────────────────▶
 //!   in the schedule   cursor          a minute from now      only in the store
 //! ```
 //!
-//! **Invariant:** an entity takes its reminders out of the schedule only if they are due after each time that a page has asked
-//! for. So a later page finds them.
+//! **Invariant:** when an entity is evicted, its reminders are only removed from the schedule if they are due after the
+//! latest time that has been queried so far. This guarantees that a later page will find them.
 
 use std::time::Duration;
 
@@ -19,49 +19,59 @@ use crate::store::{
     shard_store::ShardStore,
 };
 
-/// How long before its time a reminder may be read. It is read at least half as long before.
-const AHEAD: Duration = Duration::from_secs(60);
-/// The most entities of a page. A shard has one and a half pages of overdue reminders in memory, however many there are.
-const PAGE: usize = 64;
+/// How far in advance to prefetch reminders. The next query is issued when half of this window remains.
+const PREFETCH_WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of entities per page.
+///
+/// The next page is read when half a page remains, so at most one and a half pages of overdue reminders are held in
+/// memory.
+const PAGE_SIZE: usize = 64;
 
 impl Reminders {
-    /// Keeps the reminders that are nearly due in the schedule. Never returns.
+    /// Continuously loads upcoming reminders from the store into the schedule. Never returns.
     pub(super) async fn read_pages(&self, rows: &ShardStore) {
         let schedule = &self.schedule;
         let context = &self.engine.context;
         let module = context.module().module();
         let mut cursor = DueCursor::start();
         loop {
-            let until = context.clock.until_trusted().await.saturating_add(AHEAD);
-            schedule.keep_until(until);
-            let page = rows.node.database.due(module, context.range(), &cursor, until, PAGE).await;
-            // The node's own probe reports a store that fails.
+            let until = context.clock.until_trusted().await.saturating_add(PREFETCH_WINDOW);
+            // This must happen before the query, or an entity evicted in the meantime could drop reminders that the
+            // query misses.
+            schedule.set_queried_until(until);
+            let page = rows.node.database.due(module, context.range(), &cursor, until, PAGE_SIZE).await;
+            // No need to report the error, since the node's health probe already reports store failures.
             let Ok(page) = page else {
                 sleep(MAX_SLEEP).await;
                 continue;
             };
             for entity in &page {
-                self.schedule_sleeper(entity);
+                self.schedule_unloaded(entity);
             }
-            if let Some(last) = page.get(PAGE - 1) {
-                cursor = DueCursor::behind(last);
-                while schedule.has_waiting(PAGE / 2, last.due) {
+            if let Some(last) = page.get(PAGE_SIZE - 1) {
+                // The page was full, so there may be more. Let the schedule drain before reading on.
+                cursor = DueCursor::after_entity(last);
+                while schedule.has_waiting(PAGE_SIZE / 2, last.due) {
                     let _ = timeout(MAX_SLEEP, schedule.taken.notified()).await;
                 }
             } else {
-                cursor = DueCursor::behind_time(until);
+                // We have caught up. Wait in short steps, in case the wall clock jumps.
+                cursor = DueCursor::after_time(until);
                 schedule.set_paged_until(until);
-                while timeout(MAX_SLEEP, context.clock.reaches(until.saturating_sub(AHEAD / 2))).await.is_err() {}
+                while timeout(MAX_SLEEP, context.clock.reaches(until.saturating_sub(PREFETCH_WINDOW / 2)))
+                    .await
+                    .is_err()
+                {}
             }
         }
     }
 
-    fn schedule_sleeper(&self, DueEntity { key, reminders, .. }: &DueEntity) {
+    fn schedule_unloaded(&self, DueEntity { key, reminders, .. }: &DueEntity) {
         match SavedReminders::decode(&**reminders) {
-            // The page may be older than what the schedule has.
+            // Skip keys that are already scheduled, since the page may be older than the schedule.
             Ok(list) if !self.schedule.has_key(key) => self.schedule.add(key, &list.reminders),
             Ok(_) => {}
-            Err(error) => self.owner.report_damage(key, &error),
+            Err(error) => self.owner.report_corruption(key, &error),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Defines [`Reminder`], and the form in which an entity keeps one.
+//! The [`Reminder`] type and its persisted representation.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,20 +14,28 @@ use tonic::Status;
 
 use crate::{
     delivery::{attempt, call::Call, cron::Cron},
-    host::deliveries::Selection,
+    host::deliveries::DeliverySelector,
 };
 
-/// The start of the call ids of reminders.
+/// Prefix that marks a call ID as belonging to a reminder.
 const ID_PREFIX: &str = "outpost-reminder-";
 
-/// A later call of an entity's own method: `WalletCall::release(&request).after(minute)`. A [`Call`] without a time is due at
-/// once. [`Entity::remind`](crate::Entity::remind) sets it.
+/// A durable timer that calls one of an entity's own methods at a later time.
 ///
-/// A reminder fires at least once, and never early by the cluster's time. The commit of its method ends it. After an error, a
-/// panic or a timeout, it is retried with exponential backoff.
+/// Create a reminder from a [`Call`], as in `WalletCall::release(&request).after(delay)`, and schedule it with
+/// [`Entity::remind`](crate::Entity::remind). A plain `Call` converts into a reminder that is due immediately.
 ///
-/// After `delivery.max_attempts`, a periodic reminder continues with its next period, and any other becomes a dead letter. So does a
-/// reminder that was running during two crashes. `outpost delivery list` lists, retries and discards dead letters.
+/// # Delivery guarantees
+///
+/// A reminder fires at least once, and never before its due time according to the cluster clock. It is completed in the
+/// same commit as the method's changes. If the method returns an error, panics or times out, the reminder is retried
+/// with exponential backoff.
+///
+/// After `delivery.max_attempts` failed attempts, a periodic reminder skips to its next occurrence and a one-shot
+/// reminder is dead-lettered. Any reminder that is interrupted by two crashes is also dead-lettered. Use
+/// `outpost delivery` to list, retry or discard dead letters.
+///
+/// # Examples
 ///
 /// ```
 /// # use std::time::Duration;
@@ -42,80 +50,91 @@ const ID_PREFIX: &str = "outpost-reminder-";
 #[must_use]
 pub struct Reminder {
     call: Call,
-    due: Option<FirstTime>,
-    repetition: Option<Repetition>,
+    due: Option<InitialDue>,
+    recurrence: Option<Recurrence>,
 }
 
-/// The first time of a reminder, in milliseconds.
+/// When a reminder first fires, as either a delay or a Unix timestamp in milliseconds.
 #[derive(Debug, Clone, Copy)]
-enum FirstTime {
+enum InitialDue {
     After(u64),
     At(u64),
 }
 
 #[derive(Debug, Clone)]
-enum Repetition {
+enum Recurrence {
     Every(Duration),
     Cron(String),
 }
 
 impl From<Call> for Reminder {
     fn from(call: Call) -> Self {
-        Self { call, due: None, repetition: None }
+        Self { call, due: None, recurrence: None }
     }
 }
 
 impl Call {
-    /// Returns a reminder that is due after a delay, which begins when the method returns.
+    /// Converts this call into a reminder that fires once after `delay`.
+    ///
+    /// The delay is measured from the time the method that schedules the reminder returns.
     pub fn after(self, delay: Duration) -> Reminder {
-        Reminder { due: Some(FirstTime::After(millis(delay))), ..self.into() }
+        Reminder { due: Some(InitialDue::After(millis(delay))), ..self.into() }
     }
 
-    /// Returns a reminder that is due at a time.
+    /// Converts this call into a reminder that fires once at `time`.
+    ///
+    /// If `time` is in the past, the reminder fires as soon as possible.
     pub fn at(self, time: SystemTime) -> Reminder {
-        Reminder { due: Some(FirstTime::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self.into() }
+        Reminder { due: Some(InitialDue::At(time.duration_since(UNIX_EPOCH).map_or(0, millis))), ..self.into() }
     }
 
-    /// Returns a reminder that is due after each period: see [`Reminder::every`].
+    /// Converts this call into a reminder that fires every `period`.
+    ///
+    /// See [`Reminder::every`] for details.
     pub fn every(self, period: Duration) -> Reminder {
         Reminder::from(self).every(period)
     }
 
-    /// Returns a reminder that is due at the times of a calendar. Times that were missed in an outage lead to one call.
+    /// Converts this call into a reminder that fires on a cron schedule.
+    ///
+    /// If several occurrences are missed during an outage, the reminder fires only once to catch up.
     pub fn cron(self, cron: &Cron) -> Reminder {
-        Reminder { repetition: Some(Repetition::Cron(cron.to_string())), ..self.into() }
+        Reminder { recurrence: Some(Recurrence::Cron(cron.to_string())), ..self.into() }
     }
 }
 
 impl Reminder {
-    /// Repeats the reminder. It is first due after one period, unless it has a time. Periods that were missed in an outage
-    /// lead to one call.
+    /// Makes the reminder repeat every `period`.
+    ///
+    /// The reminder first fires after one period, unless a start time was set with [`Call::after`] or [`Call::at`]. If
+    /// several periods are missed during an outage, it fires only once to catch up and then continues on its original
+    /// schedule.
     pub fn every(self, period: Duration) -> Self {
-        Self { repetition: Some(Repetition::Every(period)), ..self }
+        Self { recurrence: Some(Recurrence::Every(period)), ..self }
     }
 
-    pub(crate) fn keep(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
+    pub(crate) fn into_saved(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
         let Call { method, key, request, trace } = self.call;
         if key.as_ref() != Some(entity) {
             return Err(Status::internal(format!(
-                "the request of reminder `{name}` must have the entity's key, {entity:?}"
+                "invalid reminder `{name}`: the request key must match the entity's key ({entity:?})"
             )));
         }
         let name = name.to_owned();
         let mut saved = SavedReminder { name, id: rand::random(), method, request, ..SavedReminder::default() };
-        match self.repetition {
-            // A trace must have an end.
+        match self.recurrence {
+            // Only one-shot reminders continue the caller's trace. With a periodic one, the trace would never end.
             None => saved.trace = trace,
-            Some(Repetition::Cron(cron)) => saved.cron = cron,
-            Some(Repetition::Every(period)) if millis(period) > 0 => saved.every_ms = millis(period),
-            Some(Repetition::Every(_)) => {
+            Some(Recurrence::Cron(cron)) => saved.cron = cron,
+            Some(Recurrence::Every(period)) if millis(period) > 0 => saved.every_ms = millis(period),
+            Some(Recurrence::Every(_)) => {
                 let name = saved.name;
-                return Err(Status::internal(format!("the period of reminder `{name}` must be a millisecond or more")));
+                return Err(Status::internal(format!("invalid reminder `{name}`: the period must be at least 1 ms")));
             }
         }
-        let due = self.due.unwrap_or(FirstTime::After(saved.every_ms));
-        let (FirstTime::After(due_ms) | FirstTime::At(due_ms)) = due;
-        Ok(SavedReminder { due_ms, is_delay: matches!(due, FirstTime::After(_)), ..saved })
+        let due = self.due.unwrap_or(InitialDue::After(saved.every_ms));
+        let (InitialDue::After(due_ms) | InitialDue::At(due_ms)) = due;
+        Ok(SavedReminder { due_ms, is_delay: matches!(due, InitialDue::After(_)), ..saved })
     }
 }
 
@@ -123,7 +142,9 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A reminder of an entity. Snapshots and stores have this encoding, so its tags never change.
+/// The persisted form of a reminder.
+///
+/// This encoding is used in snapshots and in the store, so the field tags must never change.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SavedReminder {
     #[prost(string, tag = "1")]
@@ -134,27 +155,27 @@ pub(crate) struct SavedReminder {
     pub(crate) method: String,
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) request: Bytes,
-    /// The time in milliseconds since 1970.
+    /// Due time, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "5")]
     pub(crate) due_ms: u64,
-    /// The period; 0 if the reminder fires once.
+    /// Repeat interval in milliseconds, or 0 if the reminder has no fixed interval.
     #[prost(uint64, tag = "6")]
     pub(crate) every_ms: u64,
-    /// Absent until the first attempt of the next firing.
+    /// Attempt history for the upcoming firing, or `None` if it hasn't been attempted yet.
     #[prost(message, optional, boxed, tag = "7")]
     pub(crate) attempts: Option<Box<Attempts>>,
-    /// Whether `due_ms` is still a delay. Only the turn that has set the reminder sees that.
+    /// Whether `due_ms` still holds a relative delay. It is converted to an absolute time on commit.
     #[prost(bool, tag = "8")]
     pub(crate) is_delay: bool,
-    /// The cron expression and its zone, if the reminder repeats by a calendar.
+    /// Cron expression and time zone, or an empty string if the reminder has no cron schedule.
     #[prost(string, tag = "9")]
     pub(crate) cron: String,
-    /// The trace of the call that has set the reminder, as a [`Call`] has it.
+    /// Trace context of the call that scheduled the reminder, in the same format as in [`Call`].
     #[prost(string, tag = "10")]
     pub(crate) trace: String,
 }
 
-/// The reminders of an entity, as a store gets them.
+/// All reminders of one entity, as encoded in the store.
 #[derive(Message)]
 pub(crate) struct SavedReminders {
     #[prost(message, repeated, tag = "1")]
@@ -162,7 +183,7 @@ pub(crate) struct SavedReminders {
 }
 
 impl SavedReminder {
-    /// Returns about how many bytes the reminder takes, in its entity and in the schedule.
+    /// Returns the approximate memory usage in bytes, counting both the entity's copy and the schedule's.
     pub(crate) fn size(&self) -> usize {
         2 * (size_of::<Self>() + self.encoded_len())
     }
@@ -171,22 +192,27 @@ impl SavedReminder {
         Timestamp(self.due_ms)
     }
 
-    /// Returns the id of the next firing.
+    /// Returns the ID of the upcoming firing, which also serves as its idempotency key.
     pub(crate) fn firing(&self) -> String {
         format!("{ID_PREFIX}{:x}-{:x}", self.id, self.due_ms)
     }
 
-    /// Turns a delay into a time. `now` returns the cluster's time, which this node's own clock may not have.
-    pub(crate) fn begin_delay(&mut self, now: impl FnOnce() -> Timestamp) {
+    /// Converts a relative delay into an absolute due time.
+    ///
+    /// `now` must return the cluster time, which may differ from this node's clock.
+    pub(crate) fn resolve_delay(&mut self, now: impl FnOnce() -> Timestamp) {
         if std::mem::take(&mut self.is_delay) {
             let now = now();
             self.due_ms =
-                self.next_by_calendar(now).unwrap_or(now.saturating_add(Duration::from_millis(self.due_ms))).0;
+                self.next_cron_occurrence(now).unwrap_or(now.saturating_add(Duration::from_millis(self.due_ms))).0;
         }
     }
 
-    /// Returns `None` for a reminder without a calendar. One that can't be read any more is never due.
-    fn next_by_calendar(&self, now: Timestamp) -> Option<Timestamp> {
+    /// Returns the next occurrence of the cron schedule, or `None` if the reminder doesn't have one.
+    ///
+    /// If the stored expression can no longer be parsed, this returns [`Timestamp::MAX`] so that the reminder never
+    /// fires.
+    fn next_cron_occurrence(&self, now: Timestamp) -> Option<Timestamp> {
         if self.cron.is_empty() {
             return None;
         }
@@ -194,7 +220,7 @@ impl SavedReminder {
         Some(next.unwrap_or(Timestamp::MAX))
     }
 
-    /// Returns whether both are the same firing of the same reminder, whatever their attempts.
+    /// Returns `true` if `other` refers to the same firing of the same reminder, ignoring attempt history.
     pub(crate) fn is_same_firing(&self, other: &Self) -> bool {
         self.id == other.id && self.due_ms == other.due_ms
     }
@@ -215,7 +241,7 @@ impl SavedReminder {
         self.attempts = attempts.filter(|attempts| *attempts != Attempts::default()).map(Box::new);
     }
 
-    /// Describes the reminder for operators, without its shard.
+    /// Returns the admin API representation of the reminder, leaving the shard field unset.
     pub(crate) fn describe(&self, key: &Key) -> Delivery {
         let Self { name, method, due_ms, every_ms, cron, .. } = self.clone();
         let kind = DeliveryKind::Reminder.as_str().to_owned();
@@ -223,40 +249,43 @@ impl SavedReminder {
         self.attempts().describe(Delivery { kind, key, name, method, due_ms, every_ms, cron, ..Delivery::default() })
     }
 
-    /// Returns whether an operator's selection has this reminder of a key.
-    pub(crate) fn matches(&self, key: &Key, selection: &Selection) -> bool {
+    /// Returns `true` if this reminder, owned by the entity `key`, matches `selection`.
+    pub(crate) fn matches(&self, key: &Key, selection: &DeliverySelector) -> bool {
         selection.matches(Some(key), &self.name, self.is_dead_letter())
     }
 
-    /// Returns the first period after `now`, if the reminder is periodic.
+    /// Returns the next occurrence after `now`, or `None` if the reminder is not periodic.
     pub(super) fn next_period(&self, now: Timestamp) -> Option<Timestamp> {
+        // The division fails if `every_ms` is 0, which means that this is a cron or one-shot reminder.
         match now.millis_since(self.due()).checked_div(self.every_ms) {
             Some(missed) => Some(Timestamp(self.due_ms.saturating_add(self.every_ms.saturating_mul(missed + 1)))),
-            None => self.next_by_calendar(now.max(self.due())),
+            None => self.next_cron_occurrence(now.max(self.due())),
         }
     }
 
-    /// Moves the reminder to its next period. Returns `false` if it has none.
+    /// Advances the reminder to its next occurrence. Returns `false` if it is not periodic.
     pub(super) fn advance(&mut self, now: Timestamp) -> bool {
         let Some(due) = self.next_period(now) else { return false };
         self.due_ms = due.0;
         true
     }
 
-    /// Ends a firing that has succeeded. Returns whether the reminder is due again.
+    /// Marks the current firing as successful. Returns `true` if the reminder will fire again.
     pub(crate) fn end_firing(&mut self, now: Timestamp) -> bool {
         self.attempts = None;
         self.advance(now)
     }
 }
 
-/// Returns the time from which the owner of an entity must know its reminders. It always knows a failing one, to report it.
-pub(crate) fn wanted_from(reminders: &[SavedReminder]) -> Option<Timestamp> {
+/// Returns the earliest time at which one of `reminders` needs to be loaded into the schedule.
+///
+/// Failing reminders must be loaded immediately, so that they show up in status reports.
+pub(crate) fn earliest_needed(reminders: &[SavedReminder]) -> Option<Timestamp> {
     reminders.iter().map(|reminder| if reminder.is_failing() { Timestamp::MIN } else { reminder.due() }).min()
 }
 
-/// Returns the id of the firing, if a call id is that of a reminder's attempt.
-pub(crate) fn firing_of(call_id: &str) -> Option<&str> {
+/// Extracts the firing ID from a call ID, or returns `None` if the call was not made by a reminder.
+pub(crate) fn parse_firing_id(call_id: &str) -> Option<&str> {
     attempt::idempotency_key(call_id).filter(|firing| firing.starts_with(ID_PREFIX))
 }
 
@@ -265,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missed_periods_lead_to_one_firing_and_keep_the_beat() {
+    fn missed_periods_coalesce_without_shifting_the_schedule() {
         let mut hourly = SavedReminder { due_ms: 100, every_ms: 60, ..SavedReminder::default() };
         assert!(hourly.advance(Timestamp(400)));
         assert_eq!(hourly.due_ms, 460);
@@ -277,7 +306,7 @@ mod tests {
         let reminder = SavedReminder { id: u64::MAX, due_ms: 1 << 52, ..SavedReminder::default() };
         let id = format!("{}~{:x}", reminder.firing(), u64::MAX >> 4);
         assert!(id.len() <= 64, "{id}");
-        assert_eq!(firing_of(&id), Some(&*reminder.firing()));
-        assert_eq!(firing_of(&reminder.firing()), None);
+        assert_eq!(parse_firing_id(&id), Some(&*reminder.firing()));
+        assert_eq!(parse_firing_id(&reminder.firing()), None);
     }
 }

@@ -1,7 +1,8 @@
-//! Orders the reminders of a shard by time, including those of entities that are not in memory.
+//! A time-ordered index of a shard's reminders, including those of entities that are not loaded.
 //!
-//! **Invariant:** the schedule has each reminder of each entity, apart from those that `paging` has yet to read. It may have
-//! more: an entity checks a firing against its own reminders, and corrects the schedule.
+//! **Invariant:** the schedule contains every reminder of every entity, except for those that `paging` has not read
+//! yet. It may also contain stale reminders, so each firing is first checked against the entity and the schedule is
+//! corrected if they differ.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,67 +18,71 @@ use outpost_proto::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::reminder::{SavedReminder, wanted_from};
-use crate::{host::deliveries::Selection, util::Backoff};
+use super::reminder::{SavedReminder, earliest_needed};
+use crate::{host::deliveries::DeliverySelector, util::Backoff};
 
-/// The delay after a postponed attempt. A failing store or a busy entity is not the reminder's fault, so it stays short.
-const POSTPONED: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(3200));
-/// The maximum number of overdue keys that a backlog counts. It is computed every second, under the lock.
+/// Backoff for postponed attempts. The maximum delay is short because a store outage or a busy entity does not indicate
+/// a problem with the reminder itself.
+const POSTPONE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(3200));
+/// Maximum number of overdue keys to count in a backlog summary. The count is capped because the summary is computed
+/// every second with the lock held.
 const MAX_COUNTED: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
     alarms: Mutex<Alarms>,
-    /// Notified when an alarm may be due sooner.
+    /// Notified when the earliest due time may have changed.
     pub(super) changed: Notify,
-    /// Notified when an alarm is handed out.
+    /// Notified when a due alarm is checked out for firing.
     pub(super) taken: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Alarms {
     by_key: BTreeMap<Key, Vec<Alarm>>,
-    /// Each key that waits, by the time of its first alarm.
+    /// Keys waiting to fire, ordered by their earliest alarm.
     queue: BTreeSet<(Timestamp, Key)>,
-    /// The keys with an alarm that is handed out, each with the call id of its attempt. One alarm of a key fires at a time,
-    /// since the others would only wait for the entity.
+    /// Keys with an alarm in flight, mapped to the call ID of the current attempt.
+    ///
+    /// Only one alarm per key fires at a time, since any others would just block on the entity lock.
     firing: BTreeMap<Key, String>,
-    /// The keys with an alarm that has failed or was postponed.
-    troubled: BTreeSet<Key>,
+    /// Keys with an alarm whose last attempt failed or was postponed.
+    failing: BTreeSet<Key>,
     delivered: u64,
-    /// The latest time for which a page of the store was requested.
-    kept_until: Timestamp,
-    /// The time up to which the schedule has all reminders of the store. `None` if there is no store.
+    /// Latest due time for which the store has been queried.
+    queried_until: Timestamp,
+    /// All stored reminders due up to this time have been loaded. `None` if the shard has no store.
     paged_until: Option<Timestamp>,
 }
 
-/// A firing, as this instance knows it.
+/// A scheduled firing of a reminder, along with retry state that is local to this instance.
 #[derive(Debug, Clone)]
 pub(super) struct Alarm {
     pub(super) reminder: SavedReminder,
-    /// Whether this instance has started an attempt.
+    /// Whether this instance has started an attempt for this firing.
     pub(super) has_started: bool,
-    /// The number of attempts in a row that were postponed.
+    /// Number of consecutive postponed attempts.
     postponements: u32,
-    /// The end of the delay after a postponed attempt.
+    /// Earliest time for the next attempt after a postponement.
     not_before: Timestamp,
-    /// The reason why the last attempt was postponed.
-    obstacle: Option<String>,
+    /// Reason the most recent attempt was postponed.
+    postpone_reason: Option<String>,
 }
 
 impl Alarm {
     fn new(reminder: SavedReminder) -> Self {
-        Self { reminder, has_started: false, postponements: 0, not_before: Timestamp::MIN, obstacle: None }
+        Self { reminder, has_started: false, postponements: 0, not_before: Timestamp::MIN, postpone_reason: None }
     }
 
-    /// Returns the time of the next attempt.
+    /// Returns the time of the next attempt, or `None` if the reminder was dead-lettered.
     fn at(&self) -> Option<Timestamp> {
         let retry = self.reminder.attempts.as_ref().map_or(Timestamp::MIN, |attempts| Timestamp(attempts.retry_ms));
         (!self.reminder.is_dead_letter()).then_some(self.reminder.due().max(retry).max(self.not_before))
     }
 
     fn error(&self) -> Option<&str> {
-        let error = self.obstacle.as_ref().or(self.reminder.attempts.as_ref().map(|attempts| &attempts.error))?;
+        let error =
+            self.postpone_reason.as_ref().or(self.reminder.attempts.as_ref().map(|attempts| &attempts.error))?;
         (!error.is_empty()).then_some(error)
     }
 
@@ -91,22 +96,23 @@ fn first_due(alarms: &[Alarm]) -> Option<Timestamp> {
 }
 
 impl Alarms {
-    /// Changes the alarms of a key, and keeps the queue in step with them.
+    /// Applies `change` to the alarms for `key` and updates the indexes to match.
     fn change<T>(&mut self, key: &Key, change: impl FnOnce(&mut Vec<Alarm>) -> T) -> T {
         let mut alarms = self.by_key.remove(key).unwrap_or_default();
         if let Some(at) = first_due(&alarms) {
             self.queue.remove(&(at, key.clone()));
         }
         let changed = change(&mut alarms);
+        // A key with an alarm in flight stays out of the queue until `release` is called.
         if let Some(at) = first_due(&alarms)
             && !self.firing.contains_key(key)
         {
             self.queue.insert((at, key.clone()));
         }
         if alarms.iter().any(|alarm| alarm.error().is_some()) {
-            self.troubled.insert(key.clone());
+            self.failing.insert(key.clone());
         } else {
-            self.troubled.remove(key);
+            self.failing.remove(key);
         }
         if !alarms.is_empty() {
             self.by_key.insert(key.clone(), alarms);
@@ -119,9 +125,9 @@ impl Alarms {
     }
 }
 
-/// Entities call these methods when their reminders change.
+/// Methods called by entities when their reminders change.
 impl Schedule {
-    /// Replaces the reminders of a key.
+    /// Replaces the reminders for `key`, preserving the retry state of firings that are already scheduled.
     pub(crate) fn set(&self, key: &Key, reminders: &[SavedReminder]) {
         self.alarms.lock().change(key, |alarms| {
             let mut earlier = std::mem::take(alarms);
@@ -139,7 +145,9 @@ impl Schedule {
         }
     }
 
-    /// Adds the reminders that a key lacks. The others stay as they are, even dead letters.
+    /// Adds any of `reminders` that are not yet scheduled for `key`.
+    ///
+    /// Existing alarms, including dead letters, are left unchanged.
     pub(crate) fn add(&self, key: &Key, reminders: &[SavedReminder]) {
         if reminders.is_empty() {
             return;
@@ -154,10 +162,10 @@ impl Schedule {
         self.changed.notify_one();
     }
 
-    /// Forgets the reminders of an entity that leaves memory, if a later page of the store will have them.
-    pub(crate) fn leave_to_store(&self, key: &Key, reminders: &[SavedReminder]) {
+    /// Removes the reminders of an evicted entity, provided that a later page will reload them from the store.
+    pub(crate) fn defer_to_store(&self, key: &Key, reminders: &[SavedReminder]) {
         let mut alarms = self.alarms.lock();
-        if wanted_from(reminders).is_some_and(|due| due > alarms.kept_until) {
+        if earliest_needed(reminders).is_some_and(|due| due > alarms.queried_until) {
             alarms.change(key, Vec::clear);
         }
     }
@@ -166,28 +174,28 @@ impl Schedule {
         let mut alarms = self.alarms.lock();
         alarms.by_key.retain(|key, _| keep(key));
         alarms.queue.retain(|(_, key)| keep(key));
-        alarms.troubled.retain(&keep);
+        alarms.failing.retain(&keep);
     }
 
-    /// Returns whether a call id is that of the running attempt of a key.
+    /// Returns `true` if `call_id` belongs to the attempt that is currently in flight for `key`.
     pub(crate) fn expects(&self, key: &Key, call_id: &str) -> bool {
         self.alarms.lock().firing.get(key).is_some_and(|expected| expected == call_id)
     }
 }
 
-/// The firing and paging tasks call these methods.
+/// Methods called by the firing and paging tasks.
 impl Schedule {
-    /// Notes that the store is being asked for the reminders until a time.
-    pub(super) fn keep_until(&self, until: Timestamp) {
+    /// Records that the store is about to be queried for reminders due up to `until`.
+    pub(super) fn set_queried_until(&self, until: Timestamp) {
         let mut alarms = self.alarms.lock();
-        alarms.kept_until = until.max(alarms.kept_until);
+        alarms.queried_until = until.max(alarms.queried_until);
     }
 
     pub(super) fn set_paged_until(&self, until: Timestamp) {
         self.alarms.lock().paged_until = Some(until);
     }
 
-    /// Returns whether this many keys are due by a time.
+    /// Returns `true` if at least `count` keys are due at or before `until`.
     pub(super) fn has_waiting(&self, count: usize, until: Timestamp) -> bool {
         self.alarms.lock().queue.iter().nth(count - 1).is_some_and(|(at, _)| *at <= until)
     }
@@ -200,12 +208,14 @@ impl Schedule {
         self.alarms.lock().of(key).iter().any(|alarm| alarm.reminder.is_same_firing(reminder))
     }
 
-    /// Returns the time of the next attempt.
+    /// Returns the time at which the earliest alarm is due.
     pub(super) fn next(&self) -> Option<Timestamp> {
         self.alarms.lock().queue.first().map(|(at, _)| *at)
     }
 
-    /// Hands out the first alarm that is due. [`Schedule::give_back`] must follow.
+    /// Checks out the earliest alarm if it is due.
+    ///
+    /// The caller must return the alarm with [`Schedule::release`].
     pub(super) fn take_due(&self, now: Timestamp) -> Option<(Key, Alarm)> {
         let mut alarms = self.alarms.lock();
         let (at, key) = alarms.queue.first()?.clone();
@@ -214,6 +224,7 @@ impl Schedule {
         }
         let alarm = alarms.of(&key).iter().find(|alarm| alarm.at() == Some(at))?.clone();
         alarms.queue.pop_first();
+        // The call ID is filled in by `expect_call` just before the call is sent.
         alarms.firing.insert(key.clone(), String::new());
         self.taken.notify_one();
         Some((key, alarm))
@@ -227,13 +238,15 @@ impl Schedule {
         self.alarms.lock().delivered += 1;
     }
 
-    /// Ends an attempt. `obstacle` is the reason why it was postponed.
-    pub(super) fn give_back(
+    /// Returns an alarm to the schedule after an attempt.
+    ///
+    /// If the attempt was postponed, `postpone_reason` contains the reason.
+    pub(super) fn release(
         &self,
         key: &Key,
         fired: &SavedReminder,
         has_started: bool,
-        obstacle: Option<String>,
+        postpone_reason: Option<String>,
         now: Timestamp,
     ) {
         let mut alarms = self.alarms.lock();
@@ -241,27 +254,27 @@ impl Schedule {
         alarms.change(key, |alarms| {
             let Some(alarm) = alarms.iter_mut().find(|alarm| alarm.reminder.is_same_firing(fired)) else { return };
             alarm.has_started |= has_started;
-            alarm.postponements = if obstacle.is_some() { alarm.postponements.saturating_add(1) } else { 0 };
-            // The delay also keeps a firing that has panicked from spinning.
-            alarm.not_before = now.saturating_add(POSTPONED.delay(alarm.postponements));
-            alarm.obstacle = obstacle;
+            alarm.postponements = if postpone_reason.is_some() { alarm.postponements.saturating_add(1) } else { 0 };
+            // The delay applies even without a postponement, which prevents a busy loop if the firing task panics.
+            alarm.not_before = now.saturating_add(POSTPONE_BACKOFF.delay(alarm.postponements));
+            alarm.postpone_reason = postpone_reason;
         });
         self.changed.notify_one();
     }
 }
 
-/// The admin API calls these methods.
+/// Methods called by the admin API.
 impl Schedule {
-    /// Returns the keys with a selected reminder that has failed or was postponed.
-    pub(super) fn troubled_keys(&self, selection: &Selection) -> Vec<Key> {
+    /// Returns the keys that have a failed or postponed reminder and match `selection`.
+    pub(super) fn failing_keys(&self, selection: &DeliverySelector) -> Vec<Key> {
         let alarms = self.alarms.lock();
-        let mut keys: Vec<Key> = alarms.troubled.iter().cloned().collect();
+        let mut keys: Vec<Key> = alarms.failing.iter().cloned().collect();
         keys.retain(|key| alarms.of(key).iter().any(|alarm| alarm.reminder.matches(key, selection)));
         keys
     }
 
-    /// Describes the next reminders that match, and counts all that match.
-    pub(super) fn list(&self, selection: &Selection, limit: usize) -> DeliveriesResponse {
+    /// Lists up to `limit` matching reminders in order of due time, along with the total number of matches.
+    pub(super) fn list(&self, selection: &DeliverySelector, limit: usize) -> DeliveriesResponse {
         let alarms = self.alarms.lock();
         let all = alarms.by_key.iter().flat_map(|(key, alarms)| alarms.iter().map(move |alarm| (key, alarm)));
         let mut all: Vec<_> = all.filter(|(key, alarm)| alarm.reminder.matches(key, selection)).collect();
@@ -270,11 +283,13 @@ impl Schedule {
         DeliveriesResponse { deliveries, total: all.len() as u64, problems: Vec::new() }
     }
 
-    /// Summarizes the reminders that are due or failing. Returns `None` if there has never been one.
+    /// Summarizes the reminders that are due or failing.
+    ///
+    /// Returns `None` if there are no such reminders and none has been delivered yet.
     pub(super) fn backlog(&self, now: Timestamp) -> Option<Backlog> {
         let alarms = self.alarms.lock();
         let overdue = alarms.queue.iter().take_while(|(at, _)| *at <= now).take(MAX_COUNTED).map(|(_, key)| key);
-        let keys: BTreeSet<&Key> = overdue.chain(alarms.firing.keys()).chain(&alarms.troubled).collect();
+        let keys: BTreeSet<&Key> = overdue.chain(alarms.firing.keys()).chain(&alarms.failing).collect();
         let is_busy = !alarms.firing.is_empty() || alarms.paged_until.is_some_and(|until| until < now);
         if keys.is_empty() && !is_busy && alarms.delivered == 0 {
             return None;
@@ -287,7 +302,7 @@ impl Schedule {
         };
         for alarm in keys.into_iter().flat_map(|key| alarms.of(key)) {
             let SavedReminder { due_ms, attempts, .. } = &alarm.reminder;
-            if backlog.error.is_empty() || alarm.obstacle.is_some() {
+            if backlog.error.is_empty() || alarm.postpone_reason.is_some() {
                 alarm.error().unwrap_or_default().clone_into(&mut backlog.error);
             }
             let Some(at) = alarm.at() else {
@@ -313,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dead_letter_stays_one_until_the_store_has_its_retry() {
+    fn dead_letter_remains_until_its_retry_is_committed() {
         let schedule = Schedule::default();
         let key = Key::new("ada");
         let mut dead = SavedReminder::default();
@@ -326,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn one_reminder_of_a_key_fires_at_a_time() {
+    fn only_one_reminder_per_key_fires_at_a_time() {
         let schedule = Schedule::default();
         let key = Key::new("ada");
         let reminders = [1, 2].map(|id| SavedReminder { id, ..SavedReminder::default() });
@@ -334,7 +349,7 @@ mod tests {
         let (_, alarm) = schedule.take_due(Timestamp::MIN).unwrap();
         schedule.set(&key, &reminders[1..]);
         assert_eq!(schedule.next(), None);
-        schedule.give_back(&key, &alarm.reminder, true, None, Timestamp::MIN);
+        schedule.release(&key, &alarm.reminder, true, None, Timestamp::MIN);
         assert_eq!(schedule.take_due(Timestamp::MIN).unwrap().1.reminder.id, 2);
     }
 }

@@ -1,7 +1,8 @@
-//! Runs a module's code on other threads than its caller's.
+//! Runs a module's code on dedicated threads instead of the caller's thread.
 //!
-//! The threads only compute. Tasks, timers and sockets that the code creates belong to the shared workers. So a module
-//! that spins delays no link and no deadline, and its threads can be replaced at any time.
+//! The dedicated threads are only used for computation. Any tasks, timers and sockets that the code creates are
+//! registered with the shared worker runtime. As a result, a module that hogs the CPU cannot delay network I/O or
+//! deadlines, and its threads can be replaced at any time.
 
 use std::{
     future::{pending, poll_fn},
@@ -17,14 +18,14 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
 use crate::{
-    context::{CallContext, marks::Site, message::Response},
+    context::{CallContext, marks::PollSite, message::Response},
     machine::Threads,
 };
 
-/// The frames of a response that may wait for the caller: a message and the trailers.
-const FRAMES_AHEAD: usize = 2;
+/// Number of response frames buffered for the caller: enough for one message and the trailers.
+const FRAME_BUFFER_SIZE: usize = 2;
 
-/// The threads that run a module's code. Cheap to clone.
+/// A handle to the threads that run a module's code. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
     threads: Threads,
@@ -36,15 +37,22 @@ impl Executor {
         Self { threads, workers }
     }
 
-    /// Starts `work` in a task, and returns its result. A panic of the work continues in the caller.
+    /// Spawns `work` on the module's threads and returns its output.
+    ///
+    /// If `work` panics, the panic is resumed in the caller.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work at its next `await`.
-    pub(crate) fn run<F>(&self, site: Site, context: CallContext, work: F) -> impl Future<Output = F::Output> + use<F>
+    /// Dropping the future cancels `work` at its next `.await` point.
+    pub(crate) fn run<F>(
+        &self,
+        site: PollSite,
+        context: CallContext,
+        work: F,
+    ) -> impl Future<Output = F::Output> + use<F>
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        // The task holds the threads, so they outlive a change of the budget.
+        // The task owns a handle to the threads, which keeps them alive if the budget changes while it is running.
         let this = self.clone();
         let task = AbortOnDropHandle::new(self.threads.handle().spawn(async move {
             let this = this;
@@ -55,64 +63,73 @@ impl Executor {
             match task.await.map_err(tokio::task::JoinError::try_into_panic) {
                 Ok(output) => output,
                 Err(Ok(panic)) => resume_unwind(panic),
-                // The runtime has ended, and the node with it.
+                // The task was cancelled because the runtime is shutting down, so the caller is about to be dropped
+                // too.
                 Err(Err(_)) => pending().await,
             }
         }
     }
 
-    /// Runs a gRPC call as [`Executor::run`] does, and the body of its response too. `answer` returns a value that lives
-    /// as long as the body.
+    /// Like [`Executor::run`], but for a gRPC call, whose response body is also polled on the module's threads.
+    ///
+    /// `future` resolves to the response and a guard, which is kept alive until the body has been relayed.
     ///
     /// # Errors
-    /// The error of `answer`.
+    /// Returns the error that `future` resolves to, if any.
+    ///
     /// # Cancel safety
-    /// Dropping the future, or the body, ends the call.
+    /// Dropping the future or the response body cancels the call.
     pub(crate) async fn respond<K: Send, E: Send + 'static>(
         &self,
-        site: Site,
+        site: PollSite,
         context: CallContext,
         future: impl Future<Output = Result<(Response, K), E>> + Send + 'static,
     ) -> Result<Response, E> {
-        let (head, has_head) = oneshot::channel();
+        let (head, head_rx) = oneshot::channel();
         let task = self.run(site, context, async move {
-            let (response, _kept) = future.await?;
+            let (response, _guard) = future.await?;
             relay(response, head).await;
             Ok(())
         });
-        match has_head.await {
+        match head_rx.await {
             Ok(response) => Ok(response.map(|frames| {
                 let Some(mut frames) = frames else { return Body::empty() };
                 Body::new(StreamBody::new(stream::poll_fn(move |cx| {
+                    // Move the task into the body, so that dropping the body aborts it.
                     let _task = &task;
                     frames.poll_recv(cx).map(|frame| Some(frame?.unwrap_or_else(|panic| resume_unwind(panic))))
                 })))
             })),
-            Err(_) => Err(task.await.expect_err("a task that succeeds has sent its response")),
+            // The sender was dropped without a response, so the task failed or panicked. Await it to find out which.
+            Err(_) => Err(task.await.expect_err("the task always sends a response before it returns `Ok`")),
         }
     }
 }
 
 type Frames = mpsc::Receiver<std::thread::Result<Result<Frame<bytes::Bytes>, tonic::Status>>>;
 
-/// Sends a response's head, and then its frames. Frames that are ready go with the head: a body that makes its reader
-/// wait counts as a stream, and a move ends streams early.
+/// Sends the response head to `to`, followed by the body frames.
+///
+/// Frames that are already available are buffered before the head is sent. This matters because a body that returns
+/// `Pending` is treated as a stream, and streams are terminated early when the module moves.
 async fn relay(response: Response, to: oneshot::Sender<http::Response<Option<Frames>>>) {
     let (parts, body) = response.into_parts();
-    let (sender, frames) = mpsc::channel(FRAMES_AHEAD);
+    let (sender, frames) = mpsc::channel(FRAME_BUFFER_SIZE);
     let head = http::Response::from_parts(parts, (!body.is_end_stream()).then_some(frames));
     let mut body = AssertUnwindSafe(BodyStream::new(body)).catch_unwind();
     let mut pump = pin!(async move {
-        while let Ok(room) = sender.reserve().await
+        // Reserve capacity before polling the body, so that a slow caller applies backpressure to the module.
+        while let Ok(permit) = sender.reserve().await
             && let Some(frame) = body.next().await
         {
-            let goes_on = matches!(&frame, Ok(Ok(frame)) if frame.is_data());
-            room.send(frame);
-            if !goes_on {
+            let has_more = matches!(&frame, Ok(Ok(frame)) if frame.is_data());
+            permit.send(frame);
+            if !has_more {
                 return;
             }
         }
     });
+    // Opt out of cooperative scheduling, which could otherwise make a ready body return `Pending`.
     let ended = tokio::task::coop::unconstrained(pump.as_mut()).now_or_never().is_some();
     if to.send(head).is_ok() && !ended {
         pump.await;

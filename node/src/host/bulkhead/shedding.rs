@@ -1,37 +1,39 @@
-//! Refuses calls that overloaded threads would not answer in time.
+//! Load shedding: when the threads are overloaded, rejects calls that would not complete in time.
 //!
-//! A call waits for a thread three times: in its socket, before it begins, and with its answer. The node sees one of
-//! these waits. So a call is late if that wait took a sixth of its time. A burst makes calls late too, and passes by
-//! itself. So late calls are refused only while the queue stands, as in CoDel (K. Nichols, V. Jacobson: Controlling Queue
-//! Delay, 2012).
+//! A call waits for a thread three times: while its request is in the socket, before it starts running, and when its
+//! response is ready. The node can only measure one of these waits, so a call is considered late if that wait used up a
+//! sixth of its timeout. A short burst also makes calls late, but clears on its own. Late calls are therefore only
+//! rejected while there is a standing queue, as in CoDel (K. Nichols and V. Jacobson, "Controlling Queue Delay", 2012).
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A shorter wait is normal, whatever the deadline.
+/// Queueing delay below which a call is never considered late, regardless of its deadline.
 const TARGET: Duration = Duration::from_millis(5);
-/// A queue that lasts for a shorter time is a burst, whatever the deadline.
+/// Minimum time that a queue must persist to be treated as overload rather than a burst.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The times of the first and of the last late call of the present overload.
+/// Detects sustained overload by tracking when the first and the most recent late call were seen.
 #[derive(Debug, Default)]
 pub(crate) struct Shedder(Mutex<Option<(Instant, Instant)>>);
 
 impl Shedder {
-    /// Returns whether to refuse a call that has `waited` for a thread, and had `timeout` when it arrived.
+    /// Returns `true` if a call should be rejected. `waited` is how long it waited for a thread, and `timeout` is the
+    /// time it had left when it arrived.
     #[inline]
-    pub(crate) fn refuses(&self, now: Instant, waited: Duration, timeout: impl FnOnce() -> Duration) -> bool {
-        waited >= TARGET && self.refuses_delayed(now, waited, timeout())
+    pub(crate) fn should_shed(&self, now: Instant, waited: Duration, timeout: impl FnOnce() -> Duration) -> bool {
+        waited >= TARGET && self.should_shed_delayed(now, waited, timeout())
     }
 
     #[cold]
-    fn refuses_delayed(&self, now: Instant, waited: Duration, timeout: Duration) -> bool {
+    fn should_shed_delayed(&self, now: Instant, waited: Duration, timeout: Duration) -> bool {
         if waited < timeout / 6 {
             return false;
         }
         let mut late = self.0.lock();
+        // A long enough gap since the last late call means that the previous overload is over.
         let first = late.filter(|(_, last)| now - *last <= timeout.max(INTERVAL)).map_or(now, |(first, _)| first);
         *late = Some((first, now));
         now - first >= INTERVAL.max(timeout / 2)
@@ -44,34 +46,36 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Serves calls of 10 ms with a timeout of 1 s on one thread. Returns how many were answered in time, and refused.
+    /// Simulates a single thread serving 10 ms calls with a 1 s timeout.
+    ///
+    /// Returns the number of calls that completed in time and the number that were rejected.
     fn serve(arrivals: impl Iterator<Item = Duration>) -> (u32, u32) {
         let shedding = Shedder::default();
         let start = Instant::now();
         let mut now = Duration::ZERO;
         let mut in_time = 0;
-        let mut refused = 0;
+        let mut rejected = 0;
         for arrived in arrivals {
             now = now.max(arrived);
-            if shedding.refuses(start + now, now - arrived, || 1000 * MS) {
-                refused += 1;
+            if shedding.should_shed(start + now, now - arrived, || 1000 * MS) {
+                rejected += 1;
             } else {
                 now += 10 * MS;
                 in_time += u32::from(now - arrived <= 1000 * MS);
             }
         }
-        (in_time, refused)
+        (in_time, rejected)
     }
 
     #[test]
-    fn bursts_that_fit_into_the_deadline_are_served_whole() {
+    fn bursts_that_fit_within_the_deadline_are_not_shed() {
         assert_eq!(serve((0..600).map(|call| call / 60 * 3000 * MS)), (600, 0));
     }
 
     #[test]
-    fn twice_the_load_keeps_the_rate_and_misses_no_deadline() {
-        let (in_time, refused) = serve((0..4000).map(|call| call * 5 * MS));
+    fn overload_sustains_throughput_without_missing_deadlines() {
+        let (in_time, rejected) = serve((0..4000).map(|call| call * 5 * MS));
         assert!(in_time >= 2000, "{in_time}");
-        assert_eq!(in_time + refused, 4000);
+        assert_eq!(in_time + rejected, 4000);
     }
 }

@@ -1,76 +1,83 @@
-//! Counts the calls inside a gate. Each thread counts for itself, and the thread that closes the gate adds up.
+//! Per-thread counters for the in-flight calls of a gate, summed up by the thread that closes the gate.
 //!
-//! A call is counted in before it reads whether the gate is open. The closing thread marks the gate as closed before it
-//! reads the counts. For one of them to see the other, both need a barrier between the two steps (Dekker's algorithm).
-//! Calls enter all the time, and a gate hardly ever closes. So the closing thread makes all threads pass a barrier
-//! (`membarrier(2)`), and calls only keep the compiler from changing the order. Each thread counts on a cache line of
-//! its own, with a load and a store: an atomic addition would cost more than all else that a call of a local module
-//! does at the gate.
+//! A call increments its counter before checking whether the gate is open, and the closing thread marks the gate as
+//! closed before reading the counters. As in Dekker's algorithm, both sides need a memory barrier between their two
+//! steps to guarantee that at least one of them observes the other.
 //!
-//! The idea is from D. Dice, H. Huang, M. Yang: Asymmetric Dekker Synchronization (2001); folly has it as
-//! `AsymmetricThreadFence`.
+//! Since calls are frequent and closing is rare, the barrier is asymmetric: the closing thread forces a barrier on all
+//! threads with `membarrier(2)`, and calls only need a compiler fence. Each thread updates its own cache line with a
+//! plain load and store, because an atomic read-modify-write would cost more than everything else a local call does at
+//! the gate.
+//!
+//! The technique is described in D. Dice, H. Huang and M. Yang, "Asymmetric Dekker Synchronization" (2001), and is
+//! implemented in folly as `AsymmetricThreadFence`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::{
-    context::origin::Origin,
-    machine::thread_line::{THREADS, line},
+    context::origin::CallOrigin,
+    machine::thread_slot::{THREADS, slot},
 };
 
-/// The counts of one thread, on a cache line of its own. Counts only grow. So a thread can count out a call that
-/// another thread has counted in, and the number of past calls costs nothing extra.
+/// One thread's counters, aligned to a cache line to avoid false sharing.
+///
+/// The counters are monotonic. This allows a call to enter on one thread and leave on another, and provides the number
+/// of completed calls for free.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Line {
+struct ThreadCounters {
     entered: AtomicU64,
-    /// Calls that were inside and have left, by [`Origin`].
+    /// Number of completed calls, indexed by [`CallOrigin`].
     left: [AtomicU64; 4],
-    /// Calls that were refused.
-    refused: AtomicU64,
+    /// Number of rejected calls.
+    rejected: AtomicU64,
 }
 
-impl Line {
-    fn gone(&self) -> u64 {
+impl ThreadCounters {
+    fn exited(&self) -> u64 {
         let left = self.left.iter().map(|left| left.load(Ordering::Acquire));
-        left.sum::<u64>() + self.refused.load(Ordering::Acquire)
+        left.sum::<u64>() + self.rejected.load(Ordering::Acquire)
     }
 }
 
-/// The counters of one gate.
+/// The in-flight call counters for one gate.
 ///
-/// **Invariant:** a thread that has called [`fence`] sees every call that was counted in before. A call that is counted
-/// in later sees everything that the thread wrote before [`fence`].
+/// **Invariant:** after calling [`fence`], a thread observes every call that entered before the fence. A call that
+/// enters after the fence observes everything that the thread wrote before it.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightCounters {
-    lines: [Line; THREADS],
-    /// The line of all threads that have none of their own.
-    shared: Line,
+    lines: [ThreadCounters; THREADS],
+    /// Fallback counters, shared by all threads that do not have a dedicated cache line.
+    shared: ThreadCounters,
 }
 
 impl InFlightCounters {
-    /// Counts a call in. Reads that follow are not moved before this.
+    /// Records that a call has entered. Subsequent reads are not reordered before this operation.
     #[inline]
     pub(crate) fn enter(&self) {
-        self.add(|line| &line.entered);
+        self.add(|slot| &slot.entered);
     }
 
-    /// Counts a call out, on any thread. The thread that adds up sees what the call did before. Reads that follow are
-    /// not moved before this.
+    /// Records that a call has left. This may be called from any thread.
+    ///
+    /// A thread that observes the update also observes the call's earlier writes. Subsequent reads are not reordered
+    /// before this operation.
     #[inline]
-    pub(crate) fn leave(&self, origin: Origin) {
-        self.add(|line| &line.left[origin as usize]);
+    pub(crate) fn leave(&self, origin: CallOrigin) {
+        self.add(|slot| &slot.left[origin as usize]);
     }
 
-    /// Counts out a call that was refused. Otherwise like [`InFlightCounters::leave`].
-    pub(crate) fn refuse(&self) {
-        self.add(|line| &line.refused);
+    /// Like [`InFlightCounters::leave`], but for a call that was rejected.
+    pub(crate) fn reject(&self) {
+        self.add(|slot| &slot.rejected);
     }
 
     #[inline]
-    fn add(&self, which: impl Fn(&Line) -> &AtomicU64) {
-        match self.lines.get(line()) {
-            Some(line) => {
-                let count = which(line);
+    fn add(&self, which: impl Fn(&ThreadCounters) -> &AtomicU64) {
+        match self.lines.get(slot()) {
+            Some(slot) => {
+                let count = which(slot);
+                // Only this thread writes to these counters, so the increment does not need to be atomic.
                 count.store(count.load(Ordering::Relaxed) + 1, Ordering::Release);
             }
             None => drop(which(&self.shared).fetch_add(1, Ordering::Release)),
@@ -78,25 +85,26 @@ impl InFlightCounters {
         membarrier2::light();
     }
 
-    /// Returns how many calls are inside: never too few, and exact once no call enters any more.
+    /// Returns an upper bound on the number of in-flight calls. The result is exact once no new calls are entering.
     pub(crate) fn inside(&self) -> usize {
-        // Exits are read before entries. So each call that is seen to have left is also seen to have entered.
-        let gone: u64 = self.lines().map(Line::gone).sum();
-        let entered: u64 = self.lines().map(|line| line.entered.load(Ordering::Acquire)).sum();
-        usize::try_from(entered - gone).unwrap_or(usize::MAX)
+        // Read exits before entries, so that every exit we observe has a matching entry and the subtraction cannot
+        // underflow.
+        let exited: u64 = self.lines().map(ThreadCounters::exited).sum();
+        let entered: u64 = self.lines().map(|slot| slot.entered.load(Ordering::Acquire)).sum();
+        usize::try_from(entered - exited).unwrap_or(usize::MAX)
     }
 
-    /// Returns how many calls were inside and have left, by origin: here, a client, another node.
+    /// Returns the number of completed calls for each origin, as `[local, client, remote node]`.
     pub(crate) fn ended(&self) -> [u64; 3] {
-        std::array::from_fn(|origin| self.lines().map(|line| line.left[origin].load(Ordering::Relaxed)).sum())
+        std::array::from_fn(|origin| self.lines().map(|slot| slot.left[origin].load(Ordering::Relaxed)).sum())
     }
 
-    fn lines(&self) -> impl Iterator<Item = &Line> {
+    fn lines(&self) -> impl Iterator<Item = &ThreadCounters> {
         self.lines.iter().chain([&self.shared])
     }
 }
 
-/// Makes all threads pass a barrier. Belongs between closing a gate and reading its counts.
+/// Issues a memory barrier on all threads. This must be called between closing a gate and reading its counters.
 pub(crate) fn fence() {
     membarrier2::heavy();
 }
@@ -108,14 +116,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn call_ending_on_another_thread_is_counted_out() {
+    fn call_can_leave_on_another_thread() {
         let count = InFlightCounters::default();
         count.enter();
         count.enter();
-        thread::scope(|threads| drop(threads.spawn(|| count.leave(Origin::Here)).join()));
-        count.refuse();
+        thread::scope(|threads| drop(threads.spawn(|| count.leave(CallOrigin::Here)).join()));
+        count.reject();
         assert_eq!(count.inside(), 0);
-        assert_eq!(count.ended(), [1, 0, 0], "who was turned away was not inside");
+        assert_eq!(count.ended(), [1, 0, 0], "rejected calls should not count as completed");
     }
 
     #[test]
@@ -128,9 +136,9 @@ mod tests {
                     threads.spawn(|| {
                         count.enter();
                         all.wait();
-                        assert!(line() <= THREADS);
+                        assert!(slot() <= THREADS);
                         count.enter();
-                        count.leave(Origin::Here);
+                        count.leave(CallOrigin::Here);
                     });
                 }
             });

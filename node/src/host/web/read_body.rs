@@ -1,4 +1,4 @@
-//! Turns a stream of bytes into a body.
+//! Adapts an `AsyncRead` into an HTTP body.
 
 use std::{
     io,
@@ -11,10 +11,13 @@ use bytes::Bytes;
 use http_body::{Body, Frame};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// The most bytes of a frame.
+/// Maximum size of a data frame, in bytes.
 const MAX_FRAME: usize = 16 << 10;
 
-/// A body that has no buffer while it waits, unlike tokio's `ReaderStream`. Most sockets are idle.
+/// An HTTP body that reads from an `AsyncRead`.
+///
+/// Unlike `tokio_util`'s `ReaderStream`, it does not hold on to a buffer while waiting for data, which saves memory
+/// because most sockets are idle.
 #[derive(Debug)]
 pub(crate) struct ReadBody<R>(R);
 
@@ -29,8 +32,8 @@ impl<R: AsyncRead + Unpin> Body for ReadBody<R> {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let mut room = [MaybeUninit::uninit(); MAX_FRAME];
-        let mut read = ReadBuf::uninit(&mut room);
+        let mut buf = [MaybeUninit::uninit(); MAX_FRAME];
+        let mut read = ReadBuf::uninit(&mut buf);
         ready!(Pin::new(&mut self.0).poll_read(cx, &mut read))?;
         let data = Some(read.filled()).filter(|data| !data.is_empty());
         Poll::Ready(data.map(|data| Ok(Frame::data(Bytes::copy_from_slice(data)))))

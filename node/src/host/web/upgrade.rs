@@ -1,7 +1,8 @@
-//! Gives a router an upgraded connection whose two directions are the bodies of a call.
+//! Supports HTTP upgrades in web modules, using a call's request and response bodies as the upgraded connection.
 //!
-//! A router takes a socket from hyper's `OnUpgrade`, which only hyper can make. So hyper serves one made-up request here, on
-//! a connection in memory. The router can't tell whether the client is at this node or at another.
+//! Routers obtain upgraded connections from an `OnUpgrade`, which only hyper can construct. To get one, we have hyper
+//! serve a synthetic request over an in-memory connection. This works the same way whether the client is connected to
+//! this node or to another one.
 
 use std::{convert::Infallible, io, pin::pin};
 
@@ -21,30 +22,34 @@ use super::read_body::ReadBody;
 use crate::{BoxError, context::message::Response};
 
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nconnection: upgrade\r\nupgrade: any\r\n\r\n";
-/// The most bytes that the router may write ahead of its client. A socket keeps as much memory as it has once used.
-const AHEAD: usize = 16 << 10;
+/// Maximum number of bytes that the router can write before the client has read them. Kept small because the buffer
+/// never shrinks.
+const WRITE_BUFFER_SIZE: usize = 16 << 10;
 
-/// Has a request for an upgrade answered. If the answer is 101, the socket reads `inbound`, and writes the answer's body.
+/// Passes an upgrade request to `respond`.
+///
+/// If the response is `101 Switching Protocols`, the upgraded connection reads from `inbound` and writes to the
+/// returned response's body.
 pub(super) async fn offer<F>(inbound: Body, respond: impl FnOnce(OnUpgrade) -> F) -> Result<Response, BoxError>
 where
     F: Future<Output = Result<Response, BoxError>>,
 {
-    let (mut outbound, writer) = duplex(AHEAD);
+    let (mut outbound, writer) = duplex(WRITE_BUFFER_SIZE);
     let reader = REQUEST.chain(StreamReader::new(inbound.into_data_stream().map_err(io::Error::other)));
     let (offers, mut offered) = mpsc::channel(1);
     let accepted = CancellationToken::new();
     let service = service_fn(|request| {
-        // There is room for the only request.
+        // This cannot fail, because the channel has capacity for the only request.
         let _ = offers.try_send(hyper::upgrade::on(request));
         accepted.clone().cancelled_owned().map(|()| Ok::<_, Infallible>(switching()))
     });
-    // Without `half_close`, hyper would read on while it waits for the answer.
+    // Without `half_close`, hyper would keep reading from the connection while it waits for the response.
     let connection =
         http1::Builder::new().half_close(true).serve_connection(TokioIo::new(join(reader, writer)), service);
     let mut connection = pin!(connection.with_upgrades());
     let offer = tokio::select! {
         Some(offer) = offered.recv() => offer,
-        ended = &mut connection => return Err(format!("can't offer an upgrade: {ended:?}").into()),
+        ended = &mut connection => return Err(format!("failed to set up connection upgrade: {ended:?}").into()),
     };
     let response = respond(offer).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -62,7 +67,8 @@ fn switching() -> Response {
     response
 }
 
-/// Reads the answer to the made-up request, and not a byte more.
+/// Consumes hyper's response to the synthetic request. Reads one byte at a time to avoid consuming any data that
+/// follows it.
 async fn skip_head(outbound: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

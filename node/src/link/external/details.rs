@@ -1,6 +1,7 @@
-//! Guards the readers of a status against the details that an external server has written.
+//! Sanitizes the `grpc-status-details-bin` header in responses from external servers.
 //!
-//! An answer of such a server has made tonic 0.14.11 panic. So only details that this node has encoded itself go on.
+//! tonic 0.14.11 can panic while parsing this header, so we always re-encode it rather than passing on the server's
+//! value.
 
 use data_encoding::BASE64_NOPAD;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -8,7 +9,7 @@ use outpost_json::from_base64;
 
 const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
 
-/// Encodes the details in headers or trailers again. A status whose details can't be read goes on without them.
+/// Re-encodes the status details in a header or trailer map. Details that are not valid base64 are removed.
 pub(super) fn rewrite(fields: &mut HeaderMap) {
     let Some(details) = fields.remove(DETAILS).and_then(|value| from_base64(value.as_bytes())) else { return };
     fields.insert(DETAILS, HeaderValue::try_from(BASE64_NOPAD.encode(&details)).expect("base64 is ASCII"));
@@ -19,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn details_go_on_once_and_in_the_encoding_of_this_node() {
+    fn keeps_first_details_value_and_strips_padding() {
         let mut fields = HeaderMap::new();
         fields.append(DETAILS, HeaderValue::from_static("AQI="));
         fields.append(DETAILS, HeaderValue::from_static("AwQ="));

@@ -1,4 +1,4 @@
-//! The errors of a connection to an external server.
+//! Error type for connections to external servers.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use tonic::Status;
 
 use crate::BoxError;
 
-/// The reason why a connection to an external server can't be used.
+/// Error indicating that a connection to an external server is unusable.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ServerError {
+pub(super) enum ExternalServerError {
     #[error("{}", with_causes(&**.0))]
     Connect(BoxError),
-    #[error("no connection within {}", humantime::format_duration(*.0))]
+    #[error("connection timed out after {}", humantime::format_duration(*.0))]
     ConnectTimeout(Duration),
-    /// A health check or a reflection request has failed with `UNAVAILABLE`.
+    /// A health check or reflection request failed with `UNAVAILABLE`.
     #[error("{}", .0.message())]
     Unavailable(Status),
-    /// The program's own descriptors can't be decoded.
+    /// The descriptors compiled into this program could not be decoded.
     #[error("{0}")]
     Descriptors(BoxError),
 }

@@ -1,4 +1,4 @@
-//! Checks the health of one server by `grpc.health.v1`, ejects the server, and takes it back.
+//! Health checking of external servers using `grpc.health.v1`. Unhealthy servers are ejected until they recover.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -7,20 +7,23 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
-use super::{Server, Watcher, connection::Dialer, error::ServerError, interface, subchannel::Subchannel};
+use super::{
+    UpstreamMonitor, UpstreamServer, connection::Dialer, error::ExternalServerError, interface, subchannel::Subchannel,
+};
 use crate::link::RETRY;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const CHECK_LIMIT: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Watcher {
-    /// Keeps a connection to a server. Never returns.
+impl UpstreamMonitor {
+    /// Monitors a server, reconnecting whenever the connection is lost. This function never returns.
     pub(super) async fn watch(self: Arc<Self>, address: Address, server: SocketAddr) {
         let mut failures = 0;
         loop {
-            let Err(problem) = self.follow(&address, server, &mut failures).await;
-            self.set(server, Server { problem: Some(problem.to_string()), ..Server::default() });
-            // A server may end a good connection by its age. Calls wait for the next one.
+            let Err(problem) = self.run_health_checks(&address, server, &mut failures).await;
+            self.set(server, UpstreamServer { problem: Some(problem.to_string()), ..UpstreamServer::default() });
+            // Reconnect immediately the first time. Servers can close healthy connections that reach a maximum age, and
+            // calls are waiting for the new connection.
             if failures > 0 {
                 sleep(RETRY.jittered(failures)).await;
             }
@@ -28,38 +31,39 @@ impl Watcher {
         }
     }
 
-    /// Connects, and checks the server until the connection is of no more use.
-    async fn follow(
+    /// Connects to a server and runs periodic health checks until the connection fails.
+    async fn run_health_checks(
         &self,
         address: &Address,
         server: SocketAddr,
         failures: &mut u32,
-    ) -> Result<std::convert::Infallible, ServerError> {
+    ) -> Result<std::convert::Infallible, ExternalServerError> {
         let subchannel = Subchannel::open(Dialer::new(self, address, server)).await?;
-        let mut fit = None;
+        let mut compatibility = None;
         loop {
             let check = async {
-                let unwell = self.check(&subchannel).await?;
-                if fit.is_none() {
-                    fit = Some(interface::compare(&self.contract.descriptors, &subchannel).await?);
+                let unhealthy = self.check(&subchannel).await?;
+                if compatibility.is_none() {
+                    compatibility = Some(interface::compare(&self.contract.descriptors, &subchannel).await?);
                 }
-                Ok::<_, ServerError>(unwell)
+                Ok::<_, ExternalServerError>(unhealthy)
             };
-            let checked = timeout(CHECK_LIMIT, check).await.ok().transpose()?;
+            let checked = timeout(CHECK_TIMEOUT, check).await.ok().transpose()?;
             let is_slow = checked.is_none();
             if is_slow {
-                // A busy server still takes connections. The calls of a dead one would wait for ever.
+                // A busy server still accepts connections, while a dead one doesn't. We need to tell them apart,
+                // because calls to a dead server would hang forever.
                 subchannel.probe().await?;
             }
-            let unwell = checked.flatten();
-            let known = fit.as_ref();
-            let is_up = unwell.is_none() && known.is_some_and(|fit| !fit.breaks);
-            let late = is_slow.then(|| "it answers its health check too late".to_owned());
-            let problem = unwell.or(late).or_else(|| known?.difference.clone());
-            let lacks_method = known.is_some_and(|fit| fit.lacks_method);
+            let unhealthy = checked.flatten();
+            let known = compatibility.as_ref();
+            let is_up = unhealthy.is_none() && known.is_some_and(|compatibility| !compatibility.is_breaking);
+            let late = is_slow.then(|| "health check timed out".to_owned());
+            let problem = unhealthy.or(late).or_else(|| known?.difference.clone());
+            let lacks_method = known.is_some_and(|compatibility| compatibility.lacks_method);
             self.set(
                 server,
-                Server {
+                UpstreamServer {
                     subchannel: is_up.then(|| Arc::clone(&subchannel)),
                     is_slow,
                     lacks_method,
@@ -67,55 +71,62 @@ impl Watcher {
                     priority: 0,
                 },
             );
-            if timeout(INTERVAL, subchannel.doubted()).await.is_err() {
+            // Only reset the backoff after a full interval without trouble, so that a server that keeps closing new
+            // connections isn't redialed in a tight loop.
+            if timeout(INTERVAL, subchannel.recheck_requested()).await.is_err() {
                 *failures = 0;
             }
             subchannel.trim();
-            // Another version may come behind a proxy that keeps the connection.
-            fit.take_if(|fit| fit.breaks);
+            // Repeat a failed compatibility check next time. If the connection goes through a proxy, the server can be
+            // upgraded without us reconnecting.
+            compatibility.take_if(|compatibility| compatibility.is_breaking);
         }
     }
 
-    /// Returns why the server should get no calls. The error is that of the connection.
-    async fn check(&self, subchannel: &Arc<Subchannel>) -> Result<Option<String>, ServerError> {
+    /// Runs a health check and returns the reason if the server is unhealthy. An error means that the connection
+    /// failed.
+    async fn check(&self, subchannel: &Arc<Subchannel>) -> Result<Option<String>, ExternalServerError> {
         let mut client = HealthClient::new(subchannel.transport());
         for service in &self.contract.services {
             let mut response = client.check(HealthCheckRequest { service: service.clone() }).await;
-            // Many servers report only their health as a whole.
+            // Many servers only report overall health, not per-service health.
             if response.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
                 response = client.check(HealthCheckRequest::default()).await;
             }
             match response {
                 Ok(response) if response.get_ref().status() == ServingStatus::NotServing => {
-                    return Ok(Some("its health check says NOT_SERVING".to_owned()));
+                    return Ok(Some("health check returned NOT_SERVING".to_owned()));
                 }
-                Err(status) if status.code() == Code::Unavailable => return Err(ServerError::Unavailable(status)),
+                Err(status) if status.code() == Code::Unavailable => {
+                    return Err(ExternalServerError::Unavailable(status));
+                }
                 Err(status) if status.code() == Code::Unauthenticated && self.contract.trust.token().is_some() => {
-                    return Ok(Some("it refuses the token".to_owned()));
+                    return Ok(Some("server rejected the bearer token".to_owned()));
                 }
-                // A server without the health service has answered, too.
+                // Any other response shows that the server is alive, even if it doesn't implement the health service.
                 Ok(_) | Err(_) => {}
             }
         }
         Ok(None)
     }
 
-    fn set(&self, server: SocketAddr, now: Server) {
+    fn set(&self, server: SocketAddr, now: UpstreamServer) {
+        // Skip the update if nothing has changed, or if the server has since been removed by a DNS lookup.
         if self.servers.borrow().all.get(&server).is_none_or(|known| known.has_same_health(&now)) {
             return;
         }
         match (&now.subchannel, &now.problem) {
-            (Some(_), None) => tracing::info!(module = %self.module, %server, "an external server is up"),
+            (Some(_), None) => tracing::info!(module = %self.module, %server, "external server is up"),
             (Some(_), Some(problem)) => {
-                tracing::warn!(module = %self.module, %server, problem, "an external server is up")
+                tracing::warn!(module = %self.module, %server, problem, "external server is up but degraded")
             }
             (None, problem) => {
-                tracing::warn!(module = %self.module, %server, problem, "an external server gets no calls")
+                tracing::warn!(module = %self.module, %server, problem, "external server is unavailable")
             }
         }
         self.change(|servers| {
             if let Some(known) = servers.all.get_mut(&server) {
-                *known = Server { priority: known.priority, ..now };
+                *known = UpstreamServer { priority: known.priority, ..now };
             }
         });
     }

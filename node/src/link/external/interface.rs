@@ -1,4 +1,5 @@
-//! Compares the services of an external server with those that its callers were built against, by server reflection.
+//! Uses gRPC server reflection to check that an external server is compatible with the service definitions compiled
+//! into this program.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,61 +19,67 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse,
 };
 
-use super::{error::ServerError, subchannel::Subchannel};
+use super::{error::ExternalServerError, subchannel::Subchannel};
 
-/// The two versions of the protocol have the same messages.
+/// Reflection endpoints to try, in order. Both protocol versions use the same messages.
 const PATHS: [&str; 2] = [
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 
-pub(super) struct Fit {
-    /// Whether one side would misread the other. A server that only lacks an addition of the program is still of use.
-    pub(super) breaks: bool,
+/// The result of a compatibility check.
+pub(super) struct Compatibility {
+    /// Whether there is a breaking difference. A server that is only missing methods, fields or enum values can still
+    /// be used.
+    pub(super) is_breaking: bool,
     pub(super) lacks_method: bool,
-    /// The worst difference, for people.
+    /// Human-readable description of the most severe difference.
     pub(super) difference: Option<String>,
 }
 
-/// Compares each service. A server that does not describe itself is taken to fit. The error is that of the connection.
-pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, subchannel: &Arc<Subchannel>) -> Result<Fit, ServerError> {
+/// Compares the server's services with ours. A server that doesn't support reflection is assumed to be compatible.
+pub(super) async fn compare(
+    ours: &BTreeMap<String, &[u8]>,
+    subchannel: &Arc<Subchannel>,
+) -> Result<Compatibility, ExternalServerError> {
     let mut differences = Vec::new();
     for (service, set) in ours {
         let theirs = match describe(service, subchannel).await {
             Ok(theirs) => theirs,
-            Err(status) if status.code() == Code::Unavailable => return Err(ServerError::Unavailable(status)),
+            Err(status) if status.code() == Code::Unavailable => return Err(ExternalServerError::Unavailable(status)),
             Err(status) => {
-                tracing::debug!(service, %status, "an external server is not compared");
+                tracing::debug!(service, %status, "skipping compatibility check for external server");
                 continue;
             }
         };
-        let pool = descriptors::decode(set).map_err(|error| ServerError::Descriptors(error.into()))?;
+        let pool = descriptors::decode(set).map_err(|error| ExternalServerError::Descriptors(error.into()))?;
         let ours = pool.get_service_by_name(service);
         differences.extend(compat::compare(ours.as_slice(), theirs.as_slice()));
     }
-    // Server reflection does not tell the options of a method.
+    // Method options aren't available through server reflection, so ignore differences in them.
     differences.retain(|difference| difference.rule != Rule::SubscriberOpened);
-    let worst = differences.iter().max_by_key(|it| (breaks(it.rule), it.rule == Rule::MethodRemoved));
-    Ok(Fit {
-        breaks: worst.is_some_and(|it| breaks(it.rule)),
+    let worst = differences.iter().max_by_key(|it| (is_breaking(it.rule), it.rule == Rule::MethodRemoved));
+    Ok(Compatibility {
+        is_breaking: worst.is_some_and(|it| is_breaking(it.rule)),
         lacks_method: worst.is_some_and(|it| it.rule == Rule::MethodRemoved),
-        difference: worst.map(|it| match breaks(it.rule) && it.rule != Rule::ServiceRemoved {
-            true => format!("{} differs from the program's: {}", it.what, it.problem),
-            false => format!("it lacks {}", it.what),
+        difference: worst.map(|it| match is_breaking(it.rule) && it.rule != Rule::ServiceRemoved {
+            true => format!("{} is incompatible with this program: {}", it.what, it.problem),
+            false => format!("server is missing {}", it.what),
         }),
     })
 }
 
-/// Returns whether a difference makes one side misread the other.
-fn breaks(rule: Rule) -> bool {
+/// Returns `true` if a violation of `rule` would cause one side to misinterpret the other.
+fn is_breaking(rule: Rule) -> bool {
     !matches!(rule, Rule::MethodRemoved | Rule::FieldRemoved | Rule::EnumValueRemoved)
 }
 
-/// Returns a service of the server, or `None` if the server has no such service.
+/// Fetches the descriptor of a service, or returns `None` if the server doesn't implement it.
 async fn describe(service: &str, subchannel: &Arc<Subchannel>) -> Result<Option<ServiceDescriptor>, Status> {
-    // A server in Python describes each service that its process has loaded, and lists only those that it serves.
+    // Check the service list first. Python servers return descriptors for every service loaded into the process, even
+    // those they don't serve.
     if let MessageResponse::ListServicesResponse(list) =
-        ask(MessageRequest::ListServices(String::new()), subchannel).await?
+        reflect(MessageRequest::ListServices(String::new()), subchannel).await?
         && !list.service.iter().any(|listed| listed.name == service)
     {
         return Ok(None);
@@ -82,35 +89,36 @@ async fn describe(service: &str, subchannel: &Arc<Subchannel>) -> Result<Option<
         files => files?,
     };
     let pool = DescriptorPool::global();
+    // A server is not required to return a file's imports along with the file, so fetch any that are missing.
     while let Some(import) = missing_import(&files, &pool) {
         files.extend(files_for(MessageRequest::FileByFilename(import.clone()), subchannel).await?);
         if !files.contains_key(&import) {
-            return Err(Status::internal(format!("it has no file `{import}`")));
+            return Err(Status::internal(format!("server reflection did not return the imported file `{import}`")));
         }
     }
     Ok(descriptors::add(pool, files.into_values().collect()).map_err(Status::internal)?.get_service_by_name(service))
 }
 
-/// Returns a file that one of `files` imports, and that is neither among them nor in `pool`.
+/// Returns the name of an imported file that is in neither `files` nor `pool`.
 fn missing_import(files: &BTreeMap<String, FileDescriptorProto>, pool: &DescriptorPool) -> Option<String> {
     let mut imports = files.values().flat_map(|file| &file.dependency);
     imports.find(|name| !files.contains_key(*name) && pool.get_file_by_name(name).is_none()).cloned()
 }
 
 async fn files_for(
-    question: MessageRequest,
+    query: MessageRequest,
     subchannel: &Arc<Subchannel>,
 ) -> Result<BTreeMap<String, FileDescriptorProto>, Status> {
-    let MessageResponse::FileDescriptorResponse(response) = ask(question, subchannel).await? else {
-        return Err(Status::internal("it has answered another question"));
+    let MessageResponse::FileDescriptorResponse(response) = reflect(query, subchannel).await? else {
+        return Err(Status::internal("unexpected response type from server reflection"));
     };
     let files = response.file_descriptor_proto.iter().map(|file| FileDescriptorProto::decode(&**file));
     let files = files.map(|file| file.map(|file| (file.name().to_owned(), file)));
     files.collect::<Result<_, _>>().map_err(|error| Status::internal(error.to_string()))
 }
 
-async fn ask(question: MessageRequest, subchannel: &Arc<Subchannel>) -> Result<MessageResponse, Status> {
-    let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
+async fn reflect(query: MessageRequest, subchannel: &Arc<Subchannel>) -> Result<MessageResponse, Status> {
+    let request = ServerReflectionRequest { host: String::new(), message_request: Some(query) };
     for path in PATHS {
         let request = Request::new(stream::iter([request.clone()]));
         let codec = ProstCodec::<_, ServerReflectionResponse>::default();
@@ -122,8 +130,9 @@ async fn ask(question: MessageRequest, subchannel: &Arc<Subchannel>) -> Result<M
             }
             Ok(Some(response)) => return Ok(response),
             Err(status) if status.code() != Code::Unimplemented => return Err(status),
+            // Fall back to the next protocol version.
             Ok(None) | Err(_) => {}
         }
     }
-    Err(Status::unimplemented("it has no server reflection"))
+    Err(Status::unimplemented("server does not support reflection"))
 }

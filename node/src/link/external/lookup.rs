@@ -1,4 +1,4 @@
-//! Finds the servers behind the address of an external module, again and again.
+//! Periodic DNS resolution of external module addresses.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -13,21 +13,21 @@ use outpost_proto::external::Address;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::JoinMap;
 
-use super::Watcher;
+use super::UpstreamMonitor;
 use crate::{BoxError, machine::net::lookup_host};
 
-/// The time between two lookups while all servers are up.
+/// Interval between lookups while all servers are healthy.
 const REFRESH: Duration = Duration::from_secs(10);
-/// The least time between two lookups.
+/// Minimum interval between lookups.
 const RETRY: Duration = Duration::from_secs(1);
-const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Watcher {
-    /// Watches each server that the address stands for. Never returns for a valid address.
+impl UpstreamMonitor {
+    /// Repeatedly resolves `address` and monitors each server it resolves to. Only returns if the configuration is
+    /// invalid.
     pub(super) async fn discover(self: Arc<Self>, address: String) {
         if let Some(service) = &self.contract.undescribed {
-            let problem =
-                format!("the program does not know the methods of `{service}`; give its module `.descriptors(..)`");
+            let problem = format!("no descriptors found for service `{service}`; add `.descriptors(..)` to its module");
             return self.change(|servers| servers.lookup = Some(problem));
         }
         let address = match address.parse::<Address>() {
@@ -37,8 +37,9 @@ impl Watcher {
         let mut watched = JoinMap::new();
         let mut servers = self.servers.subscribe();
         loop {
-            let found = timeout(LOOKUP_LIMIT, look_up(&address)).await.unwrap_or_else(|_| Err("no answer".into()));
-            match found.and_then(|found| if found.is_empty() { Err("it has no address".into()) } else { Ok(found) }) {
+            let found =
+                timeout(LOOKUP_TIMEOUT, resolve(&address)).await.unwrap_or_else(|_| Err("lookup timed out".into()));
+            match found.and_then(|found| if found.is_empty() { Err("no addresses found".into()) } else { Ok(found) }) {
                 Ok(found) => {
                     self.change(|servers| {
                         servers.lookup = None;
@@ -48,6 +49,8 @@ impl Watcher {
                         }
                     });
                     watched.abort_matching(|server| !found.contains_key(server));
+                    // Aborted tasks stay in the map until they are joined. Wait for them, so that a server that
+                    // reappears later is not mistaken for one that is still being monitored.
                     while watched.keys().any(|server| !found.contains_key(server)) {
                         watched.join_next().await;
                     }
@@ -57,22 +60,23 @@ impl Watcher {
                         }
                     }
                 }
-                Err(error) => {
-                    self.change(|servers| servers.lookup = Some(format!("can't look up `{}`: {error}", address.host)))
-                }
+                Err(error) => self
+                    .change(|servers| servers.lookup = Some(format!("failed to resolve `{}`: {error}", address.host))),
             }
             sleep(RETRY).await;
-            // A server that is down may have a successor.
-            let trouble =
+            // Resolve again early if a server is down, since it may have been replaced.
+            let degraded =
                 servers.wait_for(|it| it.lookup.is_some() || it.all.values().any(|server| server.subchannel.is_none()));
-            drop(timeout(REFRESH - RETRY, trouble).await);
+            drop(timeout(REFRESH - RETRY, degraded).await);
         }
     }
 }
 
-/// Returns each server with its priority.
-async fn look_up(address: &Address) -> Result<BTreeMap<SocketAddr, u16>, BoxError> {
+/// Resolves an address to a map from socket address to SRV priority.
+async fn resolve(address: &Address) -> Result<BTreeMap<SocketAddr, u16>, BoxError> {
     let host = address.host.as_str();
+    // Only SRV lookups and custom name servers need our own resolver. Everything else is either an IP address or goes
+    // through the system resolver.
     let resolver = match (host.parse(), address.port, address.name_server) {
         (Ok(ip), Some(port), _) => return Ok([(SocketAddr::new(ip, port), 0)].into()),
         (_, Some(port), None) => {
@@ -103,7 +107,7 @@ async fn look_up(address: &Address) -> Result<BTreeMap<SocketAddr, u16>, BoxErro
     let lookups: Vec<_> = targets.iter().map(|(target, ..)| resolver.lookup_ip(target.clone())).collect();
     let mut found = BTreeMap::new();
     for (ips, (_, port, priority)) in join_all(lookups).await.into_iter().zip(targets) {
-        // A target that is gone must not hide the others.
+        // Ignore lookup errors here, so that one stale SRV target doesn't hide the others.
         found.extend(ips.iter().flat_map(|ips| ips.iter()).map(|ip| (SocketAddr::new(ip, port), priority)));
     }
     Ok(found)

@@ -1,4 +1,4 @@
-//! Provides the network types of `net` on a simulated machine, under the same names.
+//! Simulated drop-in replacements for the types in `net`.
 
 use std::{
     any::Any,
@@ -28,8 +28,8 @@ impl TcpStream {
         connecting.await.map(Self)
     }
 
-    /// Does nothing, because simulated writes are not delayed.
-    #[expect(clippy::unnecessary_wraps, clippy::unused_self, reason = "as that of tokio")]
+    /// This is a no-op, because simulated writes are never delayed.
+    #[expect(clippy::unnecessary_wraps, clippy::unused_self, reason = "matches tokio's signature")]
     pub(crate) fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }
@@ -72,7 +72,7 @@ impl Connected for TcpStream {
 pub(crate) struct TcpListener(Box<dyn Listener>);
 
 impl TcpListener {
-    #[expect(clippy::unnecessary_wraps, reason = "as that of tokio")]
+    #[expect(clippy::unnecessary_wraps, reason = "matches tokio's signature")]
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.0.address())
     }
@@ -90,13 +90,13 @@ impl fmt::Debug for TcpListener {
     }
 }
 
-/// A socket that listens only when told to. It needs a port other than 0.
+/// A simulated socket that is not listening yet. Binding to port 0 is not supported.
 #[derive(Debug)]
 pub(crate) struct TcpSocket {
     address: std::sync::OnceLock<SocketAddr>,
 }
 
-#[expect(clippy::unnecessary_wraps, clippy::unused_self, reason = "as those of tokio")]
+#[expect(clippy::unnecessary_wraps, clippy::unused_self, reason = "matches tokio's signatures")]
 impl TcpSocket {
     pub(crate) fn new_v4() -> io::Result<Self> {
         Ok(Self { address: std::sync::OnceLock::new() })
@@ -124,12 +124,12 @@ pub(crate) async fn lookup_host(name: &str) -> io::Result<std::vec::IntoIter<Soc
     machine().look_up(name).map(Vec::into_iter)
 }
 
-/// The transport of gossip.
+/// A simulated gossip transport.
 pub(crate) struct UdpTransport;
 
 struct UdpSocket(Box<dyn Datagrams>);
 
-/// The assumed size of a datagram of gossip, in bytes.
+/// Nominal size reported for every gossip datagram, in bytes.
 const SIZE: usize = 1000;
 
 #[async_trait]

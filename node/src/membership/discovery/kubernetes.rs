@@ -1,13 +1,15 @@
-//! Finds seeds in Kubernetes: the addresses in a Service's EndpointSlices, watched through the API.
+//! Discovers seeds by watching the EndpointSlices of a Kubernetes Service.
 //!
 //! ```text
-//! API server ─▶ watcher (kube): lists, then watches; lists again after an interruption ─▶ Slices ─▶ found
+//! API server ─▶ kube watcher (list, then watch; relist after an interruption) ─▶ Slices ─▶ seed addresses
 //! ```
 //!
-//! **Which endpoints count.** Nodes meet through a Service that publishes pods before they are ready. So `ready` is true of
-//! all endpoints, even on a machine that is cut off. `serving` tells whether the pod itself is ready, so serving endpoints
-//! are greeted. But nodes become ready only by meeting. So if no other endpoint serves, starting ones are greeted, too.
-//! Otherwise a new cluster would never begin.
+//! # Endpoint selection
+//!
+//! The discovery Service publishes pods before they are ready, so the `ready` condition is true for every endpoint,
+//! even one on an unreachable machine. The `serving` condition reflects the pod's actual readiness and is used instead.
+//! However, nodes only become ready after they have found each other, so starting endpoints are used as a fallback when
+//! no other endpoint is serving. Without the fallback, a new cluster could never form.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,51 +32,54 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::{Findings, REFRESH_INTERVAL, RETRY_INTERVAL};
+use super::{REFRESH_INTERVAL, RETRY_INTERVAL, ResolvedSeeds};
 use crate::{
-    config::{Service, seed::Port},
+    config::{KubernetesService, seed::ServicePort},
     util::Backoff,
 };
 
 const BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, REFRESH_INTERVAL);
 
-/// The time that the API server has to accept a connection. It is shorter than [`REFRESH_INTERVAL`], so a failure is
-/// reported within that interval.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// The status with which the API server answers if it has forgotten the changes that are asked for.
+/// Timeout for connecting to the API server.
+///
+/// This is shorter than [`REFRESH_INTERVAL`] so that a connection failure is reported within that interval.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// HTTP status returned by the API server when the requested resource version has expired.
 const GONE: u16 = 410;
 
-/// Watches a Service, and passes its addresses to `tell`, until the future is dropped. `own` are this node's addresses.
-pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Findings)) {
+/// Watches a Service and passes its addresses to the callback. Runs until the future is dropped.
+///
+/// The local node's addresses, given in `own`, are excluded.
+pub(super) async fn watch(service: KubernetesService, own: &[SocketAddr], publish: impl Fn(ResolvedSeeds)) {
     let client = loop {
         match connect().await {
             Ok(client) => break client,
             Err(error) => {
-                let problem = format!("can't watch seed `{service}`: {error}; it is tried again");
-                tell(Findings { problems: BTreeSet::from([problem]), ..Findings::default() });
+                let problem = format!("failed to watch seed `{service}`: {error}; retrying");
+                publish(ResolvedSeeds { problems: BTreeSet::from([problem]), ..ResolvedSeeds::default() });
             }
         }
         sleep(REFRESH_INTERVAL).await;
     };
     let namespace = service.namespace.as_deref().unwrap_or(client.default_namespace()).to_owned();
     let api: Api<EndpointSlice> = Api::namespaced(client, &namespace);
-    let wanted = watcher::Config::default().labels(&format!("kubernetes.io/service-name={}", service.name));
-    let mut events = pin!(watcher(api, wanted));
+    let selector = watcher::Config::default().labels(&format!("kubernetes.io/service-name={}", service.name));
+    let mut events = pin!(watcher(api, selector));
     let mut slices = Slices::default();
-    let mut trouble = None;
+    let mut last_error = None;
     let mut failures = 0_u32;
-    // kube's own log is off, since it would repeat a refusal at each attempt. The reader of `problems` logs each problem
-    // once.
+    // Suppress kube's logging, which would repeat the same error on every attempt. The caller logs each distinct
+    // problem once.
     loop {
         let event = match timeout(REFRESH_INTERVAL, events.next()).with_subscriber(Dispatch::none()).await {
             Ok(Some(event)) => event,
             Ok(None) => return,
-            // kube restarts a broken watch without an event. An unreachable server would have caused an error by now, so
-            // silence means that the watch works.
+            // kube resumes a broken watch without emitting an event. An unreachable server would have produced an error
+            // by now, so a quiet period means that the watch has recovered.
             Err(_quiet) => {
-                if trouble.take().is_some() {
+                if last_error.take().is_some() {
                     failures = 0;
-                    tell(slices.found(&service, own));
+                    publish(slices.found(&service, own));
                 }
                 continue;
             }
@@ -82,25 +87,25 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
         let failed = event.is_err();
         match event {
             Ok(event) => {
-                // `Init` only begins a list, which may still fail. If it reset our backoff, as it resets kube's own,
-                // the delay would never grow.
+                // `Init` only marks the start of a list request, which can still fail. If we reset the backoff here, as
+                // kube does, the delay would never increase.
                 if !matches!(event, Event::Init) {
-                    trouble = None;
+                    last_error = None;
                     failures = 0;
                 }
                 slices.apply(event);
             }
-            // The server has forgotten the watcher's place in the history. kube lists again.
+            // The resource version has expired. kube recovers from this by listing again.
             Err(watcher::Error::WatchError(status)) if status.code == GONE => {}
             Err(error) => {
                 let error = describe(&error, &namespace);
-                trouble = Some(format!("can't watch seed `{service}`: {error}; it is tried again"));
+                last_error = Some(format!("failed to watch seed `{service}`: {error}; retrying"));
             }
         }
-        // Known addresses stay while the API can't be reached: most likely the nodes are still there.
+        // Keep the last known addresses while the API is unreachable, since the nodes are most likely still there.
         let mut found = slices.found(&service, own);
-        found.problems.extend(trouble.clone());
-        tell(found);
+        found.problems.extend(last_error.clone());
+        publish(found);
         if failed {
             failures = failures.saturating_add(1);
             sleep(BACKOFF.jittered(failures)).await;
@@ -108,56 +113,57 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
     }
 }
 
-/// The reasons why there is no client for the Kubernetes API.
+/// Error returned when a Kubernetes API client cannot be created.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub(crate) enum KubeClientError {
     #[error(
-        "there is no way to Kubernetes' API: in a pod, have the token of its service account mounted \
-         (`automountServiceAccountToken: true`); elsewhere, let KUBECONFIG name a file ({0})"
+        "failed to load Kubernetes client configuration: {0}; check that `KUBECONFIG` is set or that the pod has \
+         `automountServiceAccountToken: true`"
     )]
     Config(Box<InferConfigError>),
-    #[error("{}", innermost(.0))]
+    #[error("{}", root_cause(.0))]
     Client(Box<kube::Error>),
 }
 
-/// Connects as other clients do: by `KUBECONFIG`, by `~/.kube/config`, or as the pod's service account.
-pub(crate) async fn connect() -> Result<Client, ConnectError> {
-    // kube uses the process's default provider. If none was chosen and crates have brought several, rustls can't choose
-    // one.
+/// Creates a Kubernetes client from `KUBECONFIG`, `~/.kube/config`, or the pod's service account.
+pub(crate) async fn connect() -> Result<Client, KubeClientError> {
+    // kube uses the process-wide default crypto provider, which rustls cannot pick automatically when several are
+    // compiled in. An error only means that a default is already installed.
     let _ = aws_lc_rs::default_provider().install_default();
-    let mut config = Config::infer().await.map_err(|error| ConnectError::Config(Box::new(error)))?;
-    config.connect_timeout = Some(CONNECT_LIMIT);
-    Client::try_from(config).map_err(|error| ConnectError::Client(Box::new(error)))
+    let mut config = Config::infer().await.map_err(|error| KubeClientError::Config(Box::new(error)))?;
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
+    Client::try_from(config).map_err(|error| KubeClientError::Client(Box::new(error)))
 }
 
-/// Describes an error in words that do not change from one attempt to the next.
+/// Formats an error so that the text is the same across retries, which allows repeats to be deduplicated.
 fn describe(error: &watcher::Error, namespace: &str) -> String {
     use watcher::Error::{InitialListFailed, NoResourceVersion, WatchError, WatchFailed, WatchStartFailed};
     match error {
         InitialListFailed(kube::Error::Api(status))
         | WatchStartFailed(kube::Error::Api(status))
-        | WatchError(status) => refusal(status, namespace),
-        InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error) => innermost(error),
+        | WatchError(status) => describe_status(status, namespace),
+        InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error) => root_cause(error),
         NoResourceVersion => error.to_string(),
     }
 }
 
-fn refusal(Status { code, message, .. }: &Status, namespace: &str) -> String {
+fn describe_status(Status { code, message, .. }: &Status, namespace: &str) -> String {
     match code {
         401 => format!(
-            "Kubernetes' API does not know who asks ({message}): the pod needs the token of its service account \
+            "Kubernetes API authentication failed ({message}); mount the pod's service account token \
              (`automountServiceAccountToken: true`)"
         ),
         403 => format!(
-            "Kubernetes' API forbids it ({message}): the pod's service account needs a RoleBinding to a Role in namespace \
-             `{namespace}` that allows `list` and `watch` on `endpointslices` of `discovery.k8s.io`"
+            "Kubernetes API denied access ({message}); the pod's service account needs a RoleBinding to a Role in \
+             namespace `{namespace}` that allows `list` and `watch` on `endpointslices` in the `discovery.k8s.io` API \
+             group"
         ),
-        _ => format!("Kubernetes' API answers {code} ({message})"),
+        _ => format!("Kubernetes API returned status {code} ({message})"),
     }
 }
 
-/// Returns the innermost cause of an error. The errors around it only name the layers that it has passed.
-fn innermost(error: &kube::Error) -> String {
+/// Returns the root cause of an error. The outer errors only identify the layers that it passed through.
+fn root_cause(error: &kube::Error) -> String {
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -165,12 +171,12 @@ fn innermost(error: &kube::Error) -> String {
     cause.to_string()
 }
 
-/// The EndpointSlices of a Service, by name.
+/// The EndpointSlices of a Service, keyed by name.
 #[derive(Debug, Default)]
 struct Slices {
-    /// The known slices; `None` until they were listed once.
+    /// The current slices, or `None` until the initial list has completed.
     known: Option<BTreeMap<String, EndpointSlice>>,
-    /// The slices of a list that is not complete yet.
+    /// Slices received from a list request that is still in progress.
     listing: BTreeMap<String, EndpointSlice>,
 }
 
@@ -185,12 +191,11 @@ impl Slices {
         }
     }
 
-    fn found(&self, service: &Service, own: &[SocketAddr]) -> Findings {
-        let Some(known) = &self.known else { return Findings::default() };
+    fn found(&self, service: &KubernetesService, own: &[SocketAddr]) -> ResolvedSeeds {
+        let Some(known) = &self.known else { return ResolvedSeeds::default() };
         let mut problems = BTreeSet::new();
         if known.is_empty() {
-            problems
-                .insert(format!("seed `{service}` has no EndpointSlices: is there such a Service? It is watched on"));
+            problems.insert(format!("no EndpointSlices found for seed `{service}`; check that the Service exists"));
         }
         let mut serving = BTreeSet::new();
         let mut starting = BTreeSet::new();
@@ -198,41 +203,41 @@ impl Slices {
             if !matches!(slice.address_type.as_str(), "IPv4" | "IPv6") {
                 let kind = &slice.address_type;
                 problems.insert(format!(
-                    "EndpointSlice `{name}` of seed `{service}` is passed over: it has addresses of type {kind}, and a node \
-                     is at an IPv4 or IPv6 address"
+                    "ignoring EndpointSlice `{name}` of seed `{service}`: unsupported address type {kind} (expected \
+                     IPv4 or IPv6)"
                 ));
                 continue;
             }
-            // A slice without endpoints has no ports either.
+            // An empty slice does not list any ports, so skip it before reporting a missing port.
             if slice.endpoints.is_empty() {
                 continue;
             }
             let Some(port) = service.port.of(slice) else {
                 let names: Vec<&str> = slice.ports.iter().flatten().filter_map(|port| port.name.as_deref()).collect();
                 problems.insert(format!(
-                    "EndpointSlice `{name}` of seed `{service}` is passed over: it has no such port, but {names:?}"
+                    "ignoring EndpointSlice `{name}` of seed `{service}`: port not found (available ports: {names:?})"
                 ));
                 continue;
             };
             for endpoint in &slice.endpoints {
                 let conditions = endpoint.conditions.as_ref();
-                // A missing `serving` means true, and a missing `terminating` means false.
-                let serves = conditions.and_then(|conditions| conditions.serving).unwrap_or(true);
-                let ends = conditions.and_then(|conditions| conditions.terminating).unwrap_or(false);
+                // The Kubernetes API defines an unset `serving` as true and an unset `terminating` as false.
+                let is_serving = conditions.and_then(|conditions| conditions.serving).unwrap_or(true);
+                let is_terminating = conditions.and_then(|conditions| conditions.terminating).unwrap_or(false);
                 let addresses = endpoint.addresses.iter().filter_map(|address| address.parse::<IpAddr>().ok());
                 let addresses = addresses.map(|ip| SocketAddr::new(ip, port)).filter(|address| !own.contains(address));
-                match (serves, ends) {
+                match (is_serving, is_terminating) {
                     (true, _) => serving.extend(addresses),
                     (false, false) => starting.extend(addresses),
                     (false, true) => {}
                 }
             }
         }
-        Findings { addresses: if serving.is_empty() { starting } else { serving }, problems }
+        ResolvedSeeds { addresses: if serving.is_empty() { starting } else { serving }, problems }
     }
 }
 
-impl Port {
+impl ServicePort {
     fn of(&self, slice: &EndpointSlice) -> Option<u16> {
         match self {
             Self::Number(number) => Some(*number),
@@ -250,8 +255,8 @@ mod tests {
 
     use super::*;
 
-    fn service(text: &str) -> Service {
-        Service::parse(text).unwrap()
+    fn service(text: &str) -> KubernetesService {
+        KubernetesService::parse(text).unwrap()
     }
 
     fn slice(name: &str, kind: &str, endpoints: Value) -> EndpointSlice {
@@ -276,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_are_chosen_by_serving_and_not_by_ready() {
+    fn endpoints_are_selected_by_serving_condition() {
         let slices = listed([slice(
             "a",
             "IPv4",
@@ -293,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn starting_endpoints_count_if_no_other_serves() {
+    fn starting_endpoints_are_used_if_none_is_serving() {
         let slices = listed([slice(
             "a",
             "IPv4",
@@ -308,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv4_and_ipv6_endpoints_are_found_and_names_refused() {
+    fn ipv4_and_ipv6_endpoints_are_found_and_fqdn_is_rejected() {
         let slices = listed([
             slice("four", "IPv4", json!([{"addresses": ["10.0.0.1"]}])),
             slice("six", "IPv6", json!([{"addresses": ["fd00::1"]}])),
@@ -326,9 +331,13 @@ mod tests {
     fn endpoint_changes_apply_and_a_full_list_replaces_all() {
         let at = |name: &str, ip: &str| slice(name, "IPv4", json!([{"addresses": [ip]}]));
         let mut slices = Slices::default();
-        assert_eq!(slices.found(&service("nodes:1"), &[]), Findings::default(), "nothing is known yet");
+        assert_eq!(
+            slices.found(&service("nodes:1"), &[]),
+            ResolvedSeeds::default(),
+            "expected no results before the initial list"
+        );
         slices = listed([]);
-        assert!(!slices.found(&service("nodes:1"), &[]).problems.is_empty(), "nobody made such a Service");
+        assert!(!slices.found(&service("nodes:1"), &[]).problems.is_empty(), "a missing Service should be reported");
         slices.apply(Event::Apply(at("a", "10.0.0.1")));
         slices.apply(Event::Apply(at("b", "10.0.0.2")));
         slices.apply(Event::Apply(at("a", "10.0.0.3")));
@@ -337,7 +346,7 @@ mod tests {
         assert_eq!(addresses(&slices, "nodes:1", &[]), ["10.0.0.3:1"]);
         slices.apply(Event::Init);
         slices.apply(Event::InitApply(at("c", "10.0.0.4")));
-        assert_eq!(addresses(&slices, "nodes:1", &[]), ["10.0.0.3:1"], "half a list is none");
+        assert_eq!(addresses(&slices, "nodes:1", &[]), ["10.0.0.3:1"], "an incomplete list should be ignored");
         slices.apply(Event::Init);
         slices.apply(Event::InitApply(at("d", "10.0.0.5")));
         slices.apply(Event::InitDone);

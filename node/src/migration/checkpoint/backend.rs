@@ -1,4 +1,4 @@
-//! Defines [`CheckpointStore`]: the place of the checkpoints, which is the node's store or an object store.
+//! Storage backends for checkpoints.
 
 use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc, time::Duration};
 
@@ -14,10 +14,12 @@ use crate::{
     BoxError,
     machine::clock,
     module::StartError,
-    store::{checkpoints::CheckpointTable, database::Database},
+    store::{checkpoints::CheckpointTable, database::StoreDatabase},
 };
 
-/// The files of checkpoints, each in a folder `CLUSTER/MODULE`. Cheap to clone.
+/// Storage for checkpoint files, backed by either a table in the node's store or an object store.
+///
+/// Files are grouped into `CLUSTER/MODULE` directories. This type is cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) enum CheckpointStore {
     Table(Arc<CheckpointTable>),
@@ -25,20 +27,21 @@ pub(crate) enum CheckpointStore {
 }
 
 impl CheckpointStore {
-    pub(crate) fn in_store(database: Arc<Database>) -> Self {
+    pub(crate) fn in_store(database: Arc<StoreDatabase>) -> Self {
         Self::Table(Arc::new(CheckpointTable::new(database)))
     }
 
-    /// Returns a shelf that ends with the process.
+    /// Creates an in-memory store whose contents are lost when the process exits.
     pub(crate) fn in_memory() -> Self {
         Self::Objects { store: Arc::new(InMemory::new()), root: Path::default() }
     }
 
-    /// Opens `file:///var/lib/shop`, or `s3://bucket/prefix` with the credentials in the environment. Creates the folder if it
-    /// does not exist.
+    /// Opens the object store at `url`, such as `file:///var/lib/shop` or `s3://bucket/prefix`.
+    ///
+    /// Credentials are read from the environment. For a `file` URL, the directory is created if it does not exist.
     ///
     /// # Errors
-    /// Fails if no store understands the URL, or if the folder can't be created.
+    /// Returns an error if the URL is not supported or the directory cannot be created.
     pub(crate) fn at(url: &str) -> Result<Self, StartError> {
         #[cfg(outpost_simulation)]
         if url == crate::machine::simulated::CHECKPOINTS {
@@ -47,12 +50,12 @@ impl CheckpointStore {
         connect(url)
     }
 
-    /// Returns the folder and the name of some files in one folder, or in all.
+    /// Lists up to `limit` files as `(directory, name)` pairs. If `dir` is `None`, all directories are listed.
     pub(super) async fn list(&self, dir: Option<&str>, limit: usize) -> Result<Vec<(String, String)>, BoxError> {
         match self {
             Self::Table(table) => Ok(table.list(dir, limit).await?),
             Self::Objects { store, root } => {
-                let listing = store.list(Some(&below(root, dir.unwrap_or_default())));
+                let listing = store.list(Some(&join_dir(root, dir.unwrap_or_default())));
                 let objects: Vec<_> = listing.take(limit).try_collect().await?;
                 let files = objects.iter().filter_map(|object| {
                     let parts: Vec<_> = object.location.prefix_match(root)?.collect();
@@ -64,14 +67,16 @@ impl CheckpointStore {
         }
     }
 
-    /// Returns a file and its age, by the clocks of its writer and of this node.
+    /// Reads a file and returns its contents and age. The age is subject to clock skew between the writer and this
+    /// node.
     pub(super) async fn read(&self, dir: &str, name: &str) -> Result<(Bytes, Duration), BoxError> {
         let (content, written_at) = match self {
             Self::Table(table) => table.read(dir, name).await?,
             Self::Objects { store, root } => {
-                let found = store.get(&below(root, dir).join(name)).await?;
+                let found = store.get(&join_dir(root, dir).join(name)).await?;
                 let written_ms = u64::try_from(found.meta.last_modified.timestamp_millis()).unwrap_or_default();
-                // A simulated object has the time of the real machine, so its age counts as zero.
+                // Objects in the simulation are stamped with real time rather than simulated time, so report an age of
+                // zero.
                 (found.bytes().await?, if cfg!(outpost_simulation) { Timestamp::MAX } else { Timestamp(written_ms) })
             }
         };
@@ -82,59 +87,61 @@ impl CheckpointStore {
         match self {
             Self::Table(table) => Ok(table.write(dir, name, chunks, clock::wall()).await?),
             Self::Objects { store, root } => {
-                Ok(store.put(&below(root, dir).join(name), PutPayload::from_iter(chunks)).await.map(drop)?)
+                Ok(store.put(&join_dir(root, dir).join(name), PutPayload::from_iter(chunks)).await.map(drop)?)
             }
         }
     }
 
-    /// Deletes a file. Files with earlier names may go with it.
+    /// Deletes a file. Depending on the backend, files that sort before it may be deleted as well.
     pub(super) async fn delete(&self, dir: &str, name: &str) -> Result<(), BoxError> {
         match self {
             Self::Table(table) => Ok(table.delete(dir, name).await?),
-            Self::Objects { store, root } => Ok(store.delete(&below(root, dir).join(name)).await?),
+            Self::Objects { store, root } => Ok(store.delete(&join_dir(root, dir).join(name)).await?),
         }
     }
 
-    /// Names a file for an operator who may have to delete it.
+    /// Returns the location of a file in a form that lets an operator find it.
     pub(super) fn describe(&self, dir: &str, name: &str) -> String {
         match self {
             Self::Table(_) => format!("outpost_checkpoints: {dir}/{name}"),
-            Self::Objects { root, .. } => below(root, dir).join(name).to_string(),
+            Self::Objects { root, .. } => join_dir(root, dir).join(name).to_string(),
         }
     }
 }
 
-fn below(root: &Path, dir: &str) -> Path {
+fn join_dir(root: &Path, dir: &str) -> Path {
     dir.split_terminator('/').fold(root.clone(), Path::join)
 }
 
-/// Opens the object store that a URL names.
+/// Opens the object store identified by `url`.
 fn connect(url: &str) -> Result<CheckpointStore, StartError> {
+    // The URL is left out of the error because credentials cannot be stripped from a URL that does not parse.
     let url =
         &Url::parse(url).map_err(|error| StartError::Checkpoints { url: String::new(), error: error.to_string() })?;
-    // The variables have the names that the stores' own tools use, in capitals.
+    // `object_store` expects the lowercase form of the standard environment variables, such as `aws_region`.
     let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
     let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| open_error(url, &error))?;
     let dir = match url.to_file_path() {
         Ok(dir) if url.scheme() == "file" => dir,
         _ => return Ok(CheckpointStore::Objects { store: store.into(), root }),
     };
-    // A state is only for the user that the node runs as.
+    // Checkpoints contain application data, so restrict the directory to the current user.
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| open_error(url, &error))?;
-    // The store of the URL syncs nothing. A loss of power could take the new checkpoint, after the old ones were deleted.
+    // The default file store does not fsync, so a power failure could lose a new checkpoint after the old ones had
+    // already been deleted.
     Ok(CheckpointStore::Objects { store: Arc::new(LocalFileSystem::new().with_fsync(true)), root })
 }
 
-/// Returns the error for a store that can't be opened. The error does not show the URL's credentials.
+/// Builds the error for a store that failed to open, with any credentials removed from the URL.
 fn open_error(url: &Url, error: &(dyn std::error::Error + 'static)) -> StartError {
     let shown = without_credentials(url);
     StartError::Checkpoints { error: with_causes(error).replace(url.as_str(), &shown), url: shown }
 }
 
-/// Returns a URL without its credentials, as it may be shown.
+/// Returns `url` without its username, password, and query string, so that it is safe to log.
 fn without_credentials(url: &Url) -> String {
     let mut url = url.clone();
-    // A URL that can't have credentials has none.
+    // These only fail for URLs that cannot contain credentials in the first place.
     let _ = url.set_username("");
     let _ = url.set_password(None);
     url.set_query(None);

@@ -1,40 +1,45 @@
-//! Decides what a module has lost, from the checkpoint that it has really read. Pure.
+//! Determines how much state a module has lost, based on the checkpoint that it actually restored.
 
 use std::time::Duration;
 
 use outpost_placement::LastOwner;
 use outpost_proto::id::Epoch;
 
-/// The checkpoint that an instance has read.
+/// Metadata of the checkpoint that an instance restored.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CheckpointRead {
+pub(super) struct RestoredCheckpoint {
     pub(super) epoch: Epoch,
-    /// Whether its writer has acknowledged nothing after it.
+    /// Whether this was the writer's final checkpoint, meaning that no calls were acknowledged after it was written.
     pub(super) is_final: bool,
     pub(super) age: Duration,
 }
 
-/// Returns what is lost of the state that `owner` had. Only a final checkpoint of that owner has all of it.
-pub(super) fn since(owner: &LastOwner, found: Option<CheckpointRead>) -> Option<String> {
-    let node = &owner.who.node;
-    let unfound =
-        format!("what it had on {node} is lost: no checkpoint of that node was found (store.url, checkpoints.url)");
+/// Describes the state that was lost when taking over from `owner`.
+///
+/// Returns `None` only if a final checkpoint written by that owner was restored.
+pub(super) fn since(owner: &LastOwner, found: Option<RestoredCheckpoint>) -> Option<String> {
+    let node = &owner.process.node;
+    let not_found = format!(
+        "state on {node} was lost because no checkpoint from that node was found (check `store.url` and \
+             `checkpoints.url`)"
+    );
     match found {
-        None => Some(format!("{unfound}; it goes on from nothing")),
-        Some(CheckpointRead { epoch, age, .. }) if epoch < owner.since => {
-            Some(format!("{unfound}; it goes on from an earlier checkpoint that is {age:.0?} old"))
+        None => Some(format!("{not_found}; resuming with empty state")),
+        Some(RestoredCheckpoint { epoch, age, .. }) if epoch < owner.since => {
+            Some(format!("{not_found}; resuming from an earlier checkpoint that is {age:.0?} old"))
         }
-        Some(CheckpointRead { is_final: true, .. }) => None,
-        Some(CheckpointRead { age, .. }) => Some(format!(
-            "what came after the last checkpoint of {node} is lost; it goes on from a checkpoint that is {age:.0?} old"
+        Some(RestoredCheckpoint { is_final: true, .. }) => None,
+        Some(RestoredCheckpoint { age, .. }) => Some(format!(
+            "changes made since the last checkpoint on {node} were lost; resuming from a checkpoint that is {age:.0?} \
+             old"
         )),
     }
 }
 
-/// Describes a module that begins empty beside the checkpoints of another cluster.
+/// Returns the message for a module that starts empty because its checkpoints belong to a different cluster.
 pub(super) fn of_other_cluster(cluster: &str) -> String {
     format!(
-        "it begins empty: its checkpoints in the store belong to cluster {cluster}, and are not read; a cluster keeps its \
-         id only with `node.data_dir`, and each cluster needs a store of its own"
+        "starting with empty state because the module's checkpoints belong to a different cluster ({cluster}); set \
+         `node.data_dir` to preserve the cluster ID across restarts, and use a separate store for each cluster"
     )
 }

@@ -1,4 +1,4 @@
-//! Connects a driver's instances to their checkpoints.
+//! Checkpoint recovery and writing for the driver's instances.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Driver, Instance};
-use crate::migration::checkpoint::{Recovery, Writer};
+use super::{Instance, ModuleDriver};
+use crate::migration::checkpoint::{CheckpointWriter, RecoveryParams};
 
-impl Driver {
-    /// Returns what an instance needs to read its checkpoint, if it has a state.
-    pub(super) fn recovery(&self, instance: &Instance, epoch: Epoch) -> Option<Recovery> {
+impl ModuleDriver {
+    /// Returns the parameters for restoring an instance from a checkpoint, or `None` if the instance is stateless.
+    pub(super) fn recovery(&self, instance: &Instance, epoch: Epoch) -> Option<RecoveryParams> {
         let placement = self.state.borrow();
         let assignment = placement.assignments.get(&instance.module);
-        Some(Recovery {
+        Some(RecoveryParams {
             shard: instance.module.clone(),
             range: placement.shards.range(&instance.module),
             epoch,
@@ -26,31 +26,31 @@ impl Driver {
             last_owner: assignment.and_then(Assignment::last_owner),
             stored_at: assignment.and_then(|assignment| assignment.stored_at),
             state: instance.running.state.clone()?,
-            replies: Arc::clone(&instance.kept),
+            replies: Arc::clone(&instance.dedupe_cache),
         })
     }
 
-    /// Returns a writer for the checkpoints of an instance, if its module has some.
-    pub(super) fn checkpoint_writer(&self, instance: &Instance) -> Option<Arc<Writer>> {
-        let runnable = self.modules.get(&instance.module).filter(|it| it.class == StateClass::Checkpointed)?;
-        Some(Arc::new(Writer {
+    /// Creates a checkpoint writer for an instance, or returns `None` if its module is not checkpointed.
+    pub(super) fn checkpoint_writer(&self, instance: &Instance) -> Option<Arc<CheckpointWriter>> {
+        let runtime = self.modules.get(&instance.module).filter(|it| it.class == StateClass::Checkpointed)?;
+        Some(Arc::new(CheckpointWriter {
             checkpoints: self.deps.checkpoints.clone(),
             shard: instance.module.clone(),
             state: instance.running.state.clone()?,
-            make_state: runnable.state.clone()?,
-            replies: Arc::clone(&instance.kept),
+            make_state: runtime.state.clone()?,
+            replies: Arc::clone(&instance.dedupe_cache),
             ownership: instance.running.ownership.clone(),
-            supervisor: Arc::clone(&runnable.supervisor),
+            supervisor: Arc::clone(&runtime.supervisor),
             stored: Mutex::default(),
         }))
     }
 
-    /// Begins to write the checkpoints of an instance that serves, unless that has begun.
-    pub(super) fn keep_checkpoints(&mut self, id: InstanceId) {
+    /// Spawns the checkpoint task for a serving instance, unless it is already running.
+    pub(super) fn start_checkpointing(&mut self, id: InstanceId) {
         let Some(instance) = self.instances.get(&id).filter(|instance| instance.checkpoints.is_none()) else { return };
         let Some(writer) = self.checkpoint_writer(instance) else { return };
         let every = self.modules[&instance.module].checkpoint_every;
-        let task = Handle::current().spawn(Arc::clone(&writer).keep(every).boxed());
+        let task = Handle::current().spawn(Arc::clone(&writer).run(every).boxed());
         if let Some(instance) = self.instances.get_mut(&id) {
             instance.checkpoints = Some((writer, AbortOnDropHandle::new(task)));
         }

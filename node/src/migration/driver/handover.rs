@@ -1,4 +1,4 @@
-//! Moves modules for a driver: fills, opens and seals instances, and offers their state.
+//! The driver's steps in a module move: receiving state, activating, opening, sealing, and releasing instances.
 
 use std::{
     collections::BTreeMap,
@@ -21,24 +21,25 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{CUT_OFF, ClosedGate, Driver, Opening};
+use super::{CANCEL_GRACE_PERIOD, ClosedGate, ModuleDriver, OpenParams};
 use crate::{
     context::call_path::CallPath,
     host::deliveries::DeliverySources,
-    host::gate::Cut,
-    machine::probes::{self, Rule},
-    migration::transfer::{Offer, ReceiveError, StateReceiver},
+    host::gate::Cancel,
+    machine::probes::{self, SafetyRule},
+    migration::transfer::{MoveOffer, ReceiveError, StateReceiver},
 };
 
-impl Driver {
+impl ModuleDriver {
+    /// Spawns a job that transfers the module's state from the move's source into instance `id`.
     pub(super) fn fill(&mut self, module: ModuleName, id: InstanceId, move_id: u64, from: &Incarnation) {
         let Some(instance) = self.instances.get(&id) else { return };
         let source = self.members.borrow().get(&from.node).cloned();
         let Some(source) = source.filter(|member| member.generation == from.generation) else {
-            let error = format!("the address of node `{}` is not known here", from.node);
-            return self.work(module.clone(), id, async move { MoveEvent::Lost { module, id, error } });
+            let error = format!("no address known for source node `{}`", from.node);
+            return self.spawn_job(module.clone(), id, async move { MoveEvent::Lost { module, id, error } });
         };
-        let taking = StateReceiver {
+        let receiver = StateReceiver {
             cluster: self.state.borrow().cluster.clone(),
             module: module.clone(),
             id,
@@ -49,55 +50,56 @@ impl Driver {
             address: source.address,
             trust: self.deps.trust.clone(),
             state: instance.running.state.clone(),
-            replies: Arc::clone(&instance.kept),
-            progress: Arc::clone(&instance.filled),
+            replies: Arc::clone(&instance.dedupe_cache),
+            progress: Arc::clone(&instance.received_bytes),
             limit: self.deps.max_state,
         };
         let transfers = module.is_shard().then(|| Arc::clone(&self.transfers).acquire_owned());
-        self.work(module.clone(), id, async move {
-            let _turn = futures_util::future::OptionFuture::from(transfers).await;
-            let began = Instant::now();
-            match taking.take().await {
+        self.spawn_job(module.clone(), id, async move {
+            let _permit = futures_util::future::OptionFuture::from(transfers).await;
+            let started_at = Instant::now();
+            match receiver.take().await {
                 Ok((bytes, release)) => {
-                    let elapsed_ms = began.elapsed().as_millis() as u64;
-                    tracing::debug!(%module, move_id, bytes, elapsed_ms, "the module is this node's");
-                    MoveEvent::Given { module, id, move_id, bytes, release }
+                    let elapsed_ms = started_at.elapsed().as_millis() as u64;
+                    tracing::debug!(%module, move_id, bytes, elapsed_ms, "received module from source");
+                    MoveEvent::Released { module, id, move_id, bytes, release }
                 }
-                // The log will tell this node what becomes of the instance.
-                Err(ReceiveError::Over) => MoveEvent::Look,
+                // The placement log will determine what happens to the instance.
+                Err(ReceiveError::Over) => MoveEvent::Reconcile,
                 Err(ReceiveError::Lost(error)) => {
-                    tracing::warn!(%module, from = %taking.from, error, "can't receive the module's state");
+                    tracing::info!(%module, from = %receiver.from, error, "state transfer from source was interrupted");
                     MoveEvent::Lost { module, id, error }
                 }
                 Err(ReceiveError::Refused(error)) => {
-                    tracing::warn!(%module, from = %taking.from, error, "the module did not accept its state");
+                    tracing::warn!(%module, from = %receiver.from, error, "failed to restore transferred state");
                     MoveEvent::Failed { module, id, error }
                 }
             }
         });
     }
 
+    /// Spawns a job that runs the instance's activation hooks, after loading its checkpoint if `restore` is set.
     pub(super) fn activate(&mut self, module: ModuleName, id: InstanceId, epoch: Epoch, restore: bool) {
         let Some(instance) = self.instances.get(&id) else { return };
         if instance.down.is_some() {
-            // The restart runs the hooks, on an instance that works.
-            return self.work(module.clone(), id, async move { MoveEvent::Activated { module, id, loss: None } });
+            // The instance has failed. The restart will run the hooks on its replacement.
+            return self.spawn_job(module.clone(), id, async move { MoveEvent::Activated { module, id, loss: None } });
         }
         let hooks = instance.running.activate(epoch);
         let recovery = if restore { self.recovery(instance, epoch) } else { None };
         let checkpoints = self.deps.checkpoints.clone();
         let ownership = instance.running.ownership.clone();
         let limit = self.deps.start_timeout;
-        let turn = self.turn_to_activate(&module);
-        self.work(module.clone(), id, async move {
-            let _turn = turn.await;
+        let permit = self.activation_permit(&module);
+        self.spawn_job(module.clone(), id, async move {
+            let _permit = permit.await;
             let activated = timeout(limit, async {
                 let loss = match &recovery {
                     Some(recovery) => checkpoints.recover(recovery).await?,
                     None => None,
                 };
                 if loss.is_some() {
-                    ownership.checkpoints().note_crash();
+                    ownership.checkpoints().mark_recovered_from_crash();
                 }
                 hooks.await.map(|()| loss)
             });
@@ -105,57 +107,63 @@ impl Driver {
                 Ok(Ok(loss)) => return MoveEvent::Activated { module, id, loss },
                 Ok(Err(error)) => with_causes(&*error),
                 Err(_) => {
-                    format!("it was not activated within {} (node.start_timeout)", humantime::format_duration(limit))
+                    format!(
+                        "module activation timed out after {} (`node.start_timeout`)",
+                        humantime::format_duration(limit)
+                    )
                 }
             };
-            tracing::error!(%module, %epoch, error, "module was not activated");
+            tracing::error!(%module, %epoch, error, "failed to activate module");
             MoveEvent::Failed { module, id, error }
         });
     }
 
-    /// Waits until few enough shards of a module are being activated here. The time limit of an activation begins after that.
-    pub(super) fn turn_to_activate(
+    /// Waits for a permit to activate a shard.
+    ///
+    /// Time spent waiting for the permit does not count toward the activation timeout.
+    pub(super) fn activation_permit(
         &self,
         shard: &ModuleName,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        let turns = self.modules.get(shard).map(|runnable| Arc::clone(&runnable.activations));
-        async move { turns?.acquire_owned().await.ok() }
+        let semaphore = self.modules.get(shard).map(|runtime| Arc::clone(&runtime.activations));
+        async move { semaphore?.acquire_owned().await.ok() }
     }
 
-    pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, opened: Opening) {
-        let Opening { epoch, own, term } = opened;
-        // Jobs for a move that was given up end here.
-        self.stop_work(id);
+    pub(super) fn open(&mut self, module: &ModuleName, id: InstanceId, opened: OpenParams) {
+        let OpenParams { epoch, own, term } = opened;
+        // Abort any jobs left over from an aborted move.
+        self.abort_jobs(id);
         self.closed.remove(module);
         if let Some(instance) = self.instances.get_mut(&id) {
-            if instance.empty.send_replace(0) != 0
+            if instance.sealed_move.send_replace(0) != 0
                 && let Some(offer) = self.deps.offers.now().get(module)
             {
-                // New calls change the state that the target may still be reading.
+                // Cancel the transfer, because new calls would modify the state while the target is still reading it.
                 offer.over.cancel();
             }
-            instance.cut = Arc::default();
+            instance.cancelled = Arc::default();
             instance.children.clear();
-            instance.leaves_for_balance = false;
+            instance.is_rebalancing = false;
             instance.opened = Some(opened);
             instance.running.ownership.set(own);
+            // A failed instance must not serve. The restart will open the gate of its replacement.
             if instance.down.is_some() {
-                return instance.running.gate.give_up();
+                return instance.running.gate.retire();
             }
             instance.running.gate.open(epoch, term.unwrap_or_default());
-            if let Some(runnable) = self.modules.get(module) {
+            if let Some(runtime) = self.modules.get(module) {
                 let running = &instance.running;
                 let deliveries = running.ownership.deliveries().clone();
-                runnable.shard.usage().served_by(Some(&running.gate), running.census().cloned(), deliveries);
-                runnable.supervisor.instance_serves(module);
+                runtime.shard.usage().served_by(Some(&running.gate), running.entity_admin().cloned(), deliveries);
+                runtime.supervisor.instance_serving(module);
             }
             if let Some(state) = &instance.running.state {
                 self.deps.offers.serve(module, state);
             }
             instance.running.tasks.serve();
-            tracing::debug!(%module, %epoch, "module is served here");
+            tracing::debug!(%module, %epoch, "module is serving");
         }
-        self.keep_checkpoints(id);
+        self.start_checkpointing(id);
         for slot in self.slots(module) {
             slot.opened();
         }
@@ -163,11 +171,13 @@ impl Driver {
 
     pub(super) fn seal(&mut self, module: ModuleName, id: InstanceId, move_id: u64, term: Option<u64>) {
         if let Some(sealing) = self.sealing(module.clone(), id, move_id, term) {
-            self.work(module, id, sealing.map(|()| MoveEvent::Look));
+            self.spawn_job(module, id, sealing.map(|()| MoveEvent::Reconcile));
         }
     }
 
-    /// Returns the work that empties an instance. The instance serves until the work is first polled.
+    /// Returns a future that seals an instance and drains its in-flight calls.
+    ///
+    /// The instance continues to serve until the future is first polled.
     pub(super) fn sealing(
         &mut self,
         module: ModuleName,
@@ -176,115 +186,126 @@ impl Driver {
         term: Option<u64>,
     ) -> Option<BoxFuture<'static, ()>> {
         let movement = self.state.borrow().assignments.get(&module).and_then(Assignment::movement).cloned();
-        let is_for_balance = movement.is_some_and(|movement| movement.cause == MoveCause::Balance);
+        let is_rebalance = movement.is_some_and(|movement| movement.cause == MoveCause::Balance);
         let instance = self.instances.get_mut(&id)?;
         instance.opened = None;
-        instance.leaves_for_balance = is_for_balance;
+        instance.is_rebalancing = is_rebalance;
         let gate = Arc::clone(&instance.running.gate);
         let tasks = instance.running.tasks.clone();
-        let empty = instance.empty.clone();
+        let sealed_move = instance.sealed_move.clone();
         let grace = self.deps.stream_grace_period;
         let limit = self.deps.seal_timeout;
         let events = self.events.0.clone();
-        let kept = Arc::clone(&instance.kept);
-        let cut = Arc::clone(&instance.cut);
-        let opening = gate.opening();
+        let dedupe_cache = Arc::clone(&instance.dedupe_cache);
+        let cancelled = Arc::clone(&instance.cancelled);
+        // Reopening the gate changes its generation. Each step below is conditional on it, so that this future cannot
+        // affect the gate after the move has been aborted.
+        let generation = gate.generation();
         let travels = self.travels(&module);
         Some(Box::pin(async move {
-            // Tasks and calls that go on by themselves should end, whether or not there is a stream.
-            gate.during(opening, || tasks.drain());
-            // The gate is still open, so no caller waits for a task.
-            tasks.runs_ended(limit).await;
-            gate.during(opening, || tasks.interrupt());
+            // Signal tasks and long-running calls to finish, even if no streams are open.
+            gate.if_generation(generation, || tasks.drain());
+            // Wait for task runs while the gate is still open, so that they do not add to the pause for callers.
+            tasks.wait_for_supervised(limit).await;
+            gate.if_generation(generation, || tasks.interrupt());
             if !travels {
-                // The driver must hear of the closed gate before the target asks for the release.
+                // The driver must see the `Closed` event before the target requests the release.
                 let _ = events.send(MoveEvent::Closed { module, id }).await;
-                // Calls inside finish here, while others begin at the target.
-                gate.during(opening, || {
+                // With no state to transfer, in-flight calls can finish here while the target accepts new ones.
+                gate.if_generation(generation, || {
                     gate.close();
-                    empty.send_replace(move_id);
+                    sealed_move.send_replace(move_id);
                 });
                 return;
             }
             if gate.streams() > 0 {
-                let _ = timeout(grace, gate.without_streams()).await;
-                cut.streams.store(gate.streams(), Ordering::Relaxed);
+                let _ = timeout(grace, gate.streams_drained()).await;
+                cancelled.streams.store(gate.streams(), Ordering::Relaxed);
             }
-            gate.during(opening, || {
-                // This also ends streams that begin to wait only now.
-                gate.cut(Cut::Streams);
+            gate.if_generation(generation, || {
+                // This also closes streams that only start waiting after this point.
+                gate.cancel(Cancel::Streams);
                 gate.seal(term.unwrap_or_default());
             });
-            tracing::debug!(%module, move_id, "sealing");
-            // The driver may have ended.
+            tracing::debug!(%module, move_id, "sealing module");
+            // Sending only fails if the driver has stopped.
             let _ = events.send(MoveEvent::Closed { module: module.clone(), id }).await;
-            if probes::is_broken(Rule::SealWaitsForCalls) {
-                empty.send_replace(move_id);
+            if probes::is_broken(SafetyRule::SealWaitsForCalls) {
+                sealed_move.send_replace(move_id);
                 return;
             }
-            if timeout(limit, gate.sealed(opening)).await.is_err() {
-                if is_for_balance {
-                    let error =
-                        "calls have not ended within cluster.seal_timeout, and a move for balance cuts none off";
-                    // The driver may have ended.
+            if timeout(limit, gate.sealed(generation)).await.is_err() {
+                if is_rebalance {
+                    let error = "in-flight calls did not finish within `cluster.seal_timeout`, and rebalancing moves never \
+                         cancel calls";
+                    // Sending only fails if the driver has stopped.
                     let _ = events.send(MoveEvent::NotReceived { module, id, move_id, error: error.to_owned() }).await;
                     return;
                 }
                 let calls = gate.inside();
-                cut.calls.store(calls, Ordering::Relaxed);
-                gate.during(opening, || {
+                cancelled.calls.store(calls, Ordering::Relaxed);
+                gate.if_generation(generation, || {
                     gate.close();
-                    gate.cut(Cut::All);
-                    kept.cut(gate.epoch());
+                    gate.cancel(Cancel::All);
+                    dedupe_cache.cancel_running(gate.epoch());
                 });
-                tracing::warn!(%module, calls, "calls that had not ended were cut off, since the module moves");
-                // Calls that nobody polls notice the end later, and their answers do not count.
-                let _ = timeout(CUT_OFF, gate.drained()).await;
+                tracing::warn!(%module, calls, "cancelled in-flight calls that did not finish before the move");
+                // A call that is not being polled will notice the cancellation later, and its response is discarded.
+                let _ = timeout(CANCEL_GRACE_PERIOD, gate.drained()).await;
             }
-            gate.during(opening, || {
-                empty.send_replace(move_id);
+            gate.if_generation(generation, || {
+                sealed_move.send_replace(move_id);
             });
         }))
     }
 
-    /// Releases the module. From now on, the target serves.
+    /// Releases the module to the move's target, which serves it from this point on.
     pub(super) fn release(&mut self, module: &ModuleName, id: InstanceId, move_id: u64) {
         let closed = self.closed.entry(module.clone()).or_insert_with(ClosedGate::now);
-        let waited = *closed.given.get_or_insert_with(|| {
+        // The target may repeat its request, so record the pause only the first time.
+        let waited = *closed.released_after.get_or_insert_with(|| {
             let waited = closed.since.elapsed();
             self.pauses.count(waited);
             waited
         });
-        let cut = self.instances.get(&id).map(|instance| instance.cut.told()).unwrap_or_default();
-        tracing::debug!(%module, move_id, ?waited, calls_cancelled = cut, "given away");
-        if let Some(release) = self.asked.remove(&id) {
-            // If the release is lost, the target asks again.
-            let _ = release.send(Release { waited, cut });
+        let cancelled = self.instances.get(&id).map(|instance| instance.cancelled.summary()).unwrap_or_default();
+        // Shards move by the hundreds, which would flood the log at the default level.
+        if module.is_shard() {
+            tracing::debug!(%module, move_id, ?waited, calls_cancelled = cancelled, "shard moved");
+        } else {
+            let to = self.deps.offers.now().get(module).map(|offer| offer.to.node.to_string()).unwrap_or_default();
+            tracing::info!(%module, %to, move_id, ?waited, "module moved");
+        }
+        if let Some(release) = self.pending_releases.remove(&id) {
+            // If the response is lost, the target will repeat its request.
+            let _ = release.send(Release { waited, cancelled });
         }
     }
 
-    /// Returns whether the state of a module moves with the module.
+    /// Returns `true` if the module's state is transferred when the module moves.
     pub(super) fn travels(&self, module: &ModuleName) -> bool {
-        self.modules.get(module).is_some_and(|runnable| runnable.class.travels())
+        self.modules.get(module).is_some_and(|runtime| runtime.class.travels())
     }
 
     pub(super) fn retire(&mut self, module: ModuleName, id: InstanceId) {
-        self.stop_work(id);
+        self.abort_jobs(id);
         let Some(instance) = self.instances.remove(&id) else { return };
-        instance.running.gate.give_up();
-        if let Some(runnable) = self.modules.get(&module) {
-            runnable.supervisor.module_left(&module);
-            runnable.shard.usage().served_by(None, None, DeliverySources::default());
+        instance.running.gate.retire();
+        if let Some(runtime) = self.modules.get(&module) {
+            runtime.supervisor.module_left(&module);
+            runtime.shard.usage().served_by(None, None, DeliverySources::default());
         }
         self.retiring.spawn(instance.end(self.deps.drain_timeout, self.deps.stream_grace_period).boxed());
     }
 
-    /// Offers the modules that move away from this node to their targets. Also tells every gate which modules, of any node,
-    /// are being sealed.
+    /// Updates the set of outgoing moves whose state is available for targets to fetch.
+    ///
+    /// This also updates the set of modules that are being sealed anywhere in the cluster. All admission gates share
+    /// that set.
     pub(super) fn offer(&self, state: &State, instances: &BTreeMap<ModuleName, (InstanceId, LocalState)>) {
         let mut sealing = CallPath::NONE;
         let known = self.deps.offers.now();
-        let mut offers: BTreeMap<ModuleName, Arc<Offer>> = BTreeMap::new();
+        let mut offers: BTreeMap<ModuleName, Arc<MoveOffer>> = BTreeMap::new();
         for (module, assignment) in self.moving.1.iter().filter_map(|it| state.assignments.get_key_value(it)) {
             let Hosting::Exclusive { owner, from, .. } = &assignment.hosting else { continue };
             let Some(movement) = assignment.movement() else { continue };
@@ -292,7 +313,7 @@ impl Driver {
             if travels && (from.is_some() || movement.split.is_some()) {
                 sealing = sealing.with(CallPath::of(module.module()));
             }
-            if *from.as_ref().map_or(owner, |from| &from.who) != self.deps.me {
+            if *from.as_ref().map_or(owner, |from| &from.process) != self.deps.me {
                 continue;
             }
             let Some((id, instance)) = instances.get(module).and_then(|(id, _)| Some((*id, self.instances.get(id)?)))
@@ -301,13 +322,13 @@ impl Driver {
             };
             let known = known.get(module).filter(|offer| offer.id == id && offer.move_id == movement.id);
             let offer = known.cloned().unwrap_or_else(|| {
-                Arc::new(Offer {
+                Arc::new(MoveOffer {
                     module: module.clone(),
                     id,
                     move_id: movement.id,
                     to: movement.to.clone(),
-                    state: travels.then(|| (instance.running.state.clone(), Arc::clone(&instance.kept))),
-                    empty: instance.empty.subscribe(),
+                    state: travels.then(|| (instance.running.state.clone(), Arc::clone(&instance.dedupe_cache))),
+                    sealed_move: instance.sealed_move.subscribe(),
                     events: self.events.0.clone(),
                     installed: self.installed.0.clone(),
                     limit: self.deps.max_state,
@@ -319,12 +340,13 @@ impl Driver {
             offers.insert(module.clone(), offer);
         }
         self.sealing.set(sealing);
-        // Ends the offers of moves that are over, before the moves that follow can begin.
+        // Cancel stale offers before publishing the new ones, so that a move is cleaned up before its successor starts.
         for (module, offer) in &known {
             if offers.get(module).is_some_and(|offered| offered.move_id == offer.move_id && offered.id == offer.id) {
                 continue;
             }
             let movement = state.assignments.get(module).and_then(|assignment| assignment.movement());
+            // If the log still lists the move, the offer is stale because the instance has stopped.
             if movement.is_some_and(|movement| movement.id == offer.move_id) {
                 offer.gone.cancel()
             } else {
@@ -333,7 +355,7 @@ impl Driver {
             if let Some(hooks) = offer.hooks()
                 && let Err(error) = hooks.track_changes(false)
             {
-                tracing::warn!(%module, error, "can't tell the module to stop tracking changes");
+                tracing::warn!(%module, error, "failed to disable change tracking");
             }
         }
         if !(known.is_empty() && offers.is_empty()) {

@@ -1,4 +1,4 @@
-//! Holds the parts of a module's instance in this process, and ends them in order.
+//! Module instances and their orderly shutdown.
 
 use std::{
     sync::{
@@ -15,129 +15,148 @@ use tokio::{
 };
 use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
 
-use super::{CUT_OFF, restart::Outage, split::Child};
+use super::{CANCEL_GRACE_PERIOD, restart::PendingRestart, split::PendingShard};
 use crate::{
     BoxError,
     context::CallContext,
     host::{
-        census::Census,
         dedupe::Dedupe,
-        gate::{Cut, Gate},
+        entity_admin::EntityAdmin,
+        gate::{Cancel, Gate},
         local::Local,
     },
-    migration::checkpoint::Writer,
+    migration::checkpoint::CheckpointWriter,
     module::{ACTIVATION, BuiltService, Ownership, Tasks},
     state::snapshot::ErasedState,
     supervision::Supervisor,
 };
 
-/// The least time that an instance's tasks have to end, even when calls have used up the limit.
-const LAST_GRACE: Duration = Duration::from_secs(5);
+/// Minimum grace period for an instance's tasks, even if draining calls used up the whole timeout.
+const MIN_TASK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-type Services = Vec<(String, Local)>;
+type InstanceServices = Vec<(String, Local)>;
 
-/// An instance of a module in this process.
+/// A module instance running in this process.
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) module: ModuleName,
     pub(super) running: FactoryRun,
-    pub(super) services: Services,
-    /// The terms on which the core wants the gate open; `None` while it wants the gate closed.
-    pub(super) opened: Option<Opening>,
-    /// The restart, if the module has failed.
-    pub(super) down: Option<Outage>,
-    /// The move for which the instance is empty: no call is inside, and none will be.
-    pub(super) empty: watch::Sender<u64>,
-    /// The number of bytes of state that the instance has received.
-    pub(super) filled: Arc<AtomicU64>,
-    /// The writer of checkpoints and its task, once the instance has served.
-    pub(super) checkpoints: Option<(Arc<Writer>, AbortOnDropHandle<()>)>,
-    /// The answers that the instance keeps, for all of its services.
-    pub(super) kept: Arc<Dedupe>,
-    pub(super) cut: Arc<CutCounts>,
-    /// Whether the instance is sealed for a move that only evens out the load.
-    pub(super) leaves_for_balance: bool,
-    /// The instances that wait for the end of a split.
-    pub(super) children: Vec<Child>,
+    pub(super) services: InstanceServices,
+    /// The parameters with which the state machine opened the admission gate, or `None` if the gate should be closed.
+    pub(super) opened: Option<OpenParams>,
+    /// The pending restart, if the instance has failed.
+    pub(super) down: Option<PendingRestart>,
+    /// ID of the move for which the instance has been sealed and drained, or 0 if there is none.
+    pub(super) sealed_move: watch::Sender<u64>,
+    /// Number of bytes of state received so far.
+    pub(super) received_bytes: Arc<AtomicU64>,
+    /// The checkpoint writer and its task. Set when the instance first starts serving.
+    pub(super) checkpoints: Option<(Arc<CheckpointWriter>, AbortOnDropHandle<()>)>,
+    /// Dedupe cache shared by all of the instance's services.
+    pub(super) dedupe_cache: Arc<Dedupe>,
+    pub(super) cancelled: Arc<CancelCounts>,
+    /// Whether the instance was sealed for a rebalancing move, which must not cancel calls.
+    pub(super) is_rebalancing: bool,
+    /// Instances of the new shards while this instance is being split.
+    pub(super) children: Vec<PendingShard>,
 }
 
-/// The values of [`MoveCommand::Open`](outpost_placement::migration::MoveCommand::Open).
+/// The parameters of [`MoveCommand::Open`](outpost_placement::migration::MoveCommand::Open).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Opening {
+pub(super) struct OpenParams {
     pub(super) epoch: Epoch,
     pub(super) own: Epoch,
     pub(super) term: Option<u64>,
 }
 
 impl Instance {
-    pub(super) fn new(module: ModuleName, running: FactoryRun, built: Vec<BuiltService>, kept: Arc<Dedupe>) -> Self {
+    pub(super) fn new(
+        module: ModuleName,
+        running: FactoryRun,
+        built: Vec<BuiltService>,
+        dedupe_cache: Arc<Dedupe>,
+    ) -> Self {
         Self {
             module,
-            services: services(&running, built, &kept),
+            services: services(&running, built, &dedupe_cache),
             running,
             opened: None,
             down: None,
-            empty: watch::Sender::new(0),
-            filled: Arc::default(),
+            sealed_move: watch::Sender::new(0),
+            received_bytes: Arc::default(),
             checkpoints: None,
-            kept,
-            cut: Arc::default(),
-            leaves_for_balance: false,
+            dedupe_cache,
+            cancelled: Arc::default(),
+            is_rebalancing: false,
             children: Vec::new(),
         }
     }
 
-    /// Ends a restart: replaces what the last run of the factory has made, and returns that.
-    pub(super) fn replace(&mut self, running: FactoryRun, built: Vec<BuiltService>) -> (FactoryRun, Services) {
+    /// Completes a restart by swapping in the newly built module. Returns the previous one and its services.
+    pub(super) fn replace(&mut self, running: FactoryRun, built: Vec<BuiltService>) -> (FactoryRun, InstanceServices) {
         self.down = None;
         self.checkpoints = None;
-        let services = services(&running, built, &self.kept);
+        let services = services(&running, built, &self.dedupe_cache);
         (std::mem::replace(&mut self.running, running), std::mem::replace(&mut self.services, services))
     }
 
-    /// Lets calls inside finish, then ends the module's tasks. Returns how many tasks had to be dropped.
+    /// Drains in-flight calls and then stops the module's tasks. Returns the number of tasks that had to be aborted.
     pub(super) async fn end(mut self, limit: Duration, grace: Duration) -> usize {
         self.down = None;
         self.running.tasks.drain();
         let module = &self.module;
-        let began = Instant::now();
-        // Calls of a module without state finish here while the target serves. They delay nobody.
-        let for_calls = if self.leaves_for_balance { Duration::MAX } else { limit };
-        finish_calls(module, &self.running.gate, &self.kept, for_calls, grace).await;
+        let started_at = Instant::now();
+        // Calls to a stateless module can finish here while the target is already serving, so a rebalancing move can
+        // wait for them indefinitely without delaying other callers.
+        let call_timeout = if self.is_rebalancing { Duration::MAX } else { limit };
+        finish_calls(module, &self.running.gate, &self.dedupe_cache, call_timeout, grace).await;
         self.checkpoints = None;
-        let left = self.running.stop(limit.saturating_sub(began.elapsed()).max(LAST_GRACE)).await;
-        // Shards leave by the hundred.
-        if !module.is_shard() || left > 0 {
-            tracing::info!(%module, tasks_dropped = left, elapsed_ms = began.elapsed().as_millis() as u64, "module ended here");
+        let left = self.running.stop(limit.saturating_sub(started_at.elapsed()).max(MIN_TASK_GRACE_PERIOD)).await;
+        let elapsed_ms = started_at.elapsed().as_millis() as u64;
+        if left > 0 {
+            tracing::info!(%module, tasks_dropped = left, elapsed_ms, "module stopped; aborted its remaining tasks");
+        } else {
+            tracing::debug!(%module, elapsed_ms, "module stopped");
         }
         left
     }
 }
 
-fn services(running: &FactoryRun, built: Vec<BuiltService>, kept: &Arc<Dedupe>) -> Services {
-    let mut services = Services::new();
+fn services(running: &FactoryRun, built: Vec<BuiltService>, dedupe_cache: &Arc<Dedupe>) -> InstanceServices {
+    let mut services = InstanceServices::new();
     for BuiltService { service, local } in built {
-        services.push((service, local.behind(Arc::clone(&running.gate)).keeping(Arc::clone(kept))));
+        services.push((service, local.with_gate(Arc::clone(&running.gate)).with_dedupe(Arc::clone(dedupe_cache))));
     }
     services
 }
 
-/// Waits for the calls inside a closed gate. Ends streams after `grace`, and cuts off all calls after `limit`.
-pub(super) async fn finish_calls(module: &ModuleName, gate: &Gate, kept: &Dedupe, limit: Duration, grace: Duration) {
-    let began = Instant::now();
-    if timeout(limit.min(grace), gate.without_streams()).await.is_err() {
-        gate.cut(Cut::Streams);
+/// Waits for in-flight calls to finish after the admission gate has been closed.
+///
+/// Streams are closed after `grace`, and all remaining calls are cancelled after `limit`.
+pub(super) async fn finish_calls(
+    module: &ModuleName,
+    gate: &Gate,
+    dedupe_cache: &Dedupe,
+    limit: Duration,
+    grace: Duration,
+) {
+    let started_at = Instant::now();
+    if timeout(limit.min(grace), gate.streams_drained()).await.is_err() {
+        gate.cancel(Cancel::Streams);
     }
-    if timeout(limit.saturating_sub(began.elapsed()), gate.drained()).await.is_err() {
+    if timeout(limit.saturating_sub(started_at.elapsed()), gate.drained()).await.is_err() {
         let calls = gate.inside();
-        tracing::warn!(%module, calls, "calls that had not ended were cut off, since the module has moved away or restarts");
-        gate.cut(Cut::All);
-        kept.cut(gate.epoch());
-        let _ = timeout(CUT_OFF, gate.drained()).await;
+        tracing::warn!(%module, calls, "cancelled in-flight calls that did not finish before the module stopped");
+        gate.cancel(Cancel::All);
+        dedupe_cache.cancel_running(gate.epoch());
+        // Give the cancelled calls a moment to unwind, but do not wait for a call that is stuck.
+        let _ = timeout(CANCEL_GRACE_PERIOD, gate.drained()).await;
     }
 }
 
-/// The things that one run of a module's factory was given. Dropping this drops the tasks.
+/// The resources created each time a module's factory is run.
+///
+/// Dropping this value aborts the module's tasks.
 #[derive(Debug)]
 pub(super) struct FactoryRun {
     pub(super) tasks: Tasks,
@@ -160,24 +179,25 @@ impl FactoryRun {
         Self { _end: tasks.end_on_drop(), tasks, state, ownership, gate }
     }
 
-    /// Returns the view into the instance's entities, if it has some.
-    pub(super) fn census(&self) -> Option<&Arc<dyn Census>> {
-        self.state.as_ref()?.census.as_ref()
+    /// Returns the interface for inspecting the instance's entities, or `None` if the module has no entities.
+    pub(super) fn entity_admin(&self) -> Option<&Arc<dyn EntityAdmin>> {
+        self.state.as_ref()?.entity_admin.as_ref()
     }
 
-    /// Sets the epoch, and runs the module's hooks on its threads.
+    /// Sets the ownership epoch and runs the module's activation hooks on the module's executor.
     pub(super) fn activate(&self, epoch: Epoch) -> impl Future<Output = Result<(), BoxError>> + use<> {
         let tasks = self.tasks.clone();
         let ownership = self.ownership.clone();
         async move {
             if ownership.has_hooks() {
-                tasks.end_late_tasks();
+                tasks.cancel_activation_tasks();
             }
             tasks.execute(ACTIVATION, CallContext::default(), async move { ownership.activate(epoch).await }).await
         }
     }
 
-    /// Asks the tasks to end, and drops those that have not ended in time. Returns how many were dropped.
+    /// Signals the tasks to stop and aborts any that are still running after `grace`. Returns the number of aborted
+    /// tasks.
     pub(super) async fn stop(self, grace: Duration) -> usize {
         self.tasks.stop(grace).await
     }
@@ -185,29 +205,29 @@ impl FactoryRun {
 
 impl Drop for FactoryRun {
     fn drop(&mut self) {
-        // A hook that holds the module's context would keep itself alive, and the state too.
+        // A hook that captures the module's context forms a reference cycle, which would leak the state.
         self.ownership.drop_hooks();
     }
 }
 
-/// The numbers of calls and streams that the last move has cut off, for its event in the log.
+/// Number of calls and streams that the most recent move cancelled, for reporting in the cluster log.
 #[derive(Debug, Default)]
-pub(super) struct CutCounts {
+pub(super) struct CancelCounts {
     pub(super) calls: AtomicUsize,
     pub(super) streams: AtomicUsize,
 }
 
-impl CutCounts {
-    /// Returns a text such as `1 call was cut off, 2 streams were ended`.
-    pub(super) fn told(&self) -> String {
+impl CancelCounts {
+    /// Returns a summary such as `1 call was cancelled, 2 streams were closed`.
+    pub(super) fn summary(&self) -> String {
         let calls = self.calls.load(Ordering::Relaxed);
         let streams = self.streams.load(Ordering::Relaxed);
-        let told =
-            [(calls, "call", "cut off"), (streams, "stream", "ended")].into_iter().filter(|(count, ..)| *count > 0);
-        let told = told.map(|(count, what, how)| match count {
+        let summary =
+            [(calls, "call", "cancelled"), (streams, "stream", "closed")].into_iter().filter(|(count, ..)| *count > 0);
+        let summary = summary.map(|(count, what, how)| match count {
             1 => format!("1 {what} was {how}"),
             _ => format!("{count} {what}s were {how}"),
         });
-        told.collect::<Vec<_>>().join(", ")
+        summary.collect::<Vec<_>>().join(", ")
     }
 }

@@ -1,24 +1,24 @@
-//! Shows a driver's modules and instances to the routes.
+//! Exposes the driver's modules and instances to the routing layer.
 
 use std::collections::{BTreeMap, HashMap};
 
 use outpost_placement::{
     destination::LocalState,
-    migration::{Core, InstanceId},
+    migration::{InstanceId, MigrationCore},
 };
 use outpost_proto::id::ModuleName;
 
-use super::{Runnable, instance::Instance};
-use crate::routing::{Program, Routable};
+use super::{ModuleRuntime, instance::Instance};
+use crate::routing::{ModuleLookup, Routable};
 
-/// The parts of a driver that say what runs on this node.
+/// A borrowed view of the modules and instances on this node.
 pub(super) struct LocalProgram<'a> {
-    pub(super) modules: &'a BTreeMap<ModuleName, Runnable>,
-    pub(super) core: &'a Core,
+    pub(super) modules: &'a BTreeMap<ModuleName, ModuleRuntime>,
+    pub(super) core: &'a MigrationCore,
     pub(super) instances: &'a HashMap<InstanceId, Instance>,
 }
 
-impl Program for LocalProgram<'_> {
+impl ModuleLookup for LocalProgram<'_> {
     fn names(&self) -> impl ExactSizeIterator<Item = &ModuleName> {
         self.modules.keys()
     }
@@ -28,14 +28,14 @@ impl Program for LocalProgram<'_> {
     }
 
     fn get(&self, name: &ModuleName) -> Option<Routable<'_>> {
-        let Runnable { shard, slots, supervisor, .. } = self.modules.get(name)?;
+        let ModuleRuntime { shard, slots, supervisor, .. } = self.modules.get(name)?;
         let mut module = Routable { shard, slots, supervisor, own: LocalState::Nothing, instance: None, services: &[] };
         let Some((id, own)) = self.core.instance_of(name) else { return Some(module) };
         module.own = own;
         if let Some(instance) = self.instances.get(&id) {
             module.instance = Some(id);
             module.services = &instance.services;
-            // The core does not see a restart.
+            // Restarts are invisible to the core, so they have to be detected here.
             if own == LocalState::Instance && instance.down.is_some() {
                 module.own = LocalState::Restarting;
             }

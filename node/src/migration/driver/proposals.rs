@@ -1,26 +1,34 @@
-//! Proposes the changes of a driver to the log. The changes of shards that come up during one proposal share the next.
+//! Submits the driver's proposals to the placement log.
 //!
-//! **Invariant:** only a few proposals of a node are on their way at a time. The log writes one entry after the other. In a
-//! long queue, proposals would time out and come again, and leases would wait behind them.
+//! Shard changes that accumulate while a batch is in flight are combined into the next batch.
+//!
+//! **Invariant:** each node has only a few proposals in flight at a time. The log commits entries sequentially, so with
+//! a long queue, proposals would time out and be resubmitted, and lease renewals would be stuck behind them.
 
 use futures_util::FutureExt as _;
-use outpost_placement::{AssignmentChange, Command, Version};
+use outpost_placement::{AssignmentChange, AssignmentVersion, Command};
 use outpost_proto::{id::ModuleName, shard::abbreviate};
 use tokio::time::sleep;
 
-use super::{Driver, JobResult, POLL_INTERVAL};
+use super::{JobResult, ModuleDriver, POLL_INTERVAL};
 
-/// The most proposals of a driver that wait for the log.
+/// Maximum number of in-flight proposals per driver.
 pub(super) const IN_FLIGHT: usize = 4;
 
-impl Driver {
-    pub(super) fn propose(&mut self, module: ModuleName, expect: Version, change: AssignmentChange, why: String) {
+impl ModuleDriver {
+    pub(super) fn propose(
+        &mut self,
+        module: ModuleName,
+        expect: AssignmentVersion,
+        change: AssignmentChange,
+        reason: String,
+    ) {
         let is_shard = module.is_shard();
-        let command = Command::Assignment { module, expect, change, why };
+        let command = Command::Assignment { module, expect, change, reason };
         if is_shard { self.batch.push(command) } else { self.send(command) }
     }
 
-    /// Proposes the waiting changes of shards, unless an earlier batch has no answer yet.
+    /// Proposes the queued shard changes, unless the previous batch is still in flight.
     pub(super) fn send_batch(&mut self) {
         if self.batches.is_empty() {
             for batch in Command::batched(std::mem::take(&mut self.batch)) {
@@ -38,23 +46,26 @@ impl Driver {
             _ => None,
         });
         let modules: Vec<ModuleName> = modules.collect();
-        let turns = self.proposing.clone();
+        let semaphore = self.proposing.clone();
         let ask = async move {
-            let turn = turns.acquire().await;
+            let permit = semaphore.acquire().await;
             let proposed = log.propose_own(command).await;
-            drop((turn, counted));
+            // Release both before the backoff below, so that it does not hold up other proposals.
+            drop((permit, counted));
             let module = abbreviate(modules.iter().map(ModuleName::as_str));
             match proposed {
-                Ok(Ok(index)) => log.tell_loss(index),
-                // While the assignment stays as it is, the same proposal would be refused again.
+                Ok(Ok(index)) => log.log_state_loss(index),
+                // Back off, because the same proposal would be rejected again until we see the new assignment.
                 Ok(Err(refused)) => {
-                    tracing::debug!(%module, reason = %refused, "the placement has moved on");
+                    tracing::debug!(%module, reason = %refused, "placement log rejected stale proposal");
                     wake.notify_one();
                     sleep(POLL_INTERVAL).await;
                 }
-                Err(error) => tracing::warn!(%module, %error, "the placement log did not take a change"),
+                // This is expected during a leader change. The core will propose the change again if it is still
+                // needed.
+                Err(error) => tracing::debug!(%module, %error, "failed to commit placement change; retrying"),
             }
-            JobResult::Asked { modules }
+            JobResult::ProposalDone { modules }
         };
         self.jobs.spawn(ask.boxed());
     }

@@ -1,11 +1,11 @@
-//! Splits a module or a shard for a driver.
+//! Splits a module or shard into multiple shards.
 //!
 //! ```text
-//! run a factory for each new shard ─▶ seal the parent ─▶ divide its state ─▶ the log has the shards ─▶ their gates open
-//!       (the parent serves)           └───────────────────────── callers wait ───────────────────────────────────────┘
+//! run a factory for each new shard ─▶ seal the parent ─▶ divide its state ─▶ commit the split ─▶ open the new gates
+//!       (the parent serves)           └──────────────────────── callers wait ─────────────────────────────────────┘
 //! ```
 //!
-//! **Invariant:** a split only reads the parent's state. So the parent can serve on if the split is given up.
+//! **Invariant:** a split never modifies the parent's state, so the parent can resume serving if the split is aborted.
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
@@ -17,27 +17,27 @@ use outpost_placement::{
 };
 use outpost_proto::{id::ModuleName, shard::HashRange, text::with_causes};
 
-use super::{Driver, FactoryRun, JobResult, Runnable};
+use super::{FactoryRun, JobResult, ModuleDriver, ModuleRuntime};
 use crate::{
     BoxError,
     call::slot::Slot,
     host::deliveries::DeliverySources,
-    machine::probes::{self, Rule},
+    machine::probes::{self, SafetyRule},
     module::BuiltService,
     state::snapshot::ErasedState,
 };
 
-/// The instance of a new shard, before the log has the shard.
+/// A shard instance created by a split that has not been committed to the placement log yet.
 #[derive(Debug)]
-pub(super) struct Child {
+pub(super) struct PendingShard {
     pub(super) name: ModuleName,
     range: HashRange,
     pub(super) running: FactoryRun,
     built: Vec<BuiltService>,
 }
 
-impl Driver {
-    /// Gives the shards of the log their slots, and sends the calls of their parents there.
+impl ModuleDriver {
+    /// Creates slots for newly committed shards and redirects their parents' calls to them.
     pub(super) fn follow_splits(&mut self, state: &State) {
         for (name, count) in state.shards.splits() {
             let Some(parent) = self.modules.remove(name) else { continue };
@@ -48,7 +48,8 @@ impl Driver {
             let slots: Vec<&[Arc<Slot>]> = parent.slots.iter().map(|slot| slot.split(count)).collect();
             for (index, shard) in parent.shard.split(count).iter().enumerate() {
                 let slots = slots.iter().map(|of_service| Arc::clone(&of_service[index])).collect();
-                self.modules.insert(shard.name.clone(), Runnable { shard: Arc::clone(shard), slots, ..parent.clone() });
+                self.modules
+                    .insert(shard.name.clone(), ModuleRuntime { shard: Arc::clone(shard), slots, ..parent.clone() });
             }
         }
     }
@@ -59,14 +60,16 @@ impl Driver {
         let Some(parent) = self.modules.get(&module) else { return };
         let starts = module.shards(count).zip(parent.shard.range.divide(count)).map(|(name, range)| {
             let built = self.run_factory(self.prepare_as(parent, &name, range));
-            async move { built.await.map(|(running, built)| Child { name, range, running, built }) }.boxed()
+            async move { built.await.map(|(running, built)| PendingShard { name, range, running, built }) }.boxed()
         });
         let starts = try_join_all(starts.collect::<Vec<_>>());
         let state = instance.running.state.clone();
         let split = async move {
+            // Run the factories before sealing, so that callers do not have to wait for them.
             let children = starts.await?;
+            // The simulation breaks this rule on purpose, by taking the snapshot while the parent is still serving.
             let early = match &state {
-                Some(state) if probes::is_broken(Rule::SplitSealsFirst) => Some(state.save().await?),
+                Some(state) if probes::is_broken(SafetyRule::SplitSealsFirst) => Some(state.save().await?),
                 _ => None,
             };
             sealing.await;
@@ -81,43 +84,47 @@ impl Driver {
             match split.unwrap_or_else(|_| Err("the module panicked".into())) {
                 Ok(children) => JobResult::Divided { module, id, move_id, children },
                 Err(error) => {
-                    JobResult::With(MoveEvent::NotReceived { module, id, move_id, error: with_causes(&*error) })
+                    JobResult::Event(MoveEvent::NotReceived { module, id, move_id, error: with_causes(&*error) })
                 }
             }
         }));
-        self.doing.entry(id).or_default().push(job);
+        self.instance_jobs.entry(id).or_default().push(job);
     }
 
-    /// Keeps the instances of new shards with their parent, unless the parent has opened its gate again.
+    /// Stores the new shard instances with their parent. If the parent has reopened its gate in the meantime, they are
+    /// discarded.
     pub(super) fn divided(
         &mut self,
         module: ModuleName,
         id: InstanceId,
         move_id: u64,
-        children: Vec<Child>,
+        children: Vec<PendingShard>,
     ) -> MoveEvent {
-        let Some(parent) = self.instances.get_mut(&id).filter(|it| *it.empty.borrow() == move_id) else {
-            return MoveEvent::Look;
+        let Some(parent) = self.instances.get_mut(&id).filter(|it| *it.sealed_move.borrow() == move_id) else {
+            return MoveEvent::Reconcile;
         };
         let shards = children.iter().map(|child| (child.name.clone(), child.running.ownership.has_hooks())).collect();
         parent.children = children;
         MoveEvent::Divided { module, id, move_id, shards }
     }
 
-    /// Makes the children of a parent instances of their own, with the ids from `first` on.
+    /// Promotes a parent's new shards to regular instances, assigning consecutive IDs starting at `first`.
     pub(super) fn adopt(&mut self, parent: InstanceId, first: InstanceId) {
         let Some(parent) = self.instances.get_mut(&parent) else { return };
         let children = std::mem::take(&mut parent.children);
-        let kept = Arc::clone(&parent.kept);
-        for (id, Child { name, range, running, built }) in (first..).zip(children) {
+        let dedupe_cache = Arc::clone(&parent.dedupe_cache);
+        for (id, PendingShard { name, range, running, built }) in (first..).zip(children) {
             self.install(name, id, running, built);
-            self.instances[&id].kept.inherit(&kept, range);
+            // A call to the parent may be retried against the new shard, which therefore needs its cached response.
+            self.instances[&id].dedupe_cache.inherit(&dedupe_cache, range);
         }
     }
 }
 
-/// Gives each state its part of a snapshot. The snapshot is halved again and again, so that 256 shards read it 16 times
-/// in all, and not 256 times.
+/// Loads each state with the part of `snapshot` that falls within its hash range.
+///
+/// The snapshot is halved recursively, so splitting into 256 shards reads the equivalent of 16 full snapshots rather
+/// than 256.
 async fn divide(snapshot: Bytes, parts: &[(ErasedState, HashRange)]) -> Result<(), BoxError> {
     let mut pending = vec![(snapshot, parts)];
     while let Some((snapshot, parts)) = pending.pop() {
@@ -130,6 +137,7 @@ async fn divide(snapshot: Bytes, parts: &[(ErasedState, HashRange)]) -> Result<(
                 pending.push((state.save().await?, half));
             }
         }
+        // The hooks may never yield, so give other tasks a chance to run between steps.
         tokio::task::yield_now().await;
     }
     Ok(())

@@ -1,12 +1,13 @@
-//! Runs factories, and tells each module's supervisor how they end.
+//! Runs module factories and reports the outcome to each module's supervisor.
 //!
-//! The leader hears of a factory that fails or hangs, and prefers other nodes for modules that need an owner now.
+//! A factory that fails or hangs is reported to the leader, which then prefers other nodes for modules that urgently
+//! need an owner.
 
 use std::{pin::pin, sync::Arc};
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Hosting, Limits, State, StateClass, Versions,
+    CompatChecker, Hosting, MoveLimits, State, StateClass,
     migration::{InstanceId, MoveEvent},
     scheduler,
 };
@@ -16,32 +17,33 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Driver, FactoryCall, FactoryRun, JobResult};
+use super::{FactoryCall, FactoryRun, JobResult, ModuleDriver};
 use crate::{
     consensus::view::{self, LeaseView},
     membership::{Member, Members},
     module::{BuiltService, StartError, start},
 };
 
-/// Once a factory has failed or been overdue on this many nodes, it is probably slow everywhere, and is not interrupted.
+/// Once a factory has failed or timed out on this many nodes, it is assumed to be slow everywhere and is allowed to run
+/// to completion.
 const MAX_OVERDUE_NODES: usize = 2;
 
-type Built = Result<(FactoryRun, Vec<BuiltService>), StartError>;
+type FactoryResult = Result<(FactoryRun, Vec<BuiltService>), StartError>;
 
-impl Driver {
-    /// Runs the factory of a module once more, for up to `node.start_timeout`.
-    pub(super) fn run_factory(&self, prepared: FactoryCall) -> impl Future<Output = Built> + use<> {
+impl ModuleDriver {
+    /// Runs a module's factory, subject to `node.start_timeout`.
+    pub(super) fn run_factory(&self, prepared: FactoryCall) -> impl Future<Output = FactoryResult> + use<> {
         let waits = Arc::clone(&self.deps.waits);
         let limits = self.deps.limits;
         let limit = self.deps.start_timeout;
         async move {
-            let (index, factory, supply, running) = prepared?;
+            let (index, factory, inputs, running) = prepared?;
             let mut services = Vec::new();
-            let began = Instant::now();
+            let started_at = Instant::now();
             let started =
-                start(&waits, vec![(index, factory, supply)], limits, limit, |_, built| services = built).await;
+                start(&waits, vec![(index, factory, inputs)], limits, limit, |_, built| services = built).await;
             match &started {
-                Ok(()) => running.tasks.supervisor().factory_succeeded(began.elapsed()),
+                Ok(()) => running.tasks.supervisor().factory_succeeded(started_at.elapsed()),
                 Err(error) => running.tasks.supervisor().factory_failed(&error.to_string()),
             }
             started.map(|()| (running, services))
@@ -52,19 +54,19 @@ impl Driver {
         let built = self.run_factory(self.prepare(&module));
         let built = self.watch(&module, built).boxed();
         let start = self.jobs.spawn(built.map(move |built| JobResult::Started { module, id, built }).boxed());
-        self.doing.entry(id).or_default().push(start);
+        self.instance_jobs.entry(id).or_default().push(start);
     }
 
-    /// Runs the factory of a module, or of one of its shards, only for the result. The instance never serves, like the target
-    /// of a move that is aborted.
+    /// Runs the factory of a module (or one of its shards) only to check that it succeeds. The resulting instance is
+    /// discarded without serving any calls, just as it would be after an aborted move.
     pub(super) fn try_factory(&mut self, module: &ModuleName, done: oneshot::Sender<()>) {
         if self.hosting.borrow().keys().any(|name| name.module() == module.as_str()) {
             return;
         }
-        let Some((name, runnable)) = self.modules.iter().find(|(name, _)| name.module() == module.as_str()) else {
+        let Some((name, runtime)) = self.modules.iter().find(|(name, _)| name.module() == module.as_str()) else {
             return;
         };
-        let supervisor = Arc::clone(&runnable.supervisor);
+        let supervisor = Arc::clone(&runtime.supervisor);
         let mut built = self.run_factory(self.prepare(name)).boxed();
         let grace = self.deps.seal_timeout;
         self.jobs.spawn(async move {
@@ -81,13 +83,18 @@ impl Driver {
                 running.stop(grace).await;
             }
             drop(done);
-            JobResult::With(MoveEvent::Look)
+            JobResult::Event(MoveEvent::Reconcile)
         });
     }
 
-    /// Fails a start that is overdue, if callers wait for it and another node may do better.
-    fn watch<F: Future<Output = Built>>(&self, name: &ModuleName, built: F) -> impl Future<Output = Built> + use<F> {
-        let supervisor = self.modules.get(name).map(|runnable| Arc::clone(&runnable.supervisor));
+    /// Applies the start timeout to a factory. The timeout is only enforced if callers are waiting and the module is
+    /// likely to start successfully on another node.
+    fn watch<F: Future<Output = FactoryResult>>(
+        &self,
+        name: &ModuleName,
+        built: F,
+    ) -> impl Future<Output = FactoryResult> + use<F> {
+        let supervisor = self.modules.get(name).map(|runtime| Arc::clone(&runtime.supervisor));
         let state = self.state.clone();
         let members = self.members.clone();
         let clock = self.deps.log.clock().clone();
@@ -102,16 +109,18 @@ impl Driver {
             }
             let state = Arc::clone(&state.borrow());
             let members = Arc::clone(&members.borrow());
-            let gives_up = if name.is_shard() {
-                is_better_off_elsewhere(&state, &me, &name)
+            let should_abort = if name.is_shard() {
+                has_working_alternative(&state, &me, &name)
             } else {
                 starts.failure.is_none() && has_untried_successor(&state, &members, &me, &name, clock.now())
             };
-            // A whole module may just be slow to start, and a report would abort a move to this node.
-            if gives_up || name.is_shard() {
+            // An unsharded module may simply be slow to start, and reporting it would abort a move to this node.
+            if should_abort || name.is_shard() {
                 let reason = supervisor.factory_is_overdue(starts.start_timeout());
-                if gives_up {
-                    let error = format!("{reason}, so another node takes over; see what the factory waits for here");
+                if should_abort {
+                    let error = format!(
+                        "{reason}, so the module will fail over to another node; check what the factory is blocked on"
+                    );
                     return Err(StartError::Factory { module: name, error });
                 }
             }
@@ -120,9 +129,11 @@ impl Driver {
     }
 }
 
-/// Returns whether this node takes over an unsharded module, and the next choice is a node where its factory has not failed.
+/// Returns `true` if an unsharded module is failing over to this node and there is another node to try next. The
+/// module's factory must not have already failed on that node.
 ///
-/// No node serves the module, so nothing shows whether its factory hangs or is slow. Trying another node finds that out.
+/// Because no node is serving the module, there is no way to tell whether the factory is hung or merely slow, other
+/// than by trying another node.
 fn has_untried_successor(
     state: &State,
     members: &Members,
@@ -135,7 +146,7 @@ fn has_untried_successor(
     let is_awaited =
         matches!(&assignment.hosting, Hosting::Exclusive { owner, active: false, from: None, .. } if owner == me);
     let is_first_start = assignment.epoch.0 <= 1;
-    // Another node would not find a checkpoint on this node's disk.
+    // Another node would not have access to checkpoints that are stored on this node's disk.
     let is_checkpointed = own.modules.get(module).is_some_and(|declared| declared.state == StateClass::Checkpointed);
     if !is_awaited || is_first_start || (is_checkpointed && own.keeps_checkpoints) {
         return false;
@@ -143,18 +154,26 @@ fn has_untried_successor(
     if members.values().filter(|member| member.alive && cannot_start(member, module)).count() >= MAX_OVERDUE_NODES {
         return false;
     }
-    let limits = Limits { max_rebalance_moves: 0, max_concurrent_moves: 0 };
-    let facts = view::facts(state, state.spec().1, members, &LeaseView::default(), &Versions::default(), now, limits);
-    let successor = scheduler::successors(facts, me, module).remove(module);
+    let limits = MoveLimits { max_rebalance_moves: 0, max_concurrent_moves: 0 };
+    let info = view::scheduling_info(
+        state,
+        state.spec().1,
+        members,
+        &LeaseView::default(),
+        &CompatChecker::default(),
+        now,
+        limits,
+    );
+    let successor = scheduler::successors(info, me, module).remove(module);
     successor.and_then(|it| members.get(&it.node)).is_some_and(|member| !cannot_start(member, module))
 }
 
 fn cannot_start(member: &Member, module: &ModuleName) -> bool {
-    member.troubles.get(module).is_some_and(|trouble| trouble.cannot_start)
+    member.module_health.get(module).is_some_and(|health| health.cannot_start)
 }
 
-/// Returns whether this node owns a shard, while another node serves a shard of the same module.
-fn is_better_off_elsewhere(state: &State, me: &Incarnation, shard: &ModuleName) -> bool {
+/// Returns `true` if this node owns `shard` and another node is already serving a shard of the same module.
+fn has_working_alternative(state: &State, me: &Incarnation, shard: &ModuleName) -> bool {
     let mut is_owner = false;
     let mut is_served_elsewhere = false;
     for (name, assignment) in state.assignments.iter().filter(|(name, _)| name.module() == shard.module()) {

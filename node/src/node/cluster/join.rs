@@ -1,4 +1,7 @@
-//! Brings a node into its cluster: identity, gossip, the placement log, the listener for other nodes, and the lease.
+//! Joining a cluster.
+//!
+//! A node loads its identity, starts gossip, opens the placement log and the cluster listener, registers itself, and
+//! finally starts renewing its lease.
 
 use std::{
     collections::BTreeMap,
@@ -11,8 +14,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use outpost_placement::{
-    Command, Incompatibility, Interface, Limits, ModuleDeclaration, Node as Record, Registration, Rejection, State,
-    StoreReach, Versions,
+    Command, CompatChecker, Incompatibility, Interface, ModuleDeclaration, MoveLimits, Node as Record, Registration,
+    Rejection, State, StoreReachability,
     versions::{RemovedMethod, removed_methods},
 };
 use outpost_proto::{
@@ -30,60 +33,60 @@ use tonic::server::NamedService;
 
 use super::{Cluster, Lease, highest_epoch};
 use crate::{
-    broadcast::{feed, hub::Hub},
-    call::{slot::Slot, table::Table},
+    broadcast::{feed, hub::BroadcastHub},
+    call::{slot::Slot, table::ServiceTable},
     config::Settings,
     consensus::{
-        Leader, Log, LogLoss, ProposeError, known_addresses, lease_renewal,
+        Log, LogLoss, PlacementPlanner, ProposeError, known_addresses, lease_renewal,
         log::{self, timing::Timing},
     },
     executor::Standby,
-    host::local::{GrpcService, Tonic},
-    machine::{ClusterClock, LeaseEnd, Runtimes, TcpListener, clock, disk, hardware, watchdog},
-    membership::{Identity, Member, Membership, Options, Seeds, identity, own_address},
-    migration::{Offers, Source},
+    host::local::{GrpcService, TonicService},
+    machine::{ClusterClock, LeaseExpiry, Runtimes, TcpListener, clock, disk, hardware, watchdog},
+    membership::{GossipOptions, Member, Membership, NodeIdentity, Seeds, identity, own_address},
+    migration::{HandoffService, MoveOffers},
     module::StartError,
-    node::credentials::Credentials,
+    node::credentials::NodeCredentials,
     security::Acceptor,
-    server::{Facts, Front, Intake, Server, View, reports, seats},
-    store::database::Database,
+    server::{ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, pool_service, reports},
+    store::database::StoreDatabase,
     util::Backoff,
 };
 
-/// How often a node logs that it waits for a cluster.
+/// Interval between log messages while waiting to join.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// A node that has not joined after this time says what it waits for.
-const JOIN_TIME: Duration = Duration::from_secs(3);
+/// How long joining can take before the node starts reporting what it is waiting for.
+const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// The modules of a program, as the cluster knows them.
+/// The description of a program's modules that a node registers with the cluster.
 #[derive(Clone)]
-pub(crate) struct Declaration {
+pub(crate) struct ProgramDeclaration {
     pub(crate) modules: BTreeMap<ModuleName, ModuleDeclaration>,
-    /// The interfaces whose descriptors are known, by digest.
+    /// Interfaces that have descriptors, keyed by digest.
     pub(crate) interfaces: BTreeMap<String, Interface>,
 }
 
-/// A node that is about to join its cluster.
-pub(crate) struct Applicant<'a> {
+/// Everything a node needs in order to join a cluster.
+pub(crate) struct Joiner<'a> {
     pub(crate) application: &'a str,
     pub(crate) version: &'a str,
-    /// The cluster's name.
+    /// Name of the cluster to join.
     pub(crate) cluster: &'a str,
     pub(crate) settings: &'a Settings,
-    pub(crate) declaration: Declaration,
-    /// The store that the node reaches, if its program needs one.
-    pub(crate) store: Option<StoreReach>,
-    /// The database of that store.
-    pub(crate) database: Option<Arc<Database>>,
-    pub(crate) credentials: Credentials,
-    pub(crate) table: Arc<Table>,
-    pub(crate) facts: Arc<Facts>,
+    pub(crate) declaration: ProgramDeclaration,
+    /// Result of connecting to the store, or `None` if the program does not need one.
+    pub(crate) store: Option<StoreReachability>,
+    /// Database backing the store.
+    pub(crate) database: Option<Arc<StoreDatabase>>,
+    pub(crate) credentials: NodeCredentials,
+    pub(crate) table: Arc<ServiceTable>,
+    pub(crate) info: Arc<NodeInfo>,
     pub(crate) intake: Intake,
     pub(crate) standby: Arc<Standby>,
-    pub(crate) topics: Arc<Hub>,
+    pub(crate) topics: Arc<BroadcastHub>,
     pub(crate) runtimes: Runtimes,
-    /// The last entry of the log that the gates reflect.
-    pub(crate) obeyed: Arc<AtomicU64>,
+    /// Index of the last log entry that has been applied to the modules' admission gates.
+    pub(crate) enforced_index: Arc<AtomicU64>,
     pub(crate) clock: ClusterClock,
 }
 
@@ -91,31 +94,34 @@ fn cluster_error(error: impl fmt::Display) -> StartError {
     StartError::Cluster(error.to_string())
 }
 
-fn incompatible(refused: &[Incompatibility]) -> StartError {
-    let problems: Vec<&str> = refused.iter().map(|it| it.problem.as_str()).collect();
-    let overrides: Vec<String> = refused.iter().map(|it| it.allowed_by.to_string()).collect();
+fn incompatible(rejected: &[Incompatibility]) -> StartError {
+    let problems: Vec<&str> = rejected.iter().map(|it| it.problem.as_str()).collect();
+    let overrides: Vec<String> = rejected.iter().map(|it| it.allowed_by.to_string()).collect();
     StartError::Incompatible { problems: problems.join("; "), overrides: overrides.join(", ") }
 }
 
-impl Applicant<'_> {
-    /// Joins a cluster, or founds one, and registers this node. The current runtime must be that of the control threads.
-    /// If the node has to wait for a leader, `waiting` gets its view of the cluster, so that operators can ask why.
+impl Joiner<'_> {
+    /// Joins an existing cluster or creates a new one, then registers this node.
+    ///
+    /// Must be called on the control runtime. If joining takes a while, a view of the cluster is sent on `waiting` so
+    /// that the admin API can start early and operators can find out why.
     ///
     /// # Errors
-    /// A data directory or an address that can't be used, or a cluster that refuses the node.
+    /// Returns an error if the data directory or an address is unusable, or if the cluster rejects the node.
+    ///
     /// # Cancel safety
-    /// Dropping the future leaves the cluster without notice, as a crash would.
+    /// If the future is dropped, the node disappears without notifying the cluster, as if it had crashed.
     pub(crate) async fn join(
         self,
         listener: TcpListener,
-        waiting: oneshot::Sender<View>,
+        waiting: oneshot::Sender<ClusterHandle>,
     ) -> Result<Cluster, StartError> {
-        let identity = self.in_data_dir(|dir| Identity::load(dir, clock::wall())).await?.map_err(cluster_error)?;
+        let identity = self.in_data_dir(|dir| NodeIdentity::load(dir, clock::wall())).await?.map_err(cluster_error)?;
         let remembered = self.in_data_dir(|dir| dir.map(known_addresses::read).unwrap_or_default()).await?;
-        // The simulation's stamp needs no disk.
+        // In the simulation, computing the digest does not touch the disk, so it doesn't need a blocking thread.
         let build = match cfg!(outpost_simulation) {
-            true => disk::program_stamp(),
-            false => disk::blocking(disk::program_stamp).await.map_err(cluster_error)?,
+            true => disk::program_digest(),
+            false => disk::blocking(disk::program_digest).await.map_err(cluster_error)?,
         };
         let listen = listener.local_addr().map_err(cluster_error)?;
         let address = self.advertised(listen).await?;
@@ -123,8 +129,9 @@ impl Applicant<'_> {
         let me = Incarnation { node: self.settings.node.name.clone(), generation: identity.generation };
         let registration = self.registration(&identity, build);
         let log = self.open_log(identity, &membership).await?;
-        let offers = Arc::new(Offers::default());
-        let (front, server) = self.serve_nodes(listener, &log, &offers);
+        let offers = Arc::new(MoveOffers::default());
+        // Start the listener before registering, because the placement log needs it to receive Raft messages.
+        let (front, server) = self.start_cluster_listener(listener, &log, &offers);
 
         let view = self.view(&log, &membership);
         let mut tasks = JoinSet::new();
@@ -133,7 +140,7 @@ impl Applicant<'_> {
         let reporting = tasks.spawn(report_wait(view.clone(), waiting).boxed());
         let cluster = joined(&log).await?;
         if let Err(error) = membership.update(|own| own.cluster = cluster) {
-            tracing::warn!(%error, "can't publish this node's cluster by gossip");
+            tracing::warn!(%error, "failed to gossip cluster ID");
         }
         let joined_at = self.register(&registration, &log, &view.versions).await?;
         reporting.abort();
@@ -141,10 +148,10 @@ impl Applicant<'_> {
             let known =
                 known_addresses::keep(dir.clone(), me.node.clone(), remembered, log.state(), membership.members());
             tasks.spawn(known.boxed());
-            note_start(dir, registration.record.start).await;
+            record_start(dir, registration.record.start).await;
         }
 
-        let lease = self.keep_lease(&log, &mut tasks);
+        let lease = self.spawn_lease_tasks(&log, &mut tasks);
         Ok(Cluster {
             me,
             advertise: self.settings.cluster.advertise.clone(),
@@ -159,13 +166,13 @@ impl Applicant<'_> {
             credentials: self.credentials,
             front,
             joined_at,
-            going: CancellationToken::new(),
+            shutting_down: CancellationToken::new(),
             ended: CancellationToken::new(),
             _tasks: tasks,
         })
     }
 
-    /// Runs work on the data directory, if there is one, where it does not hold up other tasks.
+    /// Runs `work` on a blocking thread, passing it the data directory if there is one.
     async fn in_data_dir<T: Send + 'static>(
         &self,
         work: impl FnOnce(Option<&Path>) -> T + Send + 'static,
@@ -174,7 +181,7 @@ impl Applicant<'_> {
         disk::blocking(move || work(dir.as_deref())).await.map_err(cluster_error)
     }
 
-    /// Returns the address at which other nodes reach this one.
+    /// Resolves the address to advertise to other nodes.
     async fn advertised(&self, listen: SocketAddr) -> Result<SocketAddr, StartError> {
         let cluster = &self.settings.cluster;
         let address = match &cluster.advertise {
@@ -182,10 +189,11 @@ impl Applicant<'_> {
             None => listen,
         };
         let is_name = cluster.advertise.as_ref().is_some_and(|name| name.parse::<SocketAddr>().is_err());
+        // Some distributions map the machine's host name to a loopback address in /etc/hosts.
         if is_name && address.ip().is_loopback() && !listen.ip().is_loopback() {
             return Err(cluster_error(format!(
-                "cluster.advertise stands for {address} on this machine, where no other machine reaches the node: set it \
-                 to an address, or correct the name in /etc/hosts"
+                "`cluster.advertise` resolves to the loopback address {address}, which other machines cannot reach; \
+                 set it to an IP address or fix the entry in /etc/hosts"
             )));
         }
         Ok(address)
@@ -193,7 +201,7 @@ impl Applicant<'_> {
 
     async fn start_gossip(
         &self,
-        identity: &Identity,
+        identity: &NodeIdentity,
         listen: SocketAddr,
         address: SocketAddr,
         remembered: &BTreeMap<NodeId, SocketAddr>,
@@ -209,13 +217,13 @@ impl Applicant<'_> {
             trust: self.credentials.summary(),
             ..Member::new(identity.generation, address)
         };
-        let options = Options {
+        let options = GossipOptions {
             node: node.name.clone(),
             cluster: self.cluster.to_owned(),
             listen,
             seeds,
             remembered: remembered.values().copied().collect(),
-            seal: self.credentials.for_gossip.clone(),
+            gossip_keys: self.credentials.for_gossip.clone(),
             switch: self.credentials.for_nodes.switch.clone(),
             interval: cluster.gossip_interval.get(),
             phi: cluster.phi_threshold,
@@ -224,9 +232,9 @@ impl Applicant<'_> {
         Membership::start(options).await.map_err(cluster_error)
     }
 
-    async fn open_log(&self, identity: Identity, membership: &Membership) -> Result<Log, StartError> {
+    async fn open_log(&self, identity: NodeIdentity, membership: &Membership) -> Result<Log, StartError> {
         let Settings { node, cluster, .. } = self.settings;
-        let options = log::Options {
+        let options = log::LogOptions {
             identity,
             node: node.name.clone(),
             cluster_name: self.cluster.to_owned(),
@@ -244,35 +252,40 @@ impl Applicant<'_> {
         Log::open(options).await.map_err(cluster_error)
     }
 
-    /// Starts the listener for other nodes.
-    fn serve_nodes(&self, listener: TcpListener, log: &Log, offers: &Arc<Offers>) -> (Front, Server) {
+    /// Starts the cluster listener.
+    fn start_cluster_listener(
+        &self,
+        listener: TcpListener,
+        log: &Log,
+        offers: &Arc<MoveOffers>,
+    ) -> (Frontend, IngressServer) {
         let (consensus, placement) = log.services();
         let built_in = [
             built_in(consensus),
             built_in(placement),
-            built_in(HandoffServer::new(Source::new(Arc::clone(offers), log.cluster()))),
-            built_in(seats::server(Arc::clone(&self.facts))),
+            built_in(HandoffServer::new(HandoffService::new(Arc::clone(offers), log.cluster()))),
+            built_in(pool_service::server(Arc::clone(&self.info))),
             built_in(feed::server(Arc::clone(&self.topics))),
-            built_in(reports::server(Arc::clone(&self.facts), log.cluster())),
+            built_in(reports::server(Arc::clone(&self.info), log.cluster())),
         ];
-        // The node's own services come last, so that no module can replace them.
+        // Built-in services go last so that a module cannot override them.
         let slots = self.table.slots().filter(|slot| !slot.is_built_in()).cloned();
-        let front = Front::for_nodes(Arc::new(Table::new(slots.chain(built_in)))).of_cluster(log.cluster());
+        let front = Frontend::for_nodes(Arc::new(ServiceTable::new(slots.chain(built_in)))).of_cluster(log.cluster());
         let front = front.with_intake(self.intake.for_nodes()).with_standby(Arc::clone(&self.standby));
-        let front = front.with_shared_stream();
+        let front = front.with_mux();
         let acceptor = Acceptor::for_nodes(&self.credentials.for_nodes);
         let settings = self.settings.private_listener();
-        let server = Server::start(listener, acceptor, front.clone(), &settings, Some(self.runtimes.clone()));
+        let server = IngressServer::start(listener, acceptor, front.clone(), &settings, Some(self.runtimes.clone()));
         (front, server)
     }
 
-    fn view(&self, log: &Log, membership: &Membership) -> View {
+    fn view(&self, log: &Log, membership: &Membership) -> ClusterHandle {
         let Settings { node, cluster, .. } = self.settings;
-        View {
+        ClusterHandle {
             me: node.name.clone(),
             log: log.clone(),
             members: membership.members(),
-            limits: Limits {
+            limits: MoveLimits {
                 max_rebalance_moves: cluster.max_rebalance_moves,
                 max_concurrent_moves: cluster.max_concurrent_moves,
             },
@@ -280,13 +293,15 @@ impl Applicant<'_> {
         }
     }
 
-    /// Starts the task that places modules whenever this node leads. The result has the last entry after which it had
-    /// nothing left to place.
-    fn spawn_leader(&self, view: &View, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<u64>> {
+    /// Spawns the task that places modules while this node is the leader.
+    ///
+    /// Whenever the task finds that there is nothing left to place, it publishes the current log index on the returned
+    /// channel.
+    fn spawn_leader(&self, view: &ClusterHandle, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<u64>> {
         let cluster = &self.settings.cluster;
-        let View { log, members, limits, versions, .. } = view.clone();
+        let ClusterHandle { log, members, limits, versions, .. } = view.clone();
         let (settled, receiver) = watch::channel(None);
-        let leader = Leader {
+        let leader = PlacementPlanner {
             log,
             members,
             limits,
@@ -300,8 +315,8 @@ impl Applicant<'_> {
         receiver
     }
 
-    /// Returns the parts of this node's registration that are the same in each attempt.
-    fn registration(&self, identity: &Identity, build: String) -> Registration {
+    /// Builds the part of this node's registration that does not change between attempts.
+    fn registration(&self, identity: &NodeIdentity, build: String) -> Registration {
         let Settings { node, cluster, store, checkpoints, .. } = self.settings;
         let record = Record {
             generation: identity.generation,
@@ -319,7 +334,7 @@ impl Applicant<'_> {
             modules: self.declaration.modules.clone().into(),
             cordoned: false,
             draining: false,
-            lets_go: false,
+            may_discard_state: false,
             left: false,
             left_at: Timestamp(0),
             protocol: ProtocolLevel::CURRENT,
@@ -327,28 +342,35 @@ impl Applicant<'_> {
             store: self.store.clone(),
             build,
             overrides: cluster.allow_incompatible.clone(),
-            is_on_trial: false,
+            needs_state_check: false,
         };
+        // The last entry is the current start, which the record already contains.
         let mut before = identity.starts.clone();
         before.pop();
-        Registration { node: node.name.clone(), record, brings: BTreeMap::new(), compared: 0, before }
+        Registration { node: node.name.clone(), record, new_interfaces: BTreeMap::new(), compared: 0, before }
     }
 
-    /// Registers the node. Tries again until the cluster accepts it or refuses it for good. Returns the index of the
-    /// log entry.
-    async fn register(&self, registration: &Registration, log: &Log, versions: &Versions) -> Result<u64, StartError> {
+    /// Registers this node and returns the index of the resulting log entry.
+    ///
+    /// Retries until the cluster accepts the registration or rejects it permanently.
+    async fn register(
+        &self,
+        registration: &Registration,
+        log: &Log,
+        versions: &CompatChecker,
+    ) -> Result<u64, StartError> {
         let interfaces = &self.declaration.interfaces;
         let backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         let mut failures = 0;
-        // The state that this node knew when it stopped may be long outdated. So the node refuses nothing before the
-        // log has reported its current index.
+        // Our copy of the state may be stale after a restart, so an incompatibility is only treated as fatal once the
+        // log has told us its current index and we have caught up.
         let mut current = 0;
         loop {
             let mut states = log.state();
             let known = timeout(REPORT_INTERVAL, states.wait_for(|state| state.index >= current)).await;
             let known = known.ok().and_then(Result::ok).map(|state| Arc::clone(&state));
             let Some(state) = known else {
-                tracing::warn!(index = current, "still waiting for this entry of the placement log");
+                tracing::warn!(index = current, "still waiting to catch up with the placement log");
                 continue;
             };
             let mut found = versions.incompatibilities(
@@ -358,24 +380,27 @@ impl Applicant<'_> {
                 interfaces,
                 cfg!(debug_assertions),
             );
-            let stranded = self.stranded_calls(&state, registration).await;
+            let stranded = self.check_removed_methods(&state, registration).await;
             let is_checked = stranded.is_ok();
             match stranded {
                 Ok(stranded) => found.extend(stranded),
                 Err(error) if current > 0 => return Err(error),
+                // Our state may be stale, so the store might not need to be queried at all. Check again once we have
+                // caught up.
                 Err(_) => {}
             }
             let overrides = &registration.record.overrides;
-            let (allowed, refused): (Vec<_>, Vec<_>) =
+            let (allowed, rejected): (Vec<_>, Vec<_>) =
                 found.into_iter().partition(|it| overrides.contains(&it.allowed_by));
-            if !refused.is_empty() && current > 0 {
-                return Err(incompatible(&refused));
+            if !rejected.is_empty() && current > 0 {
+                return Err(incompatible(&rejected));
             }
-            // The log refuses index 0, and reports its current index.
-            let compared = if refused.is_empty() && is_checked { state.index } else { 0 };
+            // Sending index 0 makes the log reject the registration and respond with its current index.
+            let compared = if rejected.is_empty() && is_checked { state.index } else { 0 };
+            // Only send the interfaces that the log doesn't have yet, to keep the entry small.
             let new = interfaces.iter().filter(|(digest, _)| !state.interfaces.contains_key(*digest));
-            let brings = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
-            let command = Command::Register(Registration { brings, compared, ..registration.clone() });
+            let new_interfaces = new.map(|(digest, interface)| (digest.clone(), interface.clone())).collect();
+            let command = Command::Register(Registration { new_interfaces, compared, ..registration.clone() });
             let mut lost = log.lost();
             let proposed = tokio::select! {
                 proposed = log.propose_own(command) => proposed,
@@ -388,29 +413,31 @@ impl Applicant<'_> {
             match proposed {
                 Ok(Ok(index)) => {
                     for Incompatibility { problem, allowed_by } in allowed {
-                        tracing::warn!(problem, %allowed_by, "`cluster.allow_incompatible` allows an incompatible change");
+                        tracing::warn!(problem, %allowed_by, "accepting incompatible change listed in `cluster.allow_incompatible`");
                     }
                     return Ok(index);
                 }
-                Ok(Err(Rejection::Uncompared { index, .. })) => {
+                Ok(Err(Rejection::StaleCompatCheck { index, .. })) => {
+                    // This is not a failure, so skip the backoff and repeat the checks once we have caught up.
                     current = index;
                     continue;
                 }
-                Ok(Err(refused)) => return Err(cluster_error(refused)),
-                // `report_wait` has the reason.
+                Ok(Err(rejected)) => return Err(cluster_error(rejected)),
+                // `report_wait` already logs why there is no leader.
                 Err(ProposeError::NoLeader { .. }) => {}
-                Err(error) => tracing::warn!(%error, "the cluster did not take this node yet"),
+                Err(error) => tracing::info!(%error, "failed to register with the cluster; retrying"),
             }
             failures += 1;
             sleep(backoff.delay(failures)).await;
         }
     }
 
-    /// Returns the methods that this version removes while saved calls wait for them.
+    /// Finds methods that were removed in this version but still have pending deliveries.
     ///
     /// # Errors
-    /// The store can't be asked. That has no override, since nobody knows what it would give up.
-    async fn stranded_calls(
+    /// Returns an error if the store cannot be queried. This cannot be overridden, because there is no way to tell
+    /// which deliveries would be lost.
+    async fn check_removed_methods(
         &self,
         state: &State,
         registration: &Registration,
@@ -421,26 +448,27 @@ impl Applicant<'_> {
         let Some(first) = removed.first() else { return Ok(found) };
         for RemovedMethod { module, path, allowed_by, .. } in removed.iter().filter(|it| it.is_in_use) {
             let problem = format!(
-                "{module}: this version removes {path}, which still gets events; release it with \
-                 `option (outpost.v1.retired) = true;` first"
+                "{module}: this version removes {path}, which still receives events; first release a version that \
+                 marks it with `option (outpost.v1.retired) = true;`"
             );
             found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
         }
-        let awaited = self.runtimes.workers.around(database.awaited_methods()).await.map_err(|error| {
+        let pending = self.runtimes.workers.around(database.pending_methods()).await.map_err(|error| {
             StartError::Store(format!(
-                "can't check that no saved call waits for {}, which this version removes: {error}; start the node again \
+                "failed to check for pending deliveries to {}, which this version removes: {error}; restart the node \
                  once the store is reachable",
                 first.path
             ))
         })?;
-        for (method, sender, count) in awaited {
-            let Some(RemovedMethod { module, allowed_by, .. }) = RemovedMethod::of_call(&removed, &method) else {
+        for (method, sender, count) in pending {
+            let Some(RemovedMethod { module, allowed_by, .. }) = RemovedMethod::for_call(&removed, &method) else {
                 continue;
             };
+            // Report only one problem per override, even if several senders have pending deliveries.
             if found.iter().all(|it| it.allowed_by != *allowed_by) {
                 let problem = format!(
-                    "{module}: {count} saved calls of `{sender}` wait for {method}, which this version removes; wait until \
-                     `outpost delivery list` shows none"
+                    "{module}: this version removes {method}, which has {count} pending deliveries from `{sender}`; \
+                     wait until `outpost delivery list` shows that they have completed"
                 );
                 found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
             }
@@ -448,14 +476,15 @@ impl Applicant<'_> {
         Ok(found)
     }
 
-    /// Starts the tasks that renew the lease, and that end it in time.
-    fn keep_lease(&self, log: &Log, tasks: &mut JoinSet<()>) -> Lease {
+    /// Spawns the lease renewal task and the watchdog that enforces the lease's expiry.
+    fn spawn_lease_tasks(&self, log: &Log, tasks: &mut JoinSet<()>) -> Lease {
         let (held, term) = watch::channel(None);
         let (successor, superseded) = watch::channel(None);
-        let end = Arc::new(LeaseEnd::default());
+        let end = Arc::new(LeaseExpiry::default());
         tasks.spawn(watchdog::watch(Arc::clone(&end)).boxed());
         let length = self.settings.cluster.lease_duration.get();
-        let renewal = lease_renewal::keep(log.clone(), length, held, Arc::clone(&end), Arc::clone(&self.obeyed));
+        let renewal =
+            lease_renewal::keep(log.clone(), length, held, Arc::clone(&end), Arc::clone(&self.enforced_index));
         tasks.spawn(async move {
             successor.send_replace(Some(renewal.await));
         });
@@ -463,28 +492,28 @@ impl Applicant<'_> {
     }
 }
 
-/// Records in the data directory that the cluster knows of this start.
-async fn note_start(dir: PathBuf, start: String) {
-    match disk::blocking(move || identity::registered(&dir, &start)).await {
+/// Records in the data directory that this process's start ID has been registered with the cluster.
+async fn record_start(dir: PathBuf, start: String) {
+    match disk::blocking(move || identity::record_registered_start(&dir, &start)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "this start is not noted in the data directory"),
-        Err(error) => tracing::warn!(%error, "this start is not noted in the data directory"),
+        Ok(Err(error)) => tracing::warn!(%error, "failed to record registration in the data directory"),
+        Err(error) => tracing::warn!(%error, "failed to record registration in the data directory"),
     }
 }
 
 fn built_in<S: NamedService + 'static>(server: S) -> Arc<Slot>
 where
-    Tonic<S>: GrpcService,
+    TonicService<S>: GrpcService,
 {
-    Arc::new(Slot::built_in(S::NAME, Box::new(Tonic(server))))
+    Arc::new(Slot::built_in(S::NAME, Box::new(TonicService(server))))
 }
 
-/// Tells other nodes whether this node trusts its clock, for as long as the log runs.
+/// Publishes this node's clock status over gossip until the log shuts down.
 async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership: Membership) {
     loop {
         let text = problem.borrow_and_update().clone().unwrap_or_default();
         if let Err(error) = membership.update(|own| own.clock_problem = text) {
-            tracing::warn!(%error, "can't publish the problem of this node's clock by gossip");
+            tracing::warn!(%error, "failed to gossip clock status");
         }
         if problem.changed().await.is_err() {
             return;
@@ -492,7 +521,7 @@ async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership
     }
 }
 
-/// Waits until this node belongs to a cluster. Returns the cluster's id.
+/// Waits until this node is a member of a cluster, and returns the cluster ID.
 async fn joined(log: &Log) -> Result<String, StartError> {
     let mut cluster = log.cluster();
     tokio::select! {
@@ -501,17 +530,18 @@ async fn joined(log: &Log) -> Result<String, StartError> {
     }
 }
 
-/// Says what a node waits for that is slow to join: in its log, and by `operators`. Never returns.
-async fn report_wait(view: View, operators: oneshot::Sender<View>) {
-    sleep(JOIN_TIME).await;
+/// If joining is slow, sends the cluster view to `operators` so that the admin API can start, and periodically logs the
+/// reason for the delay. Never returns.
+async fn report_wait(view: ClusterHandle, operators: oneshot::Sender<ClusterHandle>) {
+    sleep(SLOW_JOIN_THRESHOLD).await;
     let log = view.log.clone();
     let members = view.members.clone();
-    // Nobody listens once the start has ended.
+    // The receiver is gone if startup has already finished.
     let _ = operators.send(view);
     loop {
-        tracing::warn!(status = log.status(), "this node has not joined its cluster yet");
+        tracing::warn!(status = log.status(), "still waiting to join the cluster");
         for problem in crate::membership::protocol_problems(&members.borrow()) {
-            tracing::error!(problem, "this node may be unable to join");
+            tracing::error!(problem, "protocol version mismatch may prevent this node from joining");
         }
         sleep(REPORT_INTERVAL).await;
     }

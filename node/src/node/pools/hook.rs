@@ -1,4 +1,4 @@
-//! Tells a command or a Deployment how many hosts a pool wants.
+//! Scaling hooks, which pass a pool's desired host count to a command or a Kubernetes Deployment.
 
 use std::{
     io,
@@ -11,91 +11,96 @@ use tokio::{process::Command, sync::watch, task::JoinSet, time::timeout};
 
 use crate::config::PoolSettings;
 
-const LIMIT: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_secs(5);
-/// A hook hears the same number again after this time, since somebody else may have changed the machines.
-const REPEAT: Duration = Duration::from_secs(60);
+const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Interval at which a hook is rerun even if the host count has not changed, in case the machines were scaled
+/// externally.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The reasons why a hook fails.
+/// Error returned when a scaling hook fails.
 #[derive(Debug, thiserror::Error)]
 enum HookError {
-    #[error("it took more than {LIMIT:?}")]
+    #[error("timed out after {HOOK_TIMEOUT:?}")]
     Timeout,
-    #[error("can't run `{program}`: {error}")]
+    #[error("failed to run `{program}`: {error}")]
     Spawn { program: String, error: io::Error },
-    #[error("`{program}` ended with {status}")]
+    #[error("`{program}` did not exit successfully ({status})")]
     Exit { program: String, status: ExitStatus },
     #[cfg(feature = "kubernetes-client")]
     #[error(transparent)]
     Connect(crate::membership::KubernetesError),
     #[cfg(feature = "kubernetes-client")]
-    #[error("Deployment {name}: {error}")]
+    #[error("failed to scale Deployment `{name}`: {error}")]
     Scale { name: String, error: Box<kube::Error> },
 }
 
-/// The outcome of a call of the hooks.
+/// The result of running a pool's hooks.
 #[derive(Clone, PartialEq, Eq)]
-enum Outcome {
+enum HookOutcome {
     Delivered { hosts: u16 },
     Failed { problem: String },
 }
 
-/// The hooks of one pool. One call runs at a time, with the newest number.
-pub(super) struct Hook {
-    /// The number of hosts, and whether this node leads.
+/// Runs the scaling hooks for one pool. Runs never overlap, and each one uses the latest desired count.
+pub(super) struct ScalingHook {
+    /// The desired number of hosts, and whether this node is the leader.
     wanted: watch::Sender<(u16, bool)>,
-    /// The number that the hooks have heard last, or the reason why the last call has failed.
-    heard: watch::Receiver<Outcome>,
+    /// Result of the most recent run.
+    outcome: watch::Receiver<HookOutcome>,
     _task: JoinSet<()>,
 }
 
-impl Hook {
+impl ScalingHook {
     pub(super) fn start(module: ModuleName, settings: PoolSettings) -> Self {
-        let (wanted, mut asked) = watch::channel((0, false));
-        let (tell, heard) = watch::channel(Outcome::Delivered { hosts: 0 });
+        let (wanted, mut requested) = watch::channel((0, false));
+        let (outcome_tx, outcome) = watch::channel(HookOutcome::Delivered { hosts: 0 });
         let mut task = JoinSet::new();
         task.spawn(async move {
             loop {
-                let (hosts, leads) = *asked.borrow_and_update();
-                let called = if leads { timeout(LIMIT, call(&settings, hosts)).await } else { Ok(Ok(())) };
-                let heard = match called.unwrap_or(Err(HookError::Timeout)) {
-                    Ok(()) => Outcome::Delivered { hosts },
-                    // The precision truncates a string, but this error's `Display` would ignore it.
-                    Err(error) => Outcome::Failed {
-                        problem: format!("the hook of [pools.{module}] failed: {:.300}", error.to_string()),
+                let (hosts, is_leader) = *requested.borrow_and_update();
+                // Only the leader runs the hooks. Other nodes record the count as if it had been delivered.
+                let called = if is_leader { timeout(HOOK_TIMEOUT, call(&settings, hosts)).await } else { Ok(Ok(())) };
+                let outcome = match called.unwrap_or(Err(HookError::Timeout)) {
+                    Ok(()) => HookOutcome::Delivered { hosts },
+                    // Convert to a string first, because the error's `Display` impl ignores the precision that we
+                    // truncate with.
+                    Err(error) => HookOutcome::Failed {
+                        problem: format!("scaling hook `[pools.{module}]` failed: {:.300}", error.to_string()),
                     },
                 };
-                if tell.send_replace(heard.clone()) != heard
-                    && let Outcome::Failed { problem } = &heard
+                // Log only when the outcome changes, to avoid repeating the same warning on every retry.
+                if outcome_tx.send_replace(outcome.clone()) != outcome
+                    && let HookOutcome::Failed { problem } = &outcome
                 {
                     tracing::warn!(%module, hosts, "{problem}");
                 }
-                let delay = if matches!(heard, Outcome::Failed { .. }) { RETRY } else { REPEAT };
-                if let Ok(Err(_)) = timeout(delay, asked.changed()).await {
+                let delay = if matches!(outcome, HookOutcome::Failed { .. }) { RETRY_DELAY } else { RESYNC_INTERVAL };
+                // A new count ends the delay early. The channel closes when the hook is dropped.
+                if let Ok(Err(_)) = timeout(delay, requested.changed()).await {
                     return;
                 }
             }
         });
-        Self { wanted, heard, _task: task }
+        Self { wanted, outcome, _task: task }
     }
 
-    pub(super) fn ask(&self, hosts: u16, leads: bool) {
-        self.wanted.send_if_modified(|wanted| std::mem::replace(wanted, (hosts, leads)) != *wanted);
+    pub(super) fn set_desired(&self, hosts: u16, is_leader: bool) {
+        self.wanted.send_if_modified(|wanted| std::mem::replace(wanted, (hosts, is_leader)) != *wanted);
     }
 
-    pub(super) fn asked(&self) -> u16 {
+    pub(super) fn requested(&self) -> u16 {
         self.wanted.borrow().0
     }
 
-    pub(super) fn has_heard(&self, hosts: u16) -> bool {
-        *self.heard.borrow() == Outcome::Delivered { hosts }
+    pub(super) fn has_delivered(&self, hosts: u16) -> bool {
+        *self.outcome.borrow() == HookOutcome::Delivered { hosts }
     }
 
-    /// Returns why the last call has failed.
+    /// Returns the error from the most recent run, if it failed.
     pub(super) fn problem(&self) -> Option<String> {
-        match &*self.heard.borrow() {
-            Outcome::Delivered { .. } => None,
-            Outcome::Failed { problem } => Some(problem.clone()),
+        match &*self.outcome.borrow() {
+            HookOutcome::Delivered { .. } => None,
+            HookOutcome::Failed { problem } => Some(problem.clone()),
         }
     }
 }
@@ -114,7 +119,7 @@ async fn call(settings: &PoolSettings, hosts: u16) -> Result<(), HookError> {
     }
     let Some((program, arguments)) = settings.command.split_first() else { return Ok(()) };
     let arguments = arguments.iter().map(|argument| argument.replace("{hosts}", &hosts.to_string()));
-    // The command writes to the node's log. A pipe would stay open in each process that the command starts.
+    // The command inherits the node's stdout and stderr. A pipe would be held open by any process that it spawns.
     match Command::new(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).status().await {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(HookError::Exit { program: program.clone(), status }),

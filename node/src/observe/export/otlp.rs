@@ -1,4 +1,4 @@
-//! Sends spans to a collector.
+//! Exports spans to an OTLP collector.
 
 use std::{io, time::Duration};
 
@@ -11,41 +11,44 @@ use opentelemetry_sdk::{
 use percent_encoding::percent_decode_str;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-use super::Variables;
+use super::OtelEnv;
 use crate::{
     context::trace::tracer::{Sampling, Tracer},
     machine::disk,
     util::Opaque,
 };
 
-/// The time that a stop waits for the collector to take the last spans.
+/// How long to wait for pending spans to be flushed during shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An invalid environment variable. The message names it, and the remedy.
+/// Error returned when the OpenTelemetry environment variables are invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExportError {
-    #[error("OTEL_TRACES_EXPORTER is `{0}`; write otlp or none")]
+    #[error("unsupported value `{0}` for `OTEL_TRACES_EXPORTER`: expected `otlp` or `none`")]
     Exporter(String),
-    #[error("{variable} is `{protocol}`; write grpc, and name the collector's gRPC port, usually 4317")]
+    #[error(
+        "unsupported protocol `{protocol}` in `{variable}`; set it to `grpc` and use the collector's gRPC port \
+         (usually 4317)"
+    )]
     Protocol { variable: String, protocol: String },
-    #[error("{variable} is `{url}`; begin it with http:// or https://")]
+    #[error("invalid URL `{url}` in `{variable}`: expected an `http://` or `https://` URL")]
     Endpoint { variable: String, url: String },
     #[error(
-        "OTEL_TRACES_SAMPLER is `{0}`; write always_on, always_off or traceidratio, with or without \
-         `parentbased_` before it"
+        "unsupported value `{0}` for `OTEL_TRACES_SAMPLER`: expected `always_on`, `always_off` or `traceidratio`, \
+         optionally prefixed with `parentbased_`"
     )]
     Sampler(String),
-    #[error("OTEL_TRACES_SAMPLER_ARG is `{0}`; write a number from 0 to 1, such as 0.01")]
+    #[error("invalid value `{0}` for `OTEL_TRACES_SAMPLER_ARG`: expected a number between 0 and 1, such as 0.01")]
     Ratio(String),
-    #[error("{variable} is `{path}`: {error}")]
+    #[error("failed to read `{path}` (set by `{variable}`): {error}")]
     File { variable: String, path: String, error: io::Error },
-    #[error("set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY")]
+    #[error("`OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE` and `OTEL_EXPORTER_OTLP_CLIENT_KEY` must be set together")]
     IncompleteIdentity,
-    #[error("{0}; check the variables OTEL_EXPORTER_OTLP_*")]
+    #[error("failed to create the OTLP exporter: {0}; check the `OTEL_EXPORTER_OTLP_*` environment variables")]
     Build(ExporterBuildError),
 }
 
-impl Variables<'_> {
+impl OtelEnv<'_> {
     fn sampling(self) -> Result<Sampling, ExportError> {
         let name = self.get("OTEL_TRACES_SAMPLER").unwrap_or("parentbased_always_on");
         let root = name.strip_prefix("parentbased_");
@@ -61,7 +64,7 @@ impl Variables<'_> {
         Ok(Sampling { follows_parent: root.is_some(), ratio })
     }
 
-    /// Reads the file that an exporter's variable names, if the variable is set.
+    /// Reads the file that an OTLP exporter variable points to. Returns `None` if the variable is not set.
     fn file(self, suffix: &str) -> Result<Option<Vec<u8>>, ExportError> {
         let Some((variable, path)) = self.otlp(suffix) else { return Ok(None) };
         match std::fs::read(path) {
@@ -71,7 +74,7 @@ impl Variables<'_> {
     }
 
     fn tls(self) -> Result<ClientTlsConfig, ExportError> {
-        // By itself, the exporter trusts no authority at all.
+        // The exporter has no root certificates by default, so fall back to the system's.
         let tls = match self.file("CERTIFICATE")? {
             Some(authority) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)),
             None => ClientTlsConfig::new().with_native_roots(),
@@ -83,7 +86,7 @@ impl Variables<'_> {
         }
     }
 
-    /// Returns the attributes of the resource. Of two with one key, the later one counts.
+    /// Returns the resource attributes. If a key appears more than once, the last value takes precedence.
     fn attributes(self) -> Vec<KeyValue> {
         let pairs =
             self.get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default().split(',').filter_map(|it| it.split_once('='));
@@ -96,19 +99,21 @@ fn decoded(text: &str) -> String {
     percent_decode_str(text.trim()).decode_utf8_lossy().into_owned()
 }
 
-/// A checked export, which waits for the node's name.
-pub(crate) struct Export {
+/// A validated exporter configuration that can be started once the node name is known.
+pub(crate) struct ExporterConfig {
     exporter: SpanExporter,
     sampling: Sampling,
     attributes: Vec<KeyValue>,
 }
 
-impl Export {
-    /// Checks the variables. The connection belongs to the current runtime, and opens with the first span.
+impl ExporterConfig {
+    /// Validates the environment variables and builds the exporter.
+    ///
+    /// The connection is bound to the current runtime and is established when the first span is exported.
     ///
     /// # Errors
-    /// A variable is wrong. The text names it, and the remedy.
-    pub(crate) fn new(variables: Variables<'_>) -> Result<Self, ExportError> {
+    /// Returns an error if a variable has an invalid value.
+    pub(crate) fn new(variables: OtelEnv<'_>) -> Result<Self, ExportError> {
         if let Some(other) = variables.get("OTEL_TRACES_EXPORTER").filter(|name| *name != "otlp") {
             return Err(ExportError::Exporter(other.to_owned()));
         }
@@ -128,12 +133,14 @@ impl Export {
         Ok(Self { exporter, sampling: variables.sampling()?, attributes: variables.attributes() })
     }
 
-    /// Starts the thread that sends spans in batches.
+    /// Starts the background thread that exports spans in batches.
     pub(crate) fn start(self, application: &str, version: &str, node: &str) -> (Opaque<Tracer>, Exporter) {
         let own = [("service.name", application), ("service.version", version), ("service.instance.id", node)];
         let own = own.map(|(key, value)| KeyValue::new(key, value.to_owned()));
         let provider = SdkTracerProvider::builder()
+            // Attributes from the environment are added last so that they override our defaults.
             .with_resource(Resource::builder().with_attributes(own).with_attributes(self.attributes).build())
+            // Sampling is done by our own `Tracer`, so the SDK must record every span that it is given.
             .with_sampler(Sampler::AlwaysOn)
             .with_batch_exporter(self.exporter)
             .build();
@@ -143,13 +150,14 @@ impl Export {
     }
 }
 
-/// A running export. Dropping it waits for no collector.
+/// A running span exporter. Dropping it does not wait for pending spans to be flushed.
 #[derive(Debug)]
 pub(crate) struct Exporter(SdkTracerProvider);
 
 impl Exporter {
-    /// Sends the last spans. The crates log a failure.
+    /// Flushes pending spans and shuts down. Failures are logged by the OpenTelemetry SDK.
     pub(crate) async fn finish(self) {
+        // The SDK blocks the calling thread while it flushes.
         let _ = disk::blocking(move || self.0.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
     }
 }

@@ -1,26 +1,28 @@
-//! Chooses the direct calls that are timed. The others only count down.
+//! Adaptive sampling of direct calls.
 //!
-//! Each call of a thread is chosen with probability `1 / weight`, and then counts `weight` times. This estimate has no bias
-//! (D. Horvitz and D. Thompson, 1952), whatever the order of the calls. The weight follows the thread's rate of calls. It is
-//! 1 at low rates, so the figures are exact there.
+//! Only sampled calls are timed. All other calls just decrement a thread-local counter.
+//!
+//! Each call is sampled with probability `1 / weight` and then counted `weight` times, which gives an unbiased estimate
+//! regardless of call order (Horvitz and Thompson, 1952). The weight adapts to the thread's call rate. At low rates it
+//! is 1, so the metrics are exact.
 
 use std::{cell::Cell, time::Duration};
 
 use tokio::time::Instant;
 
-/// The samples that a thread aims at in each [`WINDOW`].
+/// Target number of samples per thread in each [`WINDOW`].
 const SAMPLES: u32 = 200;
 const WINDOW: Duration = Duration::from_secs(1);
-/// The highest weight. After a burst, about this many calls pass before the weight falls again.
+/// Maximum sample weight. After a burst, it takes roughly this many calls for the weight to drop again.
 const MAX_WEIGHT: f64 = 2048.0;
 
 thread_local! {
-    /// The calls until the next sample, with that one.
+    /// Number of calls remaining until the next sample, including the sampled call.
     static LEFT: Cell<u32> = const { Cell::new(1) };
-    static PACE: Cell<Option<Pace>> = const { Cell::new(None) };
+    static RATE: Cell<Option<SampleRate>> = const { Cell::new(None) };
 }
 
-/// Counts a call, and returns whether it is chosen. Then [`take`] must follow.
+/// Counts a call and returns `true` if it should be sampled, in which case the caller must call [`take`].
 #[inline]
 pub(crate) fn is_due() -> bool {
     LEFT.with(|left| {
@@ -29,46 +31,50 @@ pub(crate) fn is_due() -> bool {
     })
 }
 
-/// Returns the number of calls that the last one stands for: 0 unless it was chosen.
+/// Returns the weight of the most recent call, or 0 if it was not sampled.
 pub(crate) fn take() -> u64 {
     if LEFT.get() != 0 {
         return 0;
     }
     let now = Instant::now();
-    let pace = PACE.get().unwrap_or(Pace { weight: 1, since: now, samples: 0 });
-    let next = pace.after_sample(now);
-    PACE.set(Some(next));
+    let sample_rate = RATE.get().unwrap_or(SampleRate { weight: 1, since: now, samples: 0 });
+    let next = sample_rate.after_sample(now);
+    RATE.set(Some(next));
     LEFT.set(next.gap(rand::random()));
-    pace.weight.into()
+    // This call was selected at the previous rate, so that is the weight it must be counted with.
+    sample_rate.weight.into()
 }
 
-/// Gives this thread the weight of its full speed. Under Valgrind, the weight would depend on the machine's load.
+/// Pins the current thread's sample weight to the maximum.
+///
+/// This makes benchmarks reproducible under Valgrind, where the weight would otherwise depend on system load.
 #[cfg(feature = "measure")]
-pub fn sample_as_at_full_speed() {
-    PACE.set(Some(Pace { weight: MAX_WEIGHT as u32, since: Instant::now() + WINDOW * 3600, samples: 0 }));
+pub fn force_max_sample_weight() {
+    RATE.set(Some(SampleRate { weight: MAX_WEIGHT as u32, since: Instant::now() + WINDOW * 3600, samples: 0 }));
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Pace {
+struct SampleRate {
     weight: u32,
     since: Instant,
     samples: u32,
 }
 
-impl Pace {
+impl SampleRate {
     fn after_sample(self, now: Instant) -> Self {
         let samples = self.samples + 1;
         let elapsed = now.saturating_duration_since(self.since);
         if samples < SAMPLES && elapsed < WINDOW {
             return Self { samples, ..self };
         }
+        // Extrapolate the number of calls per window from the samples taken so far.
         let calls = f64::from(samples * self.weight) * WINDOW.div_duration_f64(elapsed);
-        // A short burst must not blind the thread for long, so the weight rises in steps.
+        // Raise the weight gradually, so that a short burst does not suppress sampling for a long time.
         let max = MAX_WEIGHT.min(f64::from(self.weight * 8));
         Self { weight: (calls / f64::from(SAMPLES)).clamp(1.0, max) as u32, since: now, samples: 0 }
     }
 
-    /// Turns a uniform number from 0 to 1 into a gap of the geometric distribution whose mean is the weight.
+    /// Maps a uniform random number in `[0, 1)` to a geometrically distributed gap whose mean is the weight.
     fn gap(self, uniform: f64) -> u32 {
         ((1.0 - uniform).log(1.0 - 1.0 / f64::from(self.weight)) as u32).saturating_add(1)
     }
@@ -80,18 +86,18 @@ mod tests {
 
     use super::*;
 
-    /// Returns the samples, and the estimates of two methods that take turns.
+    /// Simulates alternating calls to two methods. Returns the number of samples and the estimated count per method.
     fn estimate(calls: u32, rate: u32) -> (u32, [u32; 2]) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut random = StdRng::seed_from_u64(1);
-        let mut pace = Pace { weight: 1, since: began, samples: 0 };
+        let mut sample_rate = SampleRate { weight: 1, since: started_at, samples: 0 };
         let mut call = 0;
         let mut samples = 0;
         let mut counts = [0; 2];
         while call < calls {
-            counts[call as usize % 2] += pace.weight;
-            pace = pace.after_sample(began + WINDOW * call / rate);
-            call += pace.gap(random.random());
+            counts[call as usize % 2] += sample_rate.weight;
+            sample_rate = sample_rate.after_sample(started_at + WINDOW * call / rate);
+            call += sample_rate.gap(random.random());
             samples += 1;
         }
         (samples, counts)

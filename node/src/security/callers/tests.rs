@@ -17,7 +17,7 @@ fn known() -> BTreeMap<ModuleName, Vec<String>> {
         .into()
 }
 
-/// Creates a policy, and an issuer whose tokens the policy accepts.
+/// Loads a policy and returns it along with a trusted token issuer.
 fn load(dir: &Path, policy: &str, mode: AuthMode) -> (CallPolicy, Issuer) {
     let issuer = Issuer::new("1");
     fs::write(dir.join("keys.json"), json!({ "keys": [issuer.jwk()] }).to_string()).unwrap();
@@ -32,7 +32,7 @@ fn headers(authorization: &[&str]) -> HeaderMap {
     authorization.iter().map(value).collect()
 }
 
-/// Returns a token that is valid for a long time by the machine's clock.
+/// Returns a token that expires far in the future.
 fn good(issuer: &Issuer) -> String {
     issuer.token(&claims(&json!({ "exp": 99_999_999_999_u64 })))
 }
@@ -41,87 +41,87 @@ fn good(issuer: &Issuer) -> String {
 fn client_is_identified_by_token_and_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let (policy, issuer) = load(dir.path(), "", AuthMode::Enforce);
-    let certified = ClientCertificate {
+    let peer_cert = ClientCertificate {
         client: Arc::new(ClientIdentity::new(Some("web".to_owned()), None)),
         expires: Duration::MAX,
     };
     let token = good(&issuer);
-    let client = |authorization: &[&str], certified| policy.client(&headers(authorization), certified);
+    let client = |authorization: &[&str], peer_cert| policy.client(&headers(authorization), peer_cert);
 
     assert_eq!(client(&[], None), Ok(None));
-    assert_eq!(client(&["Basic YTpi"], None), Ok(None), "of another kind, which is the module's to read");
-    assert_eq!(client(&[], Some(&certified)).unwrap().unwrap().certificate(), Some("web"));
+    assert_eq!(client(&["Basic YTpi"], None), Ok(None), "other schemes should be ignored");
+    assert_eq!(client(&[], Some(&peer_cert)).unwrap().unwrap().certificate(), Some("web"));
     for scheme in ["Bearer", "bearer", "BEARER"] {
-        let client = client(&[&format!("{scheme} {token}")], Some(&certified)).unwrap().unwrap();
+        let client = client(&[&format!("{scheme} {token}")], Some(&peer_cert)).unwrap().unwrap();
         assert_eq!((client.certificate(), client.token().unwrap().subject()), (Some("web"), "alice"));
     }
     let bad = |problem| Err(CallDenial::Token(problem));
-    assert_eq!(client(&["Bearer nonsense"], Some(&certified)), bad(BadToken::NotAToken));
+    assert_eq!(client(&["Bearer nonsense"], Some(&peer_cert)), bad(JwtError::Malformed));
     let twice = format!("Bearer {token}");
-    assert_eq!(client(&[&twice, &twice], None), bad(BadToken::NotAToken));
+    assert_eq!(client(&[&twice, &twice], None), bad(JwtError::Malformed));
     let other = format!("Bearer {}", good(&Issuer::new("1")));
-    assert_eq!(client(&[&other], None), bad(BadToken::Signature));
-    assert_eq!(client(&["Bearer"], None), bad(BadToken::NotAToken));
+    assert_eq!(client(&[&other], None), bad(JwtError::Signature));
+    assert_eq!(client(&["Bearer"], None), bad(JwtError::Malformed));
     assert_eq!(client(&[&format!("Bearer\t{token}")], None).unwrap().unwrap().token().unwrap().subject(), "alice");
-    let expired = ClientCertificate { expires: Duration::from_secs(1_000_000_000), ..certified.clone() };
-    assert_eq!(client(&[&twice], Some(&expired)), Err(CallDenial::Expired), "it goes on with its connection");
+    let expired = ClientCertificate { expires: Duration::from_secs(1_000_000_000), ..peer_cert.clone() };
+    assert_eq!(client(&[&twice], Some(&expired)), Err(CallDenial::Expired), "expiry should be checked on every call");
 }
 
 #[test]
-fn policy_restricts_only_the_modules_that_it_names() {
+fn policy_restricts_only_listed_modules() {
     let dir = tempfile::tempdir().unwrap();
     let text = "[orders]\nclients = [\"token\"]\n[cart]\nmodules = [\"orders\"]\n[payment]\nclients = []";
     let (policy, issuer) = load(dir.path(), text, AuthMode::Enforce);
     let alice = policy.client(&headers(&[&format!("Bearer {}", good(&issuer))]), None).unwrap();
     let path = "/shop.v1.X/Y";
-    assert_eq!(policy.admits(&module("orders"), path, None), Err(CallDenial::Nameless(module("orders"))));
-    assert_eq!(policy.admits(&module("orders"), path, alice.as_deref()), Ok(()));
-    assert_eq!(policy.admits(&module("cart"), path, None), Ok(()));
-    assert!(policy.admits(&module("payment"), path, alice.as_deref()).is_err());
+    assert_eq!(policy.allows(&module("orders"), path, None), Err(CallDenial::Anonymous(module("orders"))));
+    assert_eq!(policy.allows(&module("orders"), path, alice.as_deref()), Ok(()));
+    assert_eq!(policy.allows(&module("cart"), path, None), Ok(()));
+    assert!(policy.allows(&module("payment"), path, alice.as_deref()).is_err());
     assert_eq!(["orders", "cart", "payment"].map(|name| policy.is_closed(&module(name), path)), [false, false, true]);
 }
 
 #[test]
-fn audit_mode_refuses_nothing() {
+fn audit_mode_denies_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let text = "[orders]\nclients = []\nmodules = []";
     let (policy, _) = load(dir.path(), text, AuthMode::Audit);
     assert_eq!(policy.client(&headers(&["Bearer nonsense"]), None), Ok(None));
-    assert_eq!(policy.admits(&module("orders"), "/shop.v1.Orders/Get", None), Ok(()));
-    assert_eq!(policy.admits_module(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
+    assert_eq!(policy.allows(&module("orders"), "/shop.v1.Orders/Get", None), Ok(()));
+    assert_eq!(policy.authorize_module(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     assert_eq!(policy.undeclared(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     assert!(!policy.is_closed(&module("orders"), "/shop.v1.Orders/Get"));
     assert!(policy.is_first("something else") && !policy.is_first("something else"));
 }
 
-/// A handle remembers the policy's answer only for one version of the policy.
+/// A handle's cached decision is only valid for one version of the policy.
 #[test]
 fn changed_policy_applies_to_existing_handles() {
     let dir = tempfile::tempdir().unwrap();
     let (policy, _) = load(dir.path(), "[orders]\nmodules = [\"cart\"]", AuthMode::Enforce);
     let cart = CallingModule::new(module("cart"));
     let to = module("orders");
-    let admits = |method: &str| policy.admits_caller(&cart, &to, &format!("/shop.v1.Orders/{method}")).is_ok();
+    let allows = |method: &str| policy.authorize_caller(&cart, &to, &format!("/shop.v1.Orders/{method}")).is_ok();
     let change = |text: &str| {
         fs::write(dir.path().join("policy.toml"), text).unwrap();
-        for files in policy.follows() {
-            files.follow();
-            files.follow();
+        for files in policy.watched_files() {
+            files.reload();
+            files.reload();
         }
     };
-    assert!(admits("Get") && admits("Get"));
+    assert!(allows("Get") && allows("Get"));
     change("[orders]\nmodules = []");
-    assert!(!admits("Get") && !admits("Get"));
+    assert!(!allows("Get") && !allows("Get"));
     change("[orders]\n[orders.methods.\"shop.v1.Orders/Refund\"]\nmodules = []");
-    assert!(admits("Get") && !admits("Refund") && admits("Get"));
+    assert!(allows("Get") && !allows("Refund") && allows("Get"));
     change("");
-    assert!(admits("Get") && admits("Refund") && admits("Refund"));
+    assert!(allows("Get") && allows("Refund") && allows("Refund"));
     change("[orders]\nmodules = [\"payment\"]");
-    assert!(!admits("Get") && !admits("Refund"));
+    assert!(!allows("Get") && !allows("Refund"));
 }
 
 #[test]
-fn policy_with_unknown_names_is_refused() {
+fn policy_with_unknown_names_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("policy.toml");
     let load = |text: &str| {

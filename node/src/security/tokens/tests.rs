@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::config::HumanDuration;
 
-/// An issuer of tokens.
+/// A token issuer for tests.
 pub(in crate::security) struct Issuer {
     key: EncodingKey,
     id: &'static str,
@@ -47,7 +47,7 @@ fn set(keys: &[Value]) -> Vec<u8> {
 
 const NOW: Duration = Duration::from_secs(1_000_000);
 
-/// Returns valid claims with these changes. A null removes a claim.
+/// Returns a valid set of claims with `changes` applied. A null value removes the claim.
 pub(in crate::security) fn claims(changes: &Value) -> Value {
     let mut claims = json!({
         "iss": "https://id.example", "sub": "alice", "aud": "shop", "exp": 1_000_600, "scope": "orders refunds",
@@ -64,7 +64,7 @@ pub(in crate::security) fn claims(changes: &Value) -> Value {
 #[test]
 fn valid_token_yields_issuer_subject_and_scopes() {
     let issuer = Issuer::new("1");
-    let tokens = Tokens::new(&set(&[issuer.jwk()]), &settings()).unwrap();
+    let tokens = JwtValidator::new(&set(&[issuer.jwk()]), &settings()).unwrap();
     let token = issuer.token(&claims(&json!({})));
     for _ in 0..2 {
         let client = tokens.check(&token, NOW).unwrap();
@@ -78,21 +78,21 @@ fn valid_token_yields_issuer_subject_and_scopes() {
 }
 
 #[test]
-fn tokens_with_wrong_claims_are_refused() {
+fn tokens_with_invalid_claims_are_rejected() {
     let issuer = Issuer::new("1");
-    let tokens = Tokens::new(&set(&[issuer.jwk()]), &settings()).unwrap();
+    let tokens = JwtValidator::new(&set(&[issuer.jwk()]), &settings()).unwrap();
     for (changes, expected) in [
-        (json!({ "iss": "https://other.example" }), BadToken::Issuer),
-        (json!({ "iss": null }), BadToken::Claims),
-        (json!({ "aud": "other" }), BadToken::Audience),
-        (json!({ "aud": null }), BadToken::Claims),
-        (json!({ "sub": null }), BadToken::Claims),
-        (json!({ "sub": 7 }), BadToken::Claims),
-        (json!({ "exp": null }), BadToken::Claims),
-        (json!({ "exp": "never" }), BadToken::Claims),
-        (json!({ "exp": 999_970 }), BadToken::Expired),
-        (json!({ "nbf": 1_000_031 }), BadToken::NotYet),
-        (json!({ "scope": "s".repeat(3000) }), BadToken::TooLong),
+        (json!({ "iss": "https://other.example" }), JwtError::Issuer),
+        (json!({ "iss": null }), JwtError::Claims),
+        (json!({ "aud": "other" }), JwtError::Audience),
+        (json!({ "aud": null }), JwtError::Claims),
+        (json!({ "sub": null }), JwtError::Claims),
+        (json!({ "sub": 7 }), JwtError::Claims),
+        (json!({ "exp": null }), JwtError::Claims),
+        (json!({ "exp": "never" }), JwtError::Claims),
+        (json!({ "exp": 999_970 }), JwtError::Expired),
+        (json!({ "nbf": 1_000_031 }), JwtError::NotYetValid),
+        (json!({ "scope": "s".repeat(3000) }), JwtError::TooLong),
     ] {
         assert_eq!(tokens.check(&issuer.token(&claims(&changes)), NOW), Err(expected), "{changes}");
     }
@@ -104,23 +104,23 @@ fn tokens_with_wrong_claims_are_refused() {
 #[test]
 fn cached_token_still_expires_on_time() {
     let issuer = Issuer::new("1");
-    let tokens = Tokens::new(&set(&[issuer.jwk()]), &settings()).unwrap();
+    let tokens = JwtValidator::new(&set(&[issuer.jwk()]), &settings()).unwrap();
     let token = issuer.token(&claims(&json!({})));
     assert!(tokens.check(&token, NOW).is_ok());
     assert!(tokens.check(&token, Duration::from_secs(1_000_629)).is_ok());
-    assert_eq!(tokens.check(&token, Duration::from_secs(1_000_630)), Err(BadToken::Expired));
+    assert_eq!(tokens.check(&token, Duration::from_secs(1_000_630)), Err(JwtError::Expired));
 }
 
 #[test]
 fn only_keys_of_the_jwk_set_are_trusted() {
     let issuer = Issuer::new("1");
     let other = Issuer::new("2");
-    let tokens = Tokens::new(&set(&[issuer.jwk()]), &settings()).unwrap();
-    assert_eq!(tokens.check(&other.token(&claims(&json!({}))), NOW), Err(BadToken::Signature));
-    // The token names the known key, but another key has signed it.
+    let tokens = JwtValidator::new(&set(&[issuer.jwk()]), &settings()).unwrap();
+    assert_eq!(tokens.check(&other.token(&claims(&json!({}))), NOW), Err(JwtError::Signature));
+    // The token has a known key ID, but was signed with a different key.
     let forged = Issuer { id: "1", ..other };
-    assert_eq!(tokens.check(&forged.token(&claims(&json!({}))), NOW), Err(BadToken::Signature));
-    let both = Tokens::new(&set(&[issuer.jwk(), Issuer { id: "2", ..forged }.jwk()]), &settings()).unwrap();
+    assert_eq!(tokens.check(&forged.token(&claims(&json!({}))), NOW), Err(JwtError::Signature));
+    let both = JwtValidator::new(&set(&[issuer.jwk(), Issuer { id: "2", ..forged }.jwk()]), &settings()).unwrap();
     assert_eq!(both.keys.len(), 2);
     assert!(both.check(&issuer.token(&claims(&json!({}))), NOW).is_ok());
 }
@@ -129,35 +129,35 @@ fn only_keys_of_the_jwk_set_are_trusted() {
 fn token_does_not_choose_its_signature_algorithm() {
     let issuer = Issuer::new("1");
     let jwk = issuer.jwk();
-    let tokens = Tokens::new(&set(std::slice::from_ref(&jwk)), &settings()).unwrap();
-    // The token is signed with the public key, which everybody knows, as a secret: RFC 8725, section 2.1.
+    let tokens = JwtValidator::new(&set(std::slice::from_ref(&jwk)), &settings()).unwrap();
+    // Algorithm confusion attack: use the public key as an HMAC secret (RFC 8725, section 2.1).
     let public = jwk["x"].as_str().unwrap();
     let hmac = |algorithm| {
         let header = Header { kid: Some("1".to_owned()), ..Header::new(algorithm) };
         encode(&header, &claims(&json!({})), &EncodingKey::from_secret(public.as_bytes()).unwrap()).unwrap()
     };
-    assert_eq!(tokens.check(&hmac(Algorithm::HS256), NOW), Err(BadToken::Algorithm));
-    // The header `{"alg":"none"}` names no known algorithm.
+    assert_eq!(tokens.check(&hmac(Algorithm::HS256), NOW), Err(JwtError::Algorithm));
+    // The header is `{"alg":"none"}`, which is not a recognized algorithm.
     let (_, rest) =
         issuer.token(&claims(&json!({}))).split_once('.').map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
-    assert_eq!(tokens.check(&format!("eyJhbGciOiJub25lIn0.{rest}"), NOW), Err(BadToken::NotAToken));
-    // The token names an algorithm that is accepted, but not for this key.
-    assert_eq!(tokens.check(&format!("eyJhbGciOiJSUzI1NiJ9.{rest}"), NOW), Err(BadToken::Signature));
+    assert_eq!(tokens.check(&format!("eyJhbGciOiJub25lIn0.{rest}"), NOW), Err(JwtError::Malformed));
+    // The algorithm is allowed, but not for this key.
+    assert_eq!(tokens.check(&format!("eyJhbGciOiJSUzI1NiJ9.{rest}"), NOW), Err(JwtError::Signature));
     for garbage in ["", ".", "..", "a.b.c", "a.b.c.d", "\u{1f980}"] {
-        assert_eq!(tokens.check(garbage, NOW), Err(BadToken::NotAToken), "{garbage}");
+        assert_eq!(tokens.check(garbage, NOW), Err(JwtError::Malformed), "{garbage}");
     }
 }
 
-/// npm's `jose` writes the name of RFC 9864.
+/// The `jose` npm package uses the RFC 9864 algorithm name.
 #[test]
-fn ed25519_and_eddsa_are_one_algorithm() {
+fn ed25519_is_an_alias_for_eddsa() {
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
     let signing = EncodingKey::from_ed_der(&key.serialize_der());
     let mut jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64URL_NOPAD.encode(key.public_key_raw()) });
     let settings = JwtSettings { algorithms: vec![TokenAlgorithm::EdDSA], ..settings() };
     for name in ["EdDSA", "Ed25519"] {
         jwk["alg"] = json!(name);
-        let tokens = Tokens::new(&set(std::slice::from_ref(&jwk)), &settings).unwrap();
+        let tokens = JwtValidator::new(&set(std::slice::from_ref(&jwk)), &settings).unwrap();
         let part = |part: &Value| BASE64URL_NOPAD.encode(part.to_string().as_bytes());
         let message = format!("{}.{}", part(&json!({ "alg": name })), part(&claims(&json!({}))));
         let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &signing, Algorithm::EdDSA).unwrap();
@@ -166,19 +166,19 @@ fn ed25519_and_eddsa_are_one_algorithm() {
 }
 
 #[test]
-fn jwk_set_without_a_usable_key_is_refused() {
+fn jwk_set_without_a_usable_key_is_rejected() {
     let jwk = Issuer::new("1").jwk();
     let changed = |key: &str, value: Value| {
         let mut jwk = jwk.clone();
         jwk[key] = value;
         set(&[jwk])
     };
-    let fault = |set: &[u8]| Tokens::new(set, &settings()).unwrap_err().to_string();
+    let fault = |set: &[u8]| JwtValidator::new(set, &settings()).unwrap_err().to_string();
     assert!(fault(b"no json").contains("JWK Set"));
-    assert!(fault(&set(&[])).contains("none of its keys"));
-    assert!(fault(&changed("use", json!("enc"))).contains("none of its keys"));
-    assert!(fault(&changed("alg", json!("ES384"))).contains("none of its keys"));
-    assert!(fault(&set(&[json!({ "kty": "oct", "k": "c2VjcmV0", "alg": "HS256" })])).contains("none of its keys"));
-    assert!(fault(&set(&vec![jwk.clone(); 65])).contains("64 are the most"));
-    assert!(Tokens::new(&changed("use", json!("sig")), &settings()).is_ok());
+    assert!(fault(&set(&[])).contains("no signing key"));
+    assert!(fault(&changed("use", json!("enc"))).contains("no signing key"));
+    assert!(fault(&changed("alg", json!("ES384"))).contains("no signing key"));
+    assert!(fault(&set(&[json!({ "kty": "oct", "k": "c2VjcmV0", "alg": "HS256" })])).contains("no signing key"));
+    assert!(fault(&set(&vec![jwk.clone(); 65])).contains("exceeds the limit of 64"));
+    assert!(JwtValidator::new(&changed("use", json!("sig")), &settings()).is_ok());
 }

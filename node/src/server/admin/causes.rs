@@ -1,7 +1,8 @@
-//! Reduces the problems of all nodes, modules and shards to one line for each cause (INV-17). Pure.
+//! Groups the problems reported for all nodes, modules and shards into one status line per root cause (INV-17).
 //!
-//! One cause has many symptoms: a wrong store keeps each shard of each durable module off each node. So causes are collected
-//! from the root upwards, and a symptom is left out if an earlier line explains it.
+//! A single cause can have many symptoms. For example, a misconfigured store prevents every shard of every durable
+//! module from being placed on any node. The most fundamental causes are therefore listed first, and a symptom is
+//! omitted if an earlier line already explains it. This module performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,29 +15,32 @@ use outpost_proto::{
 };
 
 use crate::{
-    membership::{LeaseHealth, Member, Members, Symptom, Unready},
+    membership::{LeaseHealth, Member, Members, NotReadyReason, Symptom},
     supervision::Problem,
 };
 
-/// The most modules, and the most nodes, that a line names.
+/// Maximum number of modules or nodes to list in one line.
 const MAX_NAMES: usize = 12;
-/// The most reasons of the scheduler in one line. `outpost module describe` has all of them.
+/// Maximum number of scheduler reasons to include in one line. `outpost module describe` shows the full list.
 const MAX_REASONS: usize = 4;
 
-/// Returns one line for each cause, root causes first. The caller reports a cluster that `lacks_majority`.
+/// Returns one status line per cause, with root causes first.
+///
+/// Loss of quorum (`lacks_majority`) is not included because the caller reports it.
 pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule], lacks_majority: bool) -> Vec<String> {
-    let mut causes = Causes::default();
+    let mut causes = RootCauses::default();
     let mut store_problems = Vec::new();
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
         let Some(record) = record(state, node, member) else { continue };
-        // Without a majority, nobody renews leases.
+        // No lease can be renewed without a quorum, so lease problems would only be noise.
         if !lacks_majority {
             causes.add_lease(state, node, member.lease);
         }
         if let Some(problem) = state.store_problem(record) {
-            let text = separate_files(state, record).unwrap_or_else(|| format!("durable modules can't run: {problem}"));
+            let text =
+                separate_files(state, record).unwrap_or_else(|| format!("durable modules cannot run: {problem}"));
             for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
-                causes.add(Some(module.as_str()), Some(node), Identity::text(&text), &text);
+                causes.add(Some(module.as_str()), Some(node), CauseKey::text(&text), &text);
             }
             store_problems.push(problem);
         } else if let Some(unready) = &member.unready {
@@ -53,16 +57,18 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule],
         causes.add_placement(module, &store_problems);
     }
     causes.add_ejections(members, modules);
-    causes.add_unreached(members, modules);
-    causes.found.iter().map(Cause::line).collect()
+    causes.add_unreachable(members, modules);
+    causes.found.iter().map(RootCause::line).collect()
 }
 
-/// Returns the log's record of a member, unless it has left or the record is of another process.
+/// Returns the placement log's record for a member, or `None` if the node has left or the record belongs to a different
+/// incarnation.
 fn record<'a>(state: &'a State, node: &NodeId, member: &Member) -> Option<&'a Node> {
     state.nodes.get(node).filter(|record| !record.left && record.generation == member.generation)
 }
 
-/// Describes a node that has its own SQLite database, while another node has the cluster's.
+/// Returns a problem description if this node is using its own SQLite database but the cluster's data is stored in
+/// another node's.
 fn separate_files(state: &State, record: &Node) -> Option<String> {
     let own = record.store.as_ref()?.as_ref().ok()?;
     let recorded = state.store.as_ref()?;
@@ -70,18 +76,18 @@ fn separate_files(state: &State, record: &Node) -> Option<String> {
     let is_in_use = present.any(|other| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id));
     (own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
         format!(
-            "durable modules can't run: each node has its own SQLite file, and the data is in {}, so there is no \
-             failover; set `store.url` to a PostgreSQL database that all nodes reach",
+            "durable modules cannot run because each node has a separate SQLite file and the data is in {}; to enable \
+             failover, set `store.url` to a PostgreSQL database that all nodes can reach",
             recorded.place
         )
     })
 }
 
-/// Reports with the same identity have the same cause.
+/// Key used to group problem reports. Reports with equal keys are merged into one line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Identity {
+enum CauseKey {
     Text(String),
-    /// A kind of problem of one module.
+    /// A specific kind of problem in a specific module.
     Kind {
         module: String,
         kind: String,
@@ -89,7 +95,7 @@ enum Identity {
     StoreOutage,
 }
 
-impl Identity {
+impl CauseKey {
     fn text(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
@@ -101,29 +107,29 @@ impl Identity {
     fn of(module: &ModuleName, symptom: &Symptom) -> Self {
         match symptom.kind.as_str() {
             "" => Self::text(&symptom.text),
-            kind if kind == Problem::StoreAway.kind() => Self::StoreOutage,
+            kind if kind == Problem::StoreUnreachable.kind() => Self::StoreOutage,
             kind => Self::kind(module.module(), kind),
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Cause<'a> {
-    /// The text of the first report.
+struct RootCause<'a> {
+    /// Text of the first report received for this cause.
     text: String,
     /// The affected modules and shards.
     modules: BTreeSet<&'a str>,
-    /// The nodes that report this very text.
+    /// Nodes whose report matches `text` exactly.
     nodes: BTreeSet<&'a str>,
-    /// The nodes that report the same cause with other details.
+    /// Nodes that report the same cause with different text.
     others: BTreeSet<&'a str>,
 }
 
-impl Cause<'_> {
+impl RootCause<'_> {
     fn line(&self) -> String {
         let mut line = String::new();
         if !self.modules.is_empty() {
-            // Only the shards of one module are joined without a space.
+            // `abbreviate` joins the shards of a module without spaces, so this splits only between modules.
             let modules = abbreviate(self.modules.iter().copied());
             line += &format!("{}: ", list(modules.split(", ")));
         }
@@ -148,16 +154,16 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
 }
 
 #[derive(Debug, Default)]
-struct Causes<'a> {
-    found: Vec<Cause<'a>>,
-    positions: BTreeMap<Identity, usize>,
+struct RootCauses<'a> {
+    found: Vec<RootCause<'a>>,
+    positions: BTreeMap<CauseKey, usize>,
 }
 
-impl<'a> Causes<'a> {
-    fn add(&mut self, module: Option<&'a str>, node: Option<&'a NodeId>, identity: Identity, text: &str) {
+impl<'a> RootCauses<'a> {
+    fn add(&mut self, module: Option<&'a str>, node: Option<&'a NodeId>, identity: CauseKey, text: &str) {
         let position = *self.positions.entry(identity).or_insert(self.found.len());
         if position == self.found.len() {
-            self.found.push(Cause { text: text.to_owned(), ..Cause::default() });
+            self.found.push(RootCause { text: text.to_owned(), ..RootCause::default() });
         }
         let cause = &mut self.found[position];
         cause.modules.extend(module);
@@ -168,90 +174,103 @@ impl<'a> Causes<'a> {
     fn add_lease(&mut self, state: &'a State, node: &'a NodeId, lease: LeaseHealth) {
         let what = match lease {
             LeaseHealth::Held => return,
-            LeaseHealth::Missing => "the lease is not renewed, so exclusive modules and shards are not served",
-            LeaseHealth::Unstable => "the lease keeps expiring, which interrupts exclusive modules and shards",
+            LeaseHealth::Missing => {
+                "exclusive modules and shards are unavailable because the node cannot renew its lease"
+            }
+            LeaseHealth::Unstable => {
+                "exclusive modules and shards are intermittently unavailable because the node's lease keeps expiring"
+            }
         };
-        let text = format!("{what}; check for CPU starvation, and the network and disks of the voters");
-        self.add(None, Some(node), Identity::text(&text), &text);
+        let text = format!("{what}; check the node for CPU starvation, and the voters for network or disk problems");
+        self.add(None, Some(node), CauseKey::text(&text), &text);
         for (module, assignment) in &state.assignments {
             if matches!(assignment.hosting, Hosting::Exclusive { .. }) && assignment.hosts().contains(&node) {
-                self.add(Some(module.module()), Some(node), Identity::text(&text), &text);
+                self.add(Some(module.module()), Some(node), CauseKey::text(&text), &text);
             }
         }
     }
 
-    fn add_unready(&mut self, node: &'a NodeId, unready: &'a Unready) {
-        let error = if unready.error.is_empty() { "the first attempt has not ended" } else { &unready.error };
+    fn add_unready(&mut self, node: &'a NodeId, unready: &'a NotReadyReason) {
+        let error = if unready.error.is_empty() { "the first attempt is still in progress" } else { &unready.error };
         match &unready.module {
             Some(module) => {
                 let text = format!(
-                    "the node is not ready, since the module does not start there: {error}; fix its settings, or roll back"
+                    "the node is not ready because the module has not started: {error}; fix the module's \
+                     configuration or roll back"
                 );
-                self.add(Some(module.as_str()), Some(node), Identity::kind(module.as_str(), Symptom::FAILED), &text);
+                self.add(Some(module.as_str()), Some(node), CauseKey::kind(module.as_str(), Symptom::FAILED), &text);
             }
             None => {
                 let text =
-                    format!("the node is not ready, since it can't write to the store: {error}; check `store.url`");
-                self.add(None, Some(node), Identity::text(&text), &text);
+                    format!("the node is not ready because it cannot write to the store: {error}; check `store.url`");
+                self.add(None, Some(node), CauseKey::text(&text), &text);
             }
         }
     }
 
-    /// Adds the modules that calls do not reach, for a reason that no line explains yet.
-    fn add_unreached(&mut self, members: &'a Members, modules: &[ClusterModule]) {
+    /// Adds a line for each unreachable module that is not already covered by an earlier line.
+    fn add_unreachable(&mut self, members: &'a Members, modules: &[ClusterModule]) {
         let named = self.found.iter().flat_map(|cause| &cause.modules);
         let mut explained: BTreeSet<&str> = named.filter_map(|name| name.split('/').next()).collect();
-        // A line about a module that serves, such as one for a large entity, does not explain missed calls.
+        // If a module is serving, an earlier line about it (such as an oversized entity) does not explain why calls
+        // fail to reach it.
         for module in modules.iter().filter(|module| matches!(module.state.as_str(), "serving" | "impaired")) {
             explained.remove(module.name.as_str());
         }
         for (node, member) in members.iter().filter(|(_, member)| member.alive) {
-            for (module, trouble) in member.troubles.iter().filter(|(module, _)| !explained.contains(module.as_str())) {
-                if let Some(reason) = &trouble.unreached {
+            for (module, health) in
+                member.module_health.iter().filter(|(module, _)| !explained.contains(module.as_str()))
+            {
+                if let Some(reason) = &health.unreached {
                     let text = format!(
-                        "calls fail before they reach the module: {reason}; see `outpost module describe MODULE`"
+                        "calls are failing before they reach the module: {reason}; run `outpost module describe \
+                         MODULE` for details"
                     );
-                    self.add(Some(module.as_str()), Some(node), Identity::text(&text), &text);
+                    self.add(Some(module.as_str()), Some(node), CauseKey::text(&text), &text);
                 }
             }
         }
     }
 
-    /// Adds what a node reports about its modules.
+    /// Adds the problems that a node reports for its modules.
     fn add_symptoms(&mut self, state: &State, node: &'a NodeId, member: &'a Member) {
+        // If the node cannot use the store, that was reported already and explains any failure of its durable modules.
         let storeless = record(state, node, member).filter(|record| state.store_problem(record).is_some());
-        for (module, trouble) in &member.troubles {
+        for (module, health) in &member.module_health {
             let declared = storeless.and_then(|record| record.modules.get(module.module()));
             if declared.is_some_and(|declared| declared.uses_store) {
                 continue;
             }
-            // In an outage, loads, saves and starts fail too.
-            let outage = trouble.symptoms.iter().find(|symptom| symptom.kind == Problem::StoreAway.kind());
-            for symptom in outage.map_or(trouble.symptoms.as_slice(), std::slice::from_ref) {
+            // A store outage also makes loads, saves and starts fail, so report only the outage.
+            let outage = health.symptoms.iter().find(|symptom| symptom.kind == Problem::StoreUnreachable.kind());
+            for symptom in outage.map_or(health.symptoms.as_slice(), std::slice::from_ref) {
                 if symptom.kind != Symptom::EJECTED {
-                    self.add(Some(module.module()), Some(node), Identity::of(module, symptom), &symptom.text);
+                    self.add(Some(module.module()), Some(node), CauseKey::of(module, symptom), &symptom.text);
                 }
             }
         }
         for (module, load) in &member.pools {
             if let Some(problem) = &load.problem {
-                self.add(Some(module.as_str()), Some(node), Identity::text(problem), problem);
+                self.add(Some(module.as_str()), Some(node), CauseKey::text(problem), problem);
             }
         }
     }
 
-    /// Adds the hosts that callers avoid, unless an outage explains that: a host passes on the errors of the modules it calls.
+    /// Adds a line for each host that outlier detection has ejected.
+    ///
+    /// Ejections are not reported while any host is down or the store is unreachable. In those situations, a healthy
+    /// host can be ejected merely for passing on errors from its dependencies.
     fn add_ejections(&mut self, members: &'a Members, modules: &[ClusterModule]) {
         let mut hosts = modules.iter().flat_map(|module| &module.hosts);
         let has_dead_host =
             hosts.any(|host| members.iter().any(|(node, member)| node.as_str() == host.node && !member.alive));
-        if has_dead_host || self.positions.contains_key(&Identity::StoreOutage) {
+        if has_dead_host || self.positions.contains_key(&CauseKey::StoreOutage) {
             return;
         }
         for (node, member) in members.iter().filter(|(_, member)| member.alive) {
-            for (module, trouble) in &member.troubles {
-                for symptom in trouble.symptoms.iter().filter(|symptom| symptom.kind == Symptom::EJECTED) {
-                    self.add(Some(module.module()), Some(node), Identity::text(&symptom.text), &symptom.text);
+            for (module, health) in &member.module_health {
+                for symptom in health.symptoms.iter().filter(|symptom| symptom.kind == Symptom::EJECTED) {
+                    self.add(Some(module.module()), Some(node), CauseKey::text(&symptom.text), &symptom.text);
                 }
             }
         }
@@ -260,15 +279,15 @@ impl<'a> Causes<'a> {
     fn add_external(&mut self, module: &'a ClusterModule, members: &'a Members) {
         for (node, member) in members.iter().filter(|(_, member)| member.alive) {
             if let Some(problem) = member.externals.get(module.name.as_str()).and_then(|it| it.problem.as_ref()) {
-                self.add(Some(&module.name), Some(node), Identity::kind(&module.name, TARGET), problem);
+                self.add(Some(&module.name), Some(node), CauseKey::kind(&module.name, TARGET), problem);
             }
         }
     }
 
-    /// Adds the reasons why a module or its shards are not where they belong.
+    /// Adds the scheduler's reasons why a module or its shards are unplaced or misplaced.
     fn add_placement(&mut self, module: &'a ClusterModule, store_problems: &[String]) {
-        let has_failed = self.positions.contains_key(&Identity::kind(&module.name, Symptom::FAILED));
-        let outage = self.positions.get(&Identity::StoreOutage).map(|position| &self.found[*position]);
+        let has_failed = self.positions.contains_key(&CauseKey::kind(&module.name, Symptom::FAILED));
+        let outage = self.positions.get(&CauseKey::StoreOutage).map(|position| &self.found[*position]);
         let is_in_outage = outage.is_some_and(|outage| outage.modules.contains(module.name.as_str()));
         let parts = if module.shards.is_empty() { std::slice::from_ref(module) } else { &module.shards };
         for part in parts.iter().filter(|part| !part.problems.is_empty()) {
@@ -280,8 +299,8 @@ impl<'a> Causes<'a> {
                 continue;
             }
             let reasons = &part.problems[..part.problems.len().min(MAX_REASONS)];
-            let text = format!("{}; see `outpost module describe MODULE`", reasons.join("; "));
-            self.add(Some(&part.name), None, Identity::text(&text), &text);
+            let text = format!("{}; run `outpost module describe MODULE` for details", reasons.join("; "));
+            self.add(Some(&part.name), None, CauseKey::text(&text), &text);
         }
     }
 }
@@ -291,16 +310,16 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::membership::Trouble;
+    use crate::membership::ModuleHealth;
 
-    /// Returns the lines for reports of a node, a module, a kind and a text.
+    /// Returns the status lines for a list of `[node, module, kind, text]` reports.
     fn merged(reports: &[[&str; 4]]) -> Vec<String> {
         let mut members = Members::new();
         for [node, module, kind, text] in reports {
             let new = Member { alive: true, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
             let member = Arc::make_mut(members.entry(NodeId::parse(node).unwrap()).or_insert(Arc::new(new)));
-            let trouble: &mut Trouble = member.troubles.entry(ModuleName::parse(module).unwrap()).or_default();
-            trouble.symptoms.push(Symptom::new(kind, (*text).to_owned()));
+            let health: &mut ModuleHealth = member.module_health.entry(ModuleName::parse(module).unwrap()).or_default();
+            health.symptoms.push(Symptom::new(kind, (*text).to_owned()));
         }
         lines(&State::default(), &members, &[], false)
     }
@@ -318,14 +337,14 @@ mod tests {
     }
 
     #[test]
-    fn one_kind_of_problem_is_one_line_for_each_module() {
+    fn problems_are_grouped_by_module_and_kind() {
         let reports =
             [["a", "cart", "fence", "in cart/0"], ["b", "cart", "fence", "in cart/1"], ["b", "orders", "fence", "off"]];
         assert_eq!(merged(&reports), ["cart: on a, in cart/0 (also on b)", "orders: on b, off"]);
     }
 
     #[test]
-    fn modules_that_are_unplaced_for_the_same_reasons_share_a_line() {
+    fn unplaced_modules_with_same_reasons_share_a_line() {
         let unplaced = |name: &str| ClusterModule {
             name: name.to_owned(),
             problems: vec!["a: it is cordoned".to_owned(), "b: it is draining".to_owned()],
@@ -334,7 +353,8 @@ mod tests {
         let cart = ClusterModule { shards: ["cart/0", "cart/1", "cart/2"].map(unplaced).into(), ..unplaced("cart") };
         assert_eq!(
             lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false),
-            ["cart/0-2, orders: a: it is cordoned; b: it is draining; see `outpost module describe MODULE`"]
+            ["cart/0-2, orders: a: it is cordoned; b: it is draining; run `outpost module describe MODULE` for \
+                 details"]
         );
     }
 }

@@ -1,4 +1,6 @@
-//! Serves the requests about the entities in the store. A read asks this node's store. A write goes to the entity's owner.
+//! Admin API handlers for stored entities and deliveries.
+//!
+//! Reads go directly to this node's store, while writes are routed to the node that owns the entity.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,28 +16,28 @@ use outpost_proto::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{AdminError, Operators, reports, with_reason};
+use super::{AdminError, AdminService, reports, with_reason};
 use crate::{
-    host::{census::Catalog, deliveries::Selection},
+    host::{deliveries::DeliverySelector, entity_admin::StoreAdmin},
     security::Operator,
 };
 
-/// The time for which one entry of the audit log stands for all pages of an import.
-const AUDITED_FOR: Duration = Duration::from_secs(60);
+/// Time window during which all pages of an import share a single audit log entry.
+const AUDIT_WINDOW: Duration = Duration::from_secs(60);
 
-/// The imports that the audit log has got lately, by their operator and their text.
+/// Imports that were recently recorded in the audit log, keyed by operator name and entry text.
 #[derive(Debug, Default)]
 pub(super) struct RecentImports(Mutex<BTreeMap<(Option<String>, String), Instant>>);
 
 impl RecentImports {
-    fn has(&self, asker: &Operator, text: &str) -> bool {
+    fn has(&self, operator: &Operator, text: &str) -> bool {
         let mut recent = self.0.lock();
-        recent.retain(|_, at| at.elapsed() < AUDITED_FOR);
-        recent.contains_key(&(asker.name.clone(), text.to_owned()))
+        recent.retain(|_, at| at.elapsed() < AUDIT_WINDOW);
+        recent.contains_key(&(operator.name.clone(), text.to_owned()))
     }
 
-    fn add(&self, asker: &Operator, text: String) {
-        self.0.lock().insert((asker.name.clone(), text), Instant::now());
+    fn add(&self, operator: &Operator, text: String) {
+        self.0.lock().insert((operator.name.clone(), text), Instant::now());
     }
 }
 
@@ -43,45 +45,46 @@ fn recorded(state: &State) -> Option<&str> {
     state.store.as_ref().map(|store| &*store.id)
 }
 
-impl Operators {
-    /// Finds a module whose entities are in the store.
-    fn stored_module(&self, asker: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
+impl AdminService {
+    /// Looks up a durable module and checks that the operator is allowed to change it.
+    fn stored_module(&self, operator: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
         let (module, declared) = self.module(state, name)?;
-        asker.may_change(&module)?;
-        if declared.uses_store { Ok(module) } else { Err(AdminError::NotStored(module)) }
+        operator.may_change(&module)?;
+        if declared.uses_store { Ok(module) } else { Err(AdminError::NotDurable(module)) }
     }
 
-    fn catalog(&self, module: &str) -> Result<&dyn Catalog, AdminError> {
-        self.facts
-            .catalog(module)
-            .ok_or_else(|| AdminError::Store("this node has no store; ask another node".to_owned()))
+    fn catalog(&self, module: &str) -> Result<&dyn StoreAdmin, AdminError> {
+        self.node_info.catalog(module).ok_or_else(|| {
+            AdminError::Store("no store is configured on this node; connect to a different node".to_owned())
+        })
     }
 
     pub(super) async fn read_entities(
         &self,
-        asker: &Operator,
+        operator: &Operator,
         request: &EntitiesRequest,
     ) -> Result<EntitiesResponse, AdminError> {
         let state = self.state();
-        self.stored_module(asker, &state, &request.module)?;
+        self.stored_module(operator, &state, &request.module)?;
         let listed = self.catalog(&request.module)?.entities(recorded(&state), request).await;
         listed.map_err(|error| AdminError::Store(error.to_string()))
     }
 
-    /// Lists the deliveries of a module: those that the owners of its shards know, and those that only the store knows.
+    /// Lists a module's deliveries, combining the shard owners' in-memory deliveries with any that exist only in the
+    /// store.
     pub(super) async fn list_deliveries(
         &self,
-        asker: &Operator,
+        operator: &Operator,
         request: &DeliveriesRequest,
     ) -> Result<DeliveriesResponse, AdminError> {
         let state = self.state();
         let (module, declared) = self.module(&state, &request.module)?;
-        asker.may_change(&module)?;
-        let mut listed = reports::deliveries(&self.facts, &self.view, request).await;
+        operator.may_change(&module)?;
+        let mut listed = reports::deliveries(&self.node_info, &self.view, request).await;
         if !declared.uses_store {
             return Ok(listed);
         }
-        let selection = Selection::new(request.filter.as_ref(), request.only_dead_letters);
+        let selection = DeliverySelector::new(request.filter.as_ref(), request.only_dead_letters);
         let limit = reports::MAX_LISTED.min(request.limit as usize);
         let stored = self.catalog(module.as_str())?.deliveries(recorded(&state), &selection, limit).await;
         let mut stored = stored.map_err(|error| AdminError::Store(error.to_string()))?;
@@ -96,22 +99,28 @@ impl Operators {
 
     pub(super) async fn write_entities(
         &self,
-        asker: &Operator,
+        operator: &Operator,
         request: &PutEntitiesRequest,
     ) -> Result<PutEntitiesResponse, AdminError> {
-        let module = self.stored_module(asker, &self.state(), &request.module)?;
+        let module = self.stored_module(operator, &self.state(), &request.module)?;
         if let Some(bad) = request.entities.iter().find(|entity| !(1..=MAX_KEY).contains(&entity.key.len())) {
-            return Err(AdminError::BadKey(bad.key.len()));
+            return Err(AdminError::InvalidKeyLength(bad.key.len()));
         }
         if !request.check_only {
-            self.audit_put(asker, module, request).await?;
+            self.audit_put(operator, module, request).await?;
         }
-        let done = reports::put(&self.facts, &self.view, request).await;
+        let done = reports::put(&self.node_info, &self.view, request).await;
+        // Nodes only handle the entities that they own, so the write is complete once every entity is accounted for,
+        // even if some nodes didn't respond.
         if let Some(refusal) = done.refusals.into_iter().next() {
-            return Err(AdminError::BadEntity(refusal));
+            return Err(AdminError::InvalidEntity(refusal));
         }
         if done.handled < request.entities.len() as u64 {
-            let problem = done.problems.into_iter().next().unwrap_or_else(|| "a shard is not served now".to_owned());
+            let problem = done
+                .problems
+                .into_iter()
+                .next()
+                .unwrap_or_else(|| "one of the module's shards is currently unavailable".to_owned());
             return Err(AdminError::Store(problem));
         }
         Ok(PutEntitiesResponse { written: done.written })
@@ -119,22 +128,23 @@ impl Operators {
 
     async fn audit_put(
         &self,
-        asker: &Operator,
+        operator: &Operator,
         module: ModuleName,
         request: &PutEntitiesRequest,
     ) -> Result<(), AdminError> {
         let deleted = request.entities.iter().filter(|entity| entity.state.is_none()).count();
-        // A key may name a person, and the log keeps it for a long time.
+        // Entity keys are left out of the entry because they may contain personal data and the audit log is long-lived.
         let (kind, what) = match deleted {
-            0 if request.overwrite => ("entity-import", "import entities, and to replace those that exist,".to_owned()),
+            0 if request.overwrite => ("entity-import", "import entities (overwriting existing ones)".to_owned()),
             0 => ("entity-import", "import entities".to_owned()),
-            count => ("entity-deletion", format!("delete {count} of the entities")),
+            count => ("entity-deletion", format!("delete {count} {}", if count == 1 { "entity" } else { "entities" })),
         };
-        let text = with_reason(format!("an operator asks to {what} in {module}"), &request.reason);
-        if deleted > 0 || !self.imports.has(asker, &text) {
+        let text = with_reason(format!("operator requested to {what} in {module}"), &request.reason);
+        // An import arrives as many pages, which share one entry. Deletions are always recorded.
+        if deleted > 0 || !self.imports.has(operator, &text) {
             let notice = Notice { module, kind: kind.to_owned(), text: text.clone() };
-            self.announce(asker, request.author.clone(), notice).await?;
-            self.imports.add(asker, text);
+            self.announce(operator, request.author.clone(), notice).await?;
+            self.imports.add(operator, text);
         }
         Ok(())
     }

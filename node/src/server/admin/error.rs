@@ -1,6 +1,6 @@
-//! Defines why an operator's request can fail, and the gRPC code of each reason.
+//! Admin API errors and their mapping to gRPC status codes.
 
-use outpost_placement::{Fault, Rejection};
+use outpost_placement::{DocumentError, Rejection};
 use outpost_proto::{
     id::{ModuleName, NodeId},
     text::lines,
@@ -9,61 +9,70 @@ use tonic::{Code, Status};
 
 use crate::{BoxError, consensus::ProposeError, security::OperatorDenial};
 
-/// The reason why an operator's request has failed.
+/// Error returned by an admin API request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdminError {
-    #[error("there is no module `{name}`; the modules are: {}", .known.join(", "))]
-    NoModule { name: String, known: Vec<String> },
-    #[error("there is no shard `{name}`; the module has: {known}")]
-    NoShard { name: String, known: String },
-    #[error("this request is for a whole module: name `{}`, and not its shard `{}`", .0.module(), .0)]
+    #[error("module `{name}` not found (available modules: {})", .known.join(", "))]
+    ModuleNotFound { name: String, known: Vec<String> },
+    #[error("shard `{name}` not found (available shards: {known})")]
+    ShardNotFound { name: String, known: String },
+    #[error("this operation applies to a whole module; specify `{}` instead of shard `{}`", .0.module(), .0)]
     NotForShard(ModuleName),
-    #[error("`{module}` can't be split: {problem}")]
+    #[error("cannot split `{module}`: {problem}")]
     CannotSplit { module: ModuleName, problem: String },
-    #[error("there is no node `{name}`; the nodes are: {}", .known.join(", "))]
-    NoNode { name: String, known: Vec<String> },
-    #[error("there is no version {version} of the placement; those from {first} to {last} are kept")]
-    NoVersion { version: u64, first: u64, last: u64 },
-    #[error("`{0}` is no format of a placement document; write toml or json")]
-    NoFormat(String),
-    #[error("`{0}` names no cluster; copy the command from the module's problem in `outpost status`")]
-    NoCluster(String),
-    #[error("a pin needs a reason; give one with --reason")]
-    NoReason,
-    #[error("{0} nodes can't vote; choose 1, 3 or 5, or auto")]
-    BadVoters(u32),
+    #[error("node `{name}` not found (available nodes: {})", .known.join(", "))]
+    NodeNotFound { name: String, known: Vec<String> },
+    #[error("placement version {version} not found; the history contains versions {first} to {last}")]
+    VersionNotFound { version: u64, first: u64, last: u64 },
+    #[error("unknown placement document format `{0}`: expected `toml` or `json`")]
+    UnknownFormat(String),
+    #[error("invalid cluster ID `{0}`; run `outpost status` to see the exact `outpost module adopt` command")]
+    InvalidClusterId(String),
+    #[error("a reason is required to pin a module; specify one with --reason")]
+    MissingReason,
+    #[error("invalid voter count {0}: expected 1, 3, 5 or `auto`")]
+    InvalidVoterCount(u32),
     #[error("{}", lines(.0))]
-    Faults(Vec<Fault>),
-    #[error("the placement is at version {current}, not {expected}: somebody has changed it; look at the plan again")]
+    Faults(Vec<DocumentError>),
+    #[error(
+        "the placement was modified concurrently (expected version {expected}, found {current}); rerun `outpost \
+         placement plan` and try again"
+    )]
     PlacementChanged { expected: u64, current: u64 },
-    #[error("module `{module}` is at index {current}, not {expected}: it was changed meanwhile; look at it again")]
+    #[error(
+        "module `{module}` was modified concurrently (expected index {expected}, found {current}); check its current \
+         state and try again"
+    )]
     ModuleChanged { module: ModuleName, expected: u64, current: u64 },
-    #[error("module `{module}` can't move to {node}: {problem}")]
+    #[error("cannot move module `{module}` to {node}: {problem}")]
     CannotMove { module: ModuleName, node: String, problem: MoveError },
-    #[error("can't abort a move of module `{module}`: {problem}")]
+    #[error("cannot abort move of module `{module}`: {problem}")]
     CannotAbort { module: ModuleName, problem: AbortError },
     #[error(
-        "the in-memory state of {} on {node} can't move and would be lost; drain the node anyway with --discard-state, or \
-         register modules without state with `.stateless()`",
+        "cannot drain {node}: modules that are not marked `.stateless()` would lose their in-memory state ({}); pass \
+         --discard-state to drain anyway",
         outpost_proto::text::names(.modules)
     )]
-    WouldLose { node: NodeId, modules: Vec<ModuleName> },
-    #[error("node `{0}` is still running; stop it before you forget it")]
+    WouldLoseState { node: NodeId, modules: Vec<ModuleName> },
+    #[error("node `{0}` is still running; stop it before removing it")]
     StillAlive(NodeId),
-    #[error("module `{0}` is external or a pool, and has no replicas; change its rules with `outpost placement apply`")]
-    NoReplicas(ModuleName),
-    #[error("{what} has {bytes} bytes, and 1024 are the most; write less")]
+    #[error(
+        "cannot scale module `{0}` because it is a pool or an external module; use `outpost placement apply` to \
+         change its placement rules"
+    )]
+    NotScalable(ModuleName),
+    #[error("{what} is too long: {bytes} bytes exceeds the limit of 1024")]
     TooLong { what: &'static str, bytes: usize },
     #[error("{0}")]
     Forbidden(#[from] OperatorDenial),
     #[error("{0}")]
     CommandRejected(#[from] Rejection),
-    #[error("module `{0}` has no entities in the store; only a module with `.durable()` has")]
-    NotStored(ModuleName),
-    #[error("a key has {0} bytes; it must have 1 to 1024")]
-    BadKey(usize),
+    #[error("module `{0}` has no stored entities because it is not registered with `.durable()`")]
+    NotDurable(ModuleName),
+    #[error("invalid entity key length {0}: keys must be between 1 and 1024 bytes")]
+    InvalidKeyLength(usize),
     #[error("{0}")]
-    BadEntity(String),
+    InvalidEntity(String),
     #[error("{0}")]
     Store(String),
     #[error("{0}")]
@@ -76,62 +85,68 @@ impl AdminError {
     }
 }
 
-/// The reason why a module can't move.
+/// The reason a move request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
     #[error(
-        "its state can't travel, and what it has in memory would be lost; move it all the same with --discard-state, or \
-         register it with `.stateless()` if it has none"
+        "the module is not marked `.stateless()` and would lose its in-memory state; pass --discard-state to move it \
+         anyway"
     )]
-    FixedState,
-    #[error("its state can't follow it out of the program; move it all the same with --discard-state")]
-    StateStaysInside,
-    #[error("it is pinned to {node} ({reason}); use `outpost module unpin {}` first", .module.module())]
+    StateNotTransferable,
+    #[error("module state cannot be transferred to an external server; pass --discard-state to move the module anyway")]
+    StateNotExportable,
+    #[error("the module is pinned to {node} ({reason}); run `outpost module unpin {}` first", .module.module())]
     Pinned { module: ModuleName, node: NodeId, reason: String },
-    /// The scheduler rules out the target node.
+    /// The scheduler considers the target node ineligible.
     #[error("{reason}")]
     Ineligible { reason: String },
-    #[error("it has left the cluster")]
+    #[error("the target node has left the cluster")]
     TargetLeft,
-    #[error("each of its shards has an index of its own; name one shard")]
-    IndexOfShards,
-    #[error("{0} is starting or moving; try again")]
+    #[error(
+        "--check-index cannot be used with a sharded module because each shard has a separate index; specify a single \
+         shard"
+    )]
+    CheckIndexOnShardedModule,
+    #[error("shard `{0}` is currently starting or moving; try again later")]
     ShardBusy(ModuleName),
-    #[error("it is not placed yet; `outpost module describe` tells the reason")]
+    #[error("the module has not been placed yet; run `outpost module describe` for details")]
     NotPlaced,
-    #[error("it is a pool; choose its hosts with `require`, by `outpost placement apply`")]
+    #[error(
+        "pools cannot be moved; to select a pool's hosts, set `require` in the placement document and run `outpost \
+         placement apply`"
+    )]
     Pool,
-    #[error("it is on its way back from its external address; try again")]
+    #[error("the module is still moving back from its external server; try again later")]
     Returning,
-    #[error("it is on its way to {0} already")]
+    #[error("the module is already moving to {0}")]
     AlreadyMoving(NodeId),
-    #[error("{0} has not begun to serve it yet; try again")]
+    #[error("the module is still starting on {0}; try again later")]
     NotServing(NodeId),
-    #[error("it has not left {0} yet; `--to {0}` keeps it there")]
-    NotLeft(NodeId),
-    #[error("the program has no code for it")]
-    NoCode,
-    #[error("it has no address; give one with --address")]
+    #[error("the module is still running on {0}; use `--to {0}` to keep it there")]
+    StillHosted(NodeId),
+    #[error("the application does not contain an implementation of this module")]
+    NotImplemented,
+    #[error("no external address is configured for the module; specify one with --address")]
     NoAddress,
     #[error("{0}")]
     InvalidAddress(BoxError),
-    #[error("{node} can't use {address}: {problem}")]
+    #[error("health check of {address} from {node} failed: {problem}")]
     Unreachable { node: NodeId, address: String, problem: String },
 }
 
-/// The reason why a move can't be aborted.
+/// The reason a move could not be aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AbortError {
-    #[error("no move of it is under way")]
+    #[error("no move is in progress")]
     NotMoving,
-    #[error("the move that is under way is {id}, to {to}")]
+    #[error("a different move is in progress (move {id} to {to})")]
     OtherMove { id: u64, to: NodeId },
-    #[error("name one of its shards, as `outpost module list --moving` lists them")]
+    #[error("the module is sharded; specify one of the shards listed by `outpost module list --moving`")]
     Sharded,
-    #[error("it was too late: {event}")]
+    #[error("the move finished before it could be aborted: {event}")]
     TooLate { event: String },
-    #[error("it has long ended")]
-    LongEnded,
+    #[error("the move has already finished")]
+    AlreadyFinished,
 }
 
 impl From<OperatorDenial> for Status {
@@ -142,51 +157,51 @@ impl From<OperatorDenial> for Status {
 
 impl From<AdminError> for Status {
     fn from(error: AdminError) -> Self {
-        // No `_` arm, so a new variant must choose here.
+        // This match is deliberately exhaustive so that every new variant has to be assigned a code.
         let code = match &error {
-            AdminError::NoModule { .. }
-            | AdminError::NoShard { .. }
-            | AdminError::NoNode { .. }
-            | AdminError::NoVersion { .. } => Code::NotFound,
+            AdminError::ModuleNotFound { .. }
+            | AdminError::ShardNotFound { .. }
+            | AdminError::NodeNotFound { .. }
+            | AdminError::VersionNotFound { .. } => Code::NotFound,
             AdminError::NotForShard(_)
             | AdminError::TooLong { .. }
-            | AdminError::NoFormat(_)
-            | AdminError::NoCluster(_)
-            | AdminError::NoReason
-            | AdminError::BadKey(_)
-            | AdminError::BadEntity(_)
-            | AdminError::BadVoters(_)
+            | AdminError::UnknownFormat(_)
+            | AdminError::InvalidClusterId(_)
+            | AdminError::MissingReason
+            | AdminError::InvalidKeyLength(_)
+            | AdminError::InvalidEntity(_)
+            | AdminError::InvalidVoterCount(_)
             | AdminError::Faults(_) => Code::InvalidArgument,
             AdminError::PlacementChanged { .. } | AdminError::ModuleChanged { .. } => Code::Aborted,
             AdminError::CannotMove { .. }
             | AdminError::CannotSplit { .. }
             | AdminError::CannotAbort { .. }
-            | AdminError::WouldLose { .. }
-            | AdminError::NoReplicas(_)
-            | AdminError::NotStored(_)
+            | AdminError::WouldLoseState { .. }
+            | AdminError::NotScalable(_)
+            | AdminError::NotDurable(_)
             | AdminError::StillAlive(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
-                Rejection::SpecChanged { .. } | Rejection::AssignmentChanged { .. } | Rejection::Uncompared { .. } => {
-                    Code::Aborted
-                }
-                Rejection::NoNode(_) | Rejection::NoStore(_) => Code::NotFound,
-                Rejection::Founded
+                Rejection::SpecChanged { .. }
+                | Rejection::AssignmentChanged { .. }
+                | Rejection::StaleCompatCheck { .. } => Code::Aborted,
+                Rejection::UnknownNode(_) | Rejection::UnknownStore(_) => Code::NotFound,
+                Rejection::AlreadyCreated
                 | Rejection::Superseded { .. }
                 | Rejection::Retired(_)
-                | Rejection::Copied { .. }
+                | Rejection::DataDirCopied { .. }
                 | Rejection::NotDurable { .. }
-                | Rejection::StillThere(_)
-                | Rejection::Voters(_)
+                | Rejection::NodeInUse(_)
+                | Rejection::InvalidVoterCount(_)
                 | Rejection::Protocol { .. }
-                | Rejection::OtherKey { .. }
-                | Rejection::Phase { .. } => Code::FailedPrecondition,
+                | Rejection::ShardKeyMismatch { .. }
+                | Rejection::InvalidChange { .. } => Code::FailedPrecondition,
             },
             AdminError::Forbidden(forbidden) => match forbidden {
-                OperatorDenial::Stranger(_) => Code::Unauthenticated,
+                OperatorDenial::Unauthenticated(_) => Code::Unauthenticated,
                 OperatorDenial::Unknown(_)
                 | OperatorDenial::Scope { .. }
                 | OperatorDenial::Module { .. }
-                | OperatorDenial::Wide { .. } => Code::PermissionDenied,
+                | OperatorDenial::ClusterWide { .. } => Code::PermissionDenied,
             },
             AdminError::Store(_) | AdminError::Propose(_) => Code::Unavailable,
         };

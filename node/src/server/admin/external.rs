@@ -1,9 +1,10 @@
-//! Moves a module out of the program and back in, and shows operators how the nodes reach it.
+//! Admin API handlers for moving a module to or from an external server, and for reporting that server's reachability.
 //!
-//! Such a move is a change of the placement. The scheduler makes the switch when the other side is ready.
+//! These moves are implemented as placement changes. The scheduler switches traffic over once the destination is ready.
 
 use outpost_placement::{
-    Assignment, AssignmentChange, Command, Count, Document, Hosting, Kind, KindName, ModuleDeclaration, State,
+    Assignment, AssignmentChange, Command, Document, Hosting, HostingKind, KindName, ModuleDeclaration, ReplicaCount,
+    State,
 };
 use outpost_proto::{
     admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
@@ -12,17 +13,17 @@ use outpost_proto::{
 };
 use tonic::{Response, Status};
 
-use super::{AdminError, MoveError, Operators, with_reason};
+use super::{AdminError, AdminService, MoveError, with_reason};
 use crate::{
-    membership::{Members, Reach},
+    membership::{Members, Reachability},
     security::Operator,
 };
 
-impl Operators {
-    /// Makes a module external, if this node finds a server that is healthy and fits.
+impl AdminService {
+    /// Moves a module to an external server. This node first checks that the server is healthy and compatible.
     pub(super) async fn move_out(
         &self,
-        asker: &Operator,
+        operator: &Operator,
         module: ModuleName,
         request: MoveRequest,
     ) -> Result<Response<Changed>, Status> {
@@ -37,24 +38,28 @@ impl Operators {
         address
             .parse::<Address>()
             .map_err(|error| AdminError::cannot_move(&module, TARGET, MoveError::InvalidAddress(error.into())))?;
-        // Whoever chooses the address gets the module's calls, and the node's credentials for it.
+        // The server receives the module's calls along with the node's credentials, so changing the address requires
+        // unrestricted access.
         if known.as_ref() != Some(&address) {
-            asker.may_change_all()?;
+            operator.may_change_all()?;
         }
-        let loses = declared.state.is_some();
-        if loses && declared.sharding.is_none() && !request.discard_state && !rules.lose_state {
-            return Err(AdminError::cannot_move(&module, TARGET, MoveError::StateStaysInside).into());
+        let has_state = declared.state.is_some();
+        if has_state && declared.sharding.is_none() && !request.discard_state && !rules.discard_state {
+            return Err(AdminError::cannot_move(&module, TARGET, MoveError::StateNotExportable).into());
         }
-        // These rules tell the kind for the return.
+        // Record the current kind in the rules so that `move_in` can restore it.
         match (rules.kind, declared.kind) {
             (Some(KindName::Pool), _) => rules.pool.min = Some(rules.pool.min()),
-            (Some(KindName::Replicated), Kind::Exclusive) => rules.replicas = rules.replicas.or(Some(Count::Every)),
+            (Some(KindName::Replicated), HostingKind::Exclusive) => {
+                rules.replicas = rules.replicas.or(Some(ReplicaCount::Every))
+            }
             _ => {}
         }
         rules.kind = Some(KindName::External);
         rules.address = Some(address.clone());
-        rules.lose_state = loses;
+        rules.discard_state = has_state;
         let document = Document::of("move", spec);
+        // Validate the document first, so that an invalid request fails without contacting the server.
         self.check(&state, &document)?;
         let upstream = self.externals.open(&module, &address);
         let health = upstream.checked().await;
@@ -66,21 +71,24 @@ impl Operators {
             };
             return Err(AdminError::cannot_move(&module, TARGET, problem).into());
         }
-        let why = with_reason(format!("move {module} to {address}"), &request.reason);
-        self.change(Some(version), asker, request.author, why, |_, _| Ok(document)).await
+        let reason = with_reason(format!("move {module} to {address}"), &request.reason);
+        // The health check can take a while, so fail if the placement has changed in the meantime.
+        self.change(Some(version), operator, request.author, reason, |_, _| Ok(document)).await
     }
 
-    /// Takes an external module back into the program. The placement keeps its address, for the next move out.
+    /// Moves an external module back into the cluster.
+    ///
+    /// The external address stays in the placement so that a later move can reuse it.
     pub(super) async fn move_in(
         &self,
-        asker: &Operator,
+        operator: &Operator,
         module: ModuleName,
         node: NodeId,
         request: MoveRequest,
     ) -> Result<Response<Changed>, Status> {
         let state = self.state();
-        if self.module(&state, module.as_str())?.1.kind == Kind::External {
-            return Err(AdminError::cannot_move(&module, &node, MoveError::NoCode).into());
+        if self.module(&state, module.as_str())?.1.kind == HostingKind::External {
+            return Err(AdminError::cannot_move(&module, &node, MoveError::NotImplemented).into());
         }
         let version = state.spec().0;
         let mut spec = state.spec().1.clone();
@@ -90,44 +98,46 @@ impl Operators {
         } else {
             Some(KindName::Pool)
         };
-        rules.lose_state = false;
+        rules.discard_state = false;
         if let Some(reason) = self.obstacle(&state, &spec, &module, &node) {
             return Err(AdminError::cannot_move(&module, &node, MoveError::Ineligible { reason }).into());
         }
         let document = Document::of("move", spec);
         self.check(&state, &document)?;
         match state.assignments.get(&module) {
-            // This entry changes nothing until the placement follows.
+            // This only records the target node. It has no effect until the placement change below is committed.
             Some(assignment) if matches!(assignment.hosting, Hosting::External { .. }) => {
                 let change = AssignmentChange::Recall(node.clone());
                 let command = Command::Assignment {
                     module: module.clone(),
                     expect: assignment.version,
                     change,
-                    why: request.reason,
+                    reason: request.reason,
                 };
-                self.propose(asker, request.author.clone(), command).await?;
+                self.propose(operator, request.author.clone(), command).await?;
             }
             Some(assignment)
                 if assignment.returning_from.is_none()
                     && !assignment.names(&node)
                     && let Some(host) = assignment.hosts().first() =>
             {
-                return Err(AdminError::cannot_move(&module, &node, MoveError::NotLeft((*host).clone())).into());
+                return Err(AdminError::cannot_move(&module, &node, MoveError::StillHosted((*host).clone())).into());
             }
             _ => {}
         }
-        self.change(Some(version), asker, request.author, format!("move {module} back to {node}"), |_, _| Ok(document))
-            .await
+        self.change(Some(version), operator, request.author, format!("move {module} back to {node}"), |_, _| {
+            Ok(document)
+        })
+        .await
     }
 }
 
-fn reaches<'a>(module: &ModuleName, members: &'a Members) -> Vec<(&'a NodeId, &'a Reach)> {
+fn reaches<'a>(module: &ModuleName, members: &'a Members) -> Vec<(&'a NodeId, &'a Reachability)> {
     let alive = members.iter().filter(|(_, member)| member.alive);
     alive.filter_map(|(node, member)| Some((node, member.externals.get(module)?))).collect()
 }
 
-/// Completes the description of a module that is external, or on its way out or in.
+/// Fills in the status fields of a module that is external, or is moving to or from an external server.
 pub(super) fn describe(
     mut module: ClusterModule,
     name: &ModuleName,
@@ -135,10 +145,10 @@ pub(super) fn describe(
     state: &State,
     members: &Members,
 ) -> ClusterModule {
-    let wanted = state.spec().1.external(name);
+    let desired = state.spec().1.external(name);
     let current = state.assignments.get(name).and_then(Assignment::address);
-    let lacks_code = declared.kind == Kind::External;
-    if wanted.is_none() && current.is_none() && !lacks_code {
+    let lacks_code = declared.kind == HostingKind::External;
+    if desired.is_none() && current.is_none() && !lacks_code {
         return module;
     }
     let reaches = reaches(name, members);
@@ -149,13 +159,13 @@ pub(super) fn describe(
         module.address = address.cloned().unwrap_or_default();
         "none".clone_into(&mut module.state_class);
     }
-    let word = if wanted != current {
+    let status = if desired != current {
         module.moving_to =
-            if wanted.is_some() { TARGET } else { module.hosts.first().map_or("the program", |host| &host.node) }
+            if desired.is_some() { TARGET } else { module.hosts.first().map_or("the program", |host| &host.node) }
                 .to_owned();
         "moving"
     } else if module.address.is_empty() {
-        module.problems = vec![format!("it has no address; set `external.{name}.address`")];
+        module.problems = vec![format!("no external address is configured; set `external.{name}.address`")];
         "unplaced"
     } else {
         let problems =
@@ -163,14 +173,14 @@ pub(super) fn describe(
         module.runtime_problems.extend(problems.take(3));
         if reaches.iter().all(|(_, reach)| reach.up > 0) { "serving" } else { "degraded" }
     };
-    ClusterModule { state: word.to_owned(), ..module }
+    ClusterModule { state: status.to_owned(), ..module }
 }
 
-/// Says for each node how it reaches an external module.
+/// Reports, for each live node, how many of an external module's servers it can reach.
 pub(super) fn verdicts(module: &ModuleName, members: &Members) -> Vec<NodeVerdict> {
     let mut verdicts = Vec::new();
-    for (node, Reach { up, known, problem, .. }) in reaches(module, members) {
-        let mut reason = format!("it reaches {up} of {known} servers");
+    for (node, Reachability { up, known, problem, .. }) in reaches(module, members) {
+        let mut reason = format!("{up} of {known} servers reachable");
         if let Some(problem) = problem {
             reason += &format!("; {problem}");
         }

@@ -1,4 +1,4 @@
-//! Checks who asks, and whether the request is allowed, before any of the request is read.
+//! Authenticates and authorizes requests to the admin listener before their bodies are read.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use tonic::{
 use crate::{
     BoxError,
     call::{
-        ending::{CutOff, InFlight},
+        cancellation::{CallCanceller, InFlight},
         incoming::IncomingCall,
         slot::Slot,
-        table::Table,
+        table::ServiceTable,
     },
     context::{
         CallContext,
-        marks::Site,
+        marks::PollSite,
         message::{Request, Response},
     },
     host::{bulkhead::executor::Executor, local::GrpcService},
@@ -31,24 +31,24 @@ use crate::{
     security::{
         Operator, OperatorAdmission, OperatorDenial, Peer,
         callers::bearer,
-        operators::{Scope, ShownCredentials},
+        operators::{PresentedCredentials, Scope},
     },
     util::LogThrottle,
 };
 
-/// The name of the admin API.
+/// Fully qualified name of the admin gRPC service.
 const ADMIN: &str = "outpost.admin.v1.Admin";
 
-/// The right that a request needs.
-enum Right {
-    /// The right to call the method of the admin API. The API checks by itself what the operator may change.
+/// The permission required to call a service.
+enum Permission {
+    /// Permission to call the requested admin API method. Module-level checks are left to the handler.
     Method,
     Read,
-    /// All rights for this module: a call may read and change what the module has.
+    /// Full access to the given module, since a call can both read and modify the module's state.
     Call(ModuleName),
 }
 
-impl Right {
+impl Permission {
     fn check(&self, operator: &Operator, method: &str) -> Result<(), OperatorDenial> {
         match self {
             Self::Method => operator.may_call(method),
@@ -58,56 +58,65 @@ impl Right {
     }
 }
 
-/// A service for operators.
+/// A service wrapper that only lets authorized operators through.
 struct GuardedService {
     service: Box<dyn GrpcService>,
-    right: Right,
+    permission: Permission,
     admission: OperatorAdmission,
-    /// Limits the log lines about strangers, who must not fill the log.
-    strangers: Arc<Mutex<LogThrottle>>,
+    /// Rate limits log messages about unauthenticated clients so that they cannot flood the log.
+    log_throttle: Arc<Mutex<LogThrottle>>,
 }
 
-/// A service of the program, wherever its module is. A call counts as one of this node's main program, so it reaches
-/// private methods. A stop waits for the call as for those of clients.
-struct Program {
+/// Forwards an operator's calls to an application service, wherever its module is hosted.
+///
+/// Calls are treated as if they came from this node's `main`, so they can reach private methods. Graceful shutdown
+/// waits for them just as it does for client calls.
+struct ModuleProxy {
     slot: Arc<Slot>,
     in_flight: TaskTracker,
-    /// The shared workers. The listener runs on the control threads, and a module must not.
+    /// Executor for the shared workers. The admin listener runs on the control threads, which must never run module
+    /// code.
     workers: Executor,
 }
 
-impl GrpcService for Program {
+impl GrpcService for ModuleProxy {
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
-        let in_flight = Some(InFlight::new(Some(self.in_flight.token()), CutOff::default()));
+        let in_flight = Some(InFlight::new(Some(self.in_flight.token()), CallCanceller::default()));
         let call = IncomingCall { in_flight, ..IncomingCall::new(Arc::clone(&self.slot), request) };
         let workers = self.workers.clone();
         let future = call.serve().map(|response| Ok((response, ())));
-        async move { workers.respond(Site::default(), CallContext::default(), future).await }.boxed()
+        async move { workers.respond(PollSite::default(), CallContext::default(), future).await }.boxed()
     }
 }
 
-/// Returns the services of the listener for operators: the admin API, and all services of the program with `reflection`
-/// on them. `in_flight` counts the calls that a stop waits for.
+/// Builds the service table for the admin listener.
+///
+/// The table contains the admin API, the application's services, and the `reflection` services that describe them.
+/// Calls are tracked in `in_flight` so that graceful shutdown can wait for them.
 pub(crate) fn table(
     api: impl GrpcService + 'static,
-    program: &Table,
+    program: &ServiceTable,
     reflection: [Arc<Slot>; 2],
     admission: &OperatorAdmission,
     in_flight: &TaskTracker,
     workers: &Threads,
-) -> Table {
+) -> ServiceTable {
     let workers = Executor::new(workers.clone(), workers.clone());
-    let strangers = Arc::default();
-    let mut services: Vec<(&str, Right, Box<dyn GrpcService>)> = vec![(ADMIN, Right::Method, Box::new(api))];
+    let log_throttle = Arc::default();
+    let mut services: Vec<(&str, Permission, Box<dyn GrpcService>)> = vec![(ADMIN, Permission::Method, Box::new(api))];
     let modules = program.slots().filter(|slot| !slot.is_built_in() && !slot.service.is_web);
-    let modules = modules.map(|slot| (slot, Right::Call(slot.module().clone())));
-    for (slot, right) in reflection.iter().map(|slot| (slot, Right::Read)).chain(modules) {
-        let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
-        services.push((slot.service(), right, Box::new(program)));
+    let modules = modules.map(|slot| (slot, Permission::Call(slot.module().clone())));
+    for (slot, permission) in reflection.iter().map(|slot| (slot, Permission::Read)).chain(modules) {
+        let program = ModuleProxy { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
+        services.push((slot.service(), permission, Box::new(program)));
     }
-    Table::new(services.into_iter().map(|(name, right, service)| {
-        let guarded =
-            GuardedService { service, right, admission: admission.clone(), strangers: Arc::clone(&strangers) };
+    ServiceTable::new(services.into_iter().map(|(name, permission, service)| {
+        let guarded = GuardedService {
+            service,
+            permission,
+            admission: admission.clone(),
+            log_throttle: Arc::clone(&log_throttle),
+        };
         Arc::new(Slot::built_in(name, Box::new(guarded)))
     }))
 }
@@ -116,22 +125,24 @@ impl GrpcService for GuardedService {
     fn call(&self, mut request: Request) -> BoxFuture<'static, Result<Response, BoxError>> {
         let path = request.uri().path().to_owned();
         let method = path.rsplit('/').next().unwrap_or_default();
-        let shown = shown(&request);
-        let from = shown.from.clone();
-        let admitted = self.admission.admit(shown);
-        match admitted.and_then(|operator| self.right.check(&operator, method).map(|()| operator)) {
+        let credentials = credentials(&request);
+        let from = credentials.from.clone();
+        let admitted = self.admission.admit(credentials);
+        match admitted.and_then(|operator| self.permission.check(&operator, method).map(|()| operator)) {
             Ok(operator) => {
-                if let Right::Call(module) = &self.right {
-                    tracing::info!(operator = operator.name, from, %module, path, "an operator calls a module");
+                if let Permission::Call(module) = &self.permission {
+                    tracing::info!(operator = operator.name, from, %module, path, "operator called module");
                 }
-                // From here on, only the operator's name counts. Nobody needs the token.
+                // Strip the token so that it is never exposed to modules. Only the operator's identity is needed from
+                // here on.
                 request.headers_mut().remove(AUTHORIZATION);
                 request.extensions_mut().insert(operator);
                 self.service.call(request)
             }
             Err(forbidden) => {
-                if !matches!(forbidden, OperatorDenial::Stranger(_)) || self.strangers.lock().may_log() {
-                    tracing::warn!(from, method, error = %forbidden, "refused an operator");
+                // Only authentication failures are throttled. All other denials are always logged.
+                if !matches!(forbidden, OperatorDenial::Unauthenticated(_)) || self.log_throttle.lock().may_log() {
+                    tracing::warn!(from, method, error = %forbidden, "rejected admin request");
                 }
                 Box::pin(async move { Ok(Status::from(forbidden).into_http()) })
             }
@@ -139,18 +150,19 @@ impl GrpcService for GuardedService {
     }
 }
 
-fn shown(request: &Request) -> ShownCredentials<'_> {
+/// Extracts the credentials that the client presented with a request.
+fn credentials(request: &Request) -> PresentedCredentials<'_> {
     let headers = request.headers();
     let extensions = request.extensions();
     let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().map(TlsConnectInfo::get_ref);
     let info = extensions.get::<TcpConnectInfo>().or(tls);
     let address = info.and_then(TcpConnectInfo::remote_addr);
-    ShownCredentials {
+    PresentedCredentials {
         certificate: extensions.get::<Peer>().and_then(|Peer(identity)| match &identity.role {
             Role::Operator(name) => Some(name.as_str()),
             Role::Node(_) => None,
         }),
-        // A header that can't be read counts as a wrong token, not as a missing one.
+        // Treat a malformed header as an invalid token rather than a missing one.
         token: headers.contains_key(AUTHORIZATION).then(|| bearer(headers).ok().flatten().unwrap_or_default()),
         private: tls.is_some() || address.is_some_and(|address| address.ip().is_loopback()),
         from: address.map(|address| address.to_string()).unwrap_or_default(),

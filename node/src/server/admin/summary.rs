@@ -1,4 +1,4 @@
-//! Sums up what operators see of many shards, so that a sharded module takes a few lines. Pure.
+//! Pure functions that aggregate per-shard status so that a sharded module can be shown in a few lines.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,17 @@ use outpost_proto::{
     shard::abbreviate,
 };
 
-/// The states of modules and of hosts, the worst first.
+/// Module and host states, ordered from least to most healthy.
 const STATES: [&str; 10] =
     ["unplaced", "failed", "no-lease", "restarting", "degraded", "unknown", "starting", "ready", "moving", "draining"];
-/// The most problems that are listed for the shards of one module.
+/// Maximum number of shard problems to list per module.
 const MAX_PROBLEMS: usize = 20;
 
 fn health(state: &str) -> usize {
     STATES.iter().position(|known| *known == state).unwrap_or(STATES.len())
 }
 
-/// Joins the shards of a module that have the same value. Other modules keep a line each.
+/// Groups shards that belong to the same module and have equal values. Each unsharded module gets its own group.
 fn group<'a, V: Ord>(lines: impl Iterator<Item = (&'a str, V)>) -> impl Iterator<Item = (String, Vec<&'a str>, V)> {
     let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (name, value) in lines {
@@ -26,10 +26,11 @@ fn group<'a, V: Ord>(lines: impl Iterator<Item = (&'a str, V)>) -> impl Iterator
     groups.into_iter().map(|((_, value), names)| (abbreviate(names.iter().copied()), names, value))
 }
 
-/// Returns a module with its shards, and with their sum in its own fields.
+/// Attaches `shards` to `module` and fills in the module's fields with their aggregate status.
 pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> ClusterModule {
     let Some(worst) = shards.iter().min_by_key(|shard| health(&shard.state)) else { return module };
     let mut hosts: Vec<ModuleHost> = shards.iter().flat_map(|shard| shard.hosts.clone()).collect();
+    // Sorting by health first means that deduplication keeps the least healthy state of each node.
     hosts.sort_by_key(|host| (host.node.clone(), health(&host.state)));
     hosts.dedup_by(|a, b| a.node == b.node);
     let problems = shards.iter().flat_map(|shard| shard.problems.iter().map(|problem| (&*shard.name, problem)));
@@ -57,16 +58,17 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
     }
 }
 
-/// Joins the shards that go the same way.
+/// Merges planned changes for shards that have the same source and destination.
 pub(super) fn changes(changes: &[PlannedChange]) -> Vec<PlannedChange> {
-    let ways = group(changes.iter().map(|change| (&*change.module, (&change.from, &change.to))));
-    ways.filter_map(|(module, names, _)| {
-        Some(PlannedChange { module, ..changes.iter().find(|it| it.module == names[0])?.clone() })
-    })
-    .collect()
+    let routes = group(changes.iter().map(|change| (&*change.module, (&change.from, &change.to))));
+    routes
+        .filter_map(|(module, names, _)| {
+            Some(PlannedChange { module, ..changes.iter().find(|it| it.module == names[0])?.clone() })
+        })
+        .collect()
 }
 
-/// Joins the shards that have the same reasons.
+/// Merges shards that are unplaced for the same reasons.
 pub(super) fn unplaced(unplaced: &[Unplaced]) -> Vec<Unplaced> {
     let groups = group(unplaced.iter().map(|it| (&*it.module, &it.reasons)));
     groups.map(|(module, _, reasons)| Unplaced { module, reasons: reasons.clone() }).collect()

@@ -1,4 +1,4 @@
-//! Admits gRPC requests by the policy, and passes them to the services of a table.
+//! Authorizes incoming gRPC requests and dispatches them to the matching service.
 
 use std::{convert::Infallible, future::ready, net::IpAddr, sync::Arc};
 
@@ -14,57 +14,59 @@ use tonic::{Status, body::Body, metadata::MetadataValue};
 
 use super::{
     forwarded,
-    intake::{Format, Intake},
+    intake::{BodyFormat, Intake},
     mux_server::LargeResponses,
 };
 use crate::{
     call::{
         call_response::CallResponse,
-        ending::{CutOff, InFlight, Signal},
-        fast_path::{self, page::PageCall},
+        cancellation::{CallCanceller, InFlight, OnceSignal},
+        fast_path::{self, page::WebCall},
         incoming::IncomingCall,
         slot::Slot,
-        table::Table,
+        table::ServiceTable,
         upload::Upload,
     },
     context::{
-        arrival::Arrival,
+        arrival::ForwardedContext,
         caller::BaggageGuard,
         compression::{ENCODING, ENCODINGS},
         error::CallError,
         headers,
-        origin::Origin,
+        origin::CallOrigin,
         requester::Requester,
     },
-    executor::{CallTask, StreamExecutor, StreamPlace},
-    observe::stats::Source,
+    executor::{CallTask, StreamExecutor, StreamPlacement},
+    observe::stats::CallSource,
     security::{CallDenial, CallPolicy, ClientCertificate, ClientIdentity},
 };
 
-/// The size from which an error's fields are sent as trailers. nginx takes no headers of more than 4,000 bytes.
-const LONG_ERROR: usize = 2 << 10;
+/// Maximum size of an error that is sent in response headers. Larger errors are sent in trailers, because nginx rejects
+/// response headers over about 4 KB by default.
+const MAX_ERROR_HEADER_SIZE: usize = 2 << 10;
 
-/// The service that passes gRPC requests to the services of a table.
+/// A service that authorizes gRPC requests and dispatches them using a service table.
 #[derive(Clone)]
-pub(super) struct Calls {
-    pub(super) table: Arc<Table>,
+pub(super) struct CallRouter {
+    pub(super) table: Arc<ServiceTable>,
     pub(super) in_flight: TaskTracker,
-    pub(super) callers: Callers,
-    /// The policy for clients' calls.
+    pub(super) callers: CallerKind,
+    /// Authorization policy for client calls.
     pub(super) policy: CallPolicy,
-    /// Maximum size of the headers of a client's call.
+    /// Maximum size of a client's request headers, in bytes.
     pub(super) max_headers: usize,
-    /// The header in which a proxy names the address of a client.
+    /// Header from which to read the client address when running behind a proxy.
     pub(super) address_header: Option<HeaderName>,
-    /// The bounds for requests. Operators have none: their listener must not read for a stranger.
+    /// Request limits. This is `None` on the admin listener, which must not read a body before the client is
+    /// authenticated.
     pub(super) intake: Option<Intake>,
-    pub(super) refusing: Arc<Signal>,
-    pub(super) parcels: LargeResponses,
-    /// The id of this node's cluster, if calls for other clusters are to be refused.
+    pub(super) refusing: Arc<OnceSignal>,
+    pub(super) large_responses: LargeResponses,
+    /// ID of this node's cluster. If set, calls addressed to a different cluster are rejected.
     pub(super) cluster: Option<watch::Receiver<String>>,
 }
 
-/// A call that the policy allows.
+/// A call that has passed authorization.
 pub(super) struct AdmittedCall {
     slot: Arc<Slot>,
     method: MethodDelivery,
@@ -72,15 +74,17 @@ pub(super) struct AdmittedCall {
     upload: Upload,
 }
 
-/// The connection that a request has come by.
+/// Information about the connection on which a request arrived.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Peer {
-    /// Ends all calls of the connection.
-    pub(super) cut: CutOff,
+pub(super) struct CallPeer {
+    /// Signal that cancels all calls on the connection.
+    pub(super) canceller: CallCanceller,
     pub(super) requester: Requester,
 }
 
-/// Returns the part of an address that stands for a client. One client may have a whole network of IPv6.
+/// Returns the part of an IP address that identifies a client.
+///
+/// For IPv6 this is the /64 prefix, because a single client often controls an entire subnet.
 pub(super) fn network(address: IpAddr) -> u128 {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -88,16 +92,16 @@ pub(super) fn network(address: IpAddr) -> u128 {
     }
 }
 
-/// The kind of callers that connect to a listener.
+/// The kind of callers that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Callers {
+pub(crate) enum CallerKind {
     Clients,
-    /// Other nodes of the cluster. Each of them brings the calls of many clients.
+    /// Other nodes in the cluster, each of which forwards calls from many clients.
     Nodes,
 }
 
-impl Calls {
-    pub(super) fn of(table: Arc<Table>, callers: Callers) -> Self {
+impl CallRouter {
+    pub(super) fn of(table: Arc<ServiceTable>, callers: CallerKind) -> Self {
         Self {
             table,
             in_flight: TaskTracker::new(),
@@ -107,13 +111,13 @@ impl Calls {
             address_header: None,
             intake: None,
             refusing: Arc::default(),
-            parcels: LargeResponses::default(),
+            large_responses: LargeResponses::default(),
             cluster: None,
         }
     }
 
-    /// Returns the client that makes a call, if it is known. Refuses the call if its headers are too large, or by the
-    /// policy.
+    /// Checks a client call against the header size limit and the authorization policy, and returns the client's
+    /// identity if it is authenticated.
     fn client(
         &self,
         slot: &Slot,
@@ -124,37 +128,38 @@ impl Calls {
         if size > self.max_headers {
             return Err(CallError::HeadersTooLarge { size, max: self.max_headers });
         }
-        // The node's own services are open to everybody: health, and reflection if it is enabled.
+        // Built-in services (health and, if enabled, reflection) do not require authorization.
         if slot.is_built_in() {
             return Ok(None);
         }
         let path = request.uri().path();
-        // A web module is always public.
-        if !slot.service.is_web && (method.internal || !slot.facts().public.contains(path)) {
-            return Err(self.refuse_private(slot, method, path));
+        // Web modules are always public.
+        if !slot.service.is_web && (method.internal || !slot.module_info().public.contains(path)) {
+            return Err(self.reject_private(slot, method, path));
         }
-        self.ask_policy(slot, path, request)
+        self.authorize(slot, path, request)
     }
 
-    /// Returns the error for a client's call of a method that is not public (INV-16).
+    /// Builds the error for a client call to a non-public method (INV-16).
     #[cold]
-    fn refuse_private(&self, slot: &Slot, method: MethodDelivery, path: &str) -> CallError {
+    fn reject_private(&self, slot: &Slot, method: MethodDelivery, path: &str) -> CallError {
         let module = slot.module().clone();
         let has_descriptors = !slot.service.deliveries.paths().is_empty();
-        if has_descriptors && !slot.service.deliveries.knows(path) {
+        if has_descriptors && !slot.service.deliveries.contains(path) {
             return CallError::UnknownMethod { module, path: path.to_owned() };
         }
         let denial = if method.internal {
-            CallDenial::Client { module, why: "this method is internal" }
+            CallDenial::Client { module, reason: "this method is internal" }
         } else {
+            // The path is supplied by the client, so truncate it before including it in the error.
             let method = path.rsplit('/').next().unwrap_or_default();
             CallDenial::Private { module, method: format!("{method:.200}") }
         };
-        self.policy.count_refusal(&denial);
+        self.policy.record_denial(&denial);
         denial.into()
     }
 
-    fn ask_policy(
+    fn authorize(
         &self,
         slot: &Slot,
         path: &str,
@@ -164,50 +169,53 @@ impl Calls {
         Ok(self.policy.admit(slot.module(), path, request.headers(), certificate)?)
     }
 
-    /// Admits a request without a body to the fast path of pages. `path` is the method that it has as a call. Returns `None`
-    /// if it has to take the general path, which waits for its module or refuses it.
+    /// Tries to admit a bodyless web request to the fast path. `path` is the gRPC method path that represents the
+    /// request.
+    ///
+    /// Returns `None` if the request must take the general path, which will either wait for the module or reject the
+    /// request.
     pub(super) fn admit_page<'a>(
         &'a self,
         path: &'a PathAndQuery,
         request: &Request<Body>,
-        peer: &Peer,
-    ) -> Result<Option<PageCall<'a>>, Status> {
+        peer: &CallPeer,
+    ) -> Result<Option<WebCall<'a>>, Status> {
         let slot = self.table.find(path.path())?;
         let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
         let size = headers::size(request.headers()) + target;
-        if size > self.max_headers || self.refusing.is_given() || !PageCall::is_possible(slot) {
+        if size > self.max_headers || self.refusing.is_set() || !WebCall::is_possible(slot) {
             return Ok(None);
         }
         let Some(reservation) = self.intake.as_ref().and_then(|intake| intake.reserve_head(size)) else {
             return Ok(None);
         };
-        let client = match self.ask_policy(slot, path.path(), request) {
+        let client = match self.authorize(slot, path.path(), request) {
             Ok(client) => client,
             Err(error) => return Err(self.refusal(slot, path.path(), error)),
         };
-        Ok(Some(PageCall {
+        Ok(Some(WebCall {
             slot,
             path,
             requester: self.requester(peer.requester, client.as_deref(), request.headers()),
             client: client.map(BaggageGuard::of),
-            in_flight: InFlight::new(Some(self.in_flight.token()), peer.cut.clone()),
+            in_flight: InFlight::new(Some(self.in_flight.token()), peer.canceller.clone()),
             _reservation: reservation,
         }))
     }
 
-    /// Serves a call. `streams` is the executor of the connection, if the call has a stream there.
+    /// Serves a gRPC call. `streams` is the connection's executor, if the call runs as a stream on it.
     pub(super) fn call(
         &self,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
-        peer: Peer,
+        peer: CallPeer,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
-        if self.callers == Callers::Nodes
-            && let Some(parcel) = self.parcels.fetch(request.uri().path())
+        if self.callers == CallerKind::Nodes
+            && let Some(stored) = self.large_responses.fetch(request.uri().path())
         {
-            return Box::pin(ready(Ok(parcel)));
+            return Box::pin(ready(Ok(stored)));
         }
-        // A small message may take long to decompress.
+        // Even a small message can be slow to decompress, so compressed calls never run on the connection's task.
         let is_compressed = request.headers().get(ENCODING).is_some_and(|name| name != "identity");
         let streams = if is_compressed { None } else { streams };
         let admitted = match self.admit(&mut request, grpc_format) {
@@ -216,38 +224,40 @@ impl Calls {
         };
         let callers = self.callers;
         let response = self.serve(admitted, request, streams, peer).map(move |call_response| match call_response {
-            CallResponse::Response(response) if callers == Callers::Clients => Ok(with_trailers(response)),
+            CallResponse::Response(response) if callers == CallerKind::Clients => Ok(with_trailers(response)),
             call_response => Ok(call_response.into_response()),
         });
         response.boxed()
     }
 
-    /// Finds the service of a call, checks that the caller may call it now, and begins to receive the request. `format`
-    /// reads the rest of the head.
+    /// Looks up the service for a call, authorizes the caller, and starts receiving the request body.
+    ///
+    /// `format` is called after authorization to determine the body format from the request headers.
     pub(super) fn admit(
         &self,
         request: &mut Request<Body>,
-        format: impl FnOnce(&mut Request<Body>) -> Result<Format, CallError>,
+        format: impl FnOnce(&mut Request<Body>) -> Result<BodyFormat, CallError>,
     ) -> Result<AdmittedCall, Status> {
         let slot = self.table.find(request.uri().path())?;
         self.admit_to(slot, request, format).map_err(|error| self.refusal(slot, request.uri().path(), error))
     }
 
-    /// Does the work of [`Calls::admit`] once the service is known.
+    /// The part of [`CallRouter::admit`] that runs after the service lookup.
     fn admit_to(
         &self,
         slot: &Arc<Slot>,
         request: &mut Request<Body>,
-        format: impl FnOnce(&mut Request<Body>) -> Result<Format, CallError>,
+        format: impl FnOnce(&mut Request<Body>) -> Result<BodyFormat, CallError>,
     ) -> Result<AdmittedCall, CallError> {
-        let is_client = self.callers == Callers::Clients;
+        let is_client = self.callers == CallerKind::Clients;
         let method = slot.service.deliveries.of(request.uri().path());
         let client = if is_client { self.client(slot, method, request)? } else { None };
-        if self.refusing.is_given() && !slot.is_built_in() {
+        if self.refusing.is_set() && !slot.is_built_in() {
             return Err(CallError::ModuleStopped { module: slot.module().clone(), epoch: slot.epoch() });
         }
         let upload = match &self.intake {
-            // The services between nodes have limits of their own, and must work on a node that is full.
+            // Internal node-to-node services enforce their own limits and must keep working when the node is
+            // overloaded.
             Some(intake) if is_client || !slot.is_built_in() => {
                 let format = format(request)?;
                 intake.open(request, format, method.single_request)?
@@ -257,54 +267,59 @@ impl Calls {
         Ok(AdmittedCall { slot: Arc::clone(slot), method, client, upload })
     }
 
-    /// Returns the status of a refused call. A client's call also counts in the metrics.
+    /// Converts a rejection into a status, and records it in the metrics if the caller is a client.
     fn refusal(&self, slot: &Slot, path: &str, error: CallError) -> Status {
         let lists_encodings = matches!(error, CallError::UnknownEncoding(_));
         let mut status = Status::from(error);
         if lists_encodings {
             status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static(ENCODINGS));
         }
-        if self.callers == Callers::Clients {
-            slot.service.refused_client(path, status.code());
+        if self.callers == CallerKind::Clients {
+            slot.service.record_client_rejection(path, status.code());
         }
         status
     }
 
-    /// Returns the requester of a client's call. The client is known by its name, by the address that a proxy tells, or by
-    /// the address of its connection.
+    /// Returns the fair queuing key for a client call.
+    ///
+    /// In order of preference, the client is identified by its authenticated name, the address reported by a proxy, or
+    /// the connection's remote address.
     fn requester(&self, of_connection: Requester, client: Option<&ClientIdentity>, headers: &HeaderMap) -> Requester {
         if let Some(client) = client {
             return of_connection.with_client(client.key());
         }
-        self.told_address(headers).map_or(of_connection, |address| of_connection.with_client(network(address)))
+        self.forwarded_address(headers).map_or(of_connection, |address| of_connection.with_client(network(address)))
     }
 
-    /// Returns the client's address, if a proxy tells it.
-    pub(super) fn told_address(&self, headers: &HeaderMap) -> Option<IpAddr> {
+    /// Returns the client address reported by a proxy, if any.
+    pub(super) fn forwarded_address(&self, headers: &HeaderMap) -> Option<IpAddr> {
         forwarded::address(headers, self.address_header.as_ref()?)
     }
 
-    /// Serves a call that was admitted.
+    /// Serves a call that has already been admitted.
     pub(super) fn serve(
         &self,
         AdmittedCall { slot, method, client, mut upload }: AdmittedCall,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
-        Peer { cut, requester }: Peer,
+        CallPeer { canceller, requester }: CallPeer,
     ) -> impl Future<Output = CallResponse> + Send + use<> {
+        // Built-in calls don't delay shutdown, because a health watch can stay open indefinitely.
         let token = if slot.is_built_in() { None } else { Some(self.in_flight.token()) };
-        let in_flight = InFlight::new(token, cut.clone());
+        let in_flight = InFlight::new(token, canceller.clone());
         let mut task = CallTask::Own;
         let (origin, (arrival, held)) = match self.callers {
-            Callers::Nodes => (Origin::Node, Arrival::take(request.headers_mut())),
-            Callers::Clients => {
+            CallerKind::Nodes => (CallOrigin::Node, ForwardedContext::take(request.headers_mut())),
+            CallerKind::Clients => {
+                // Clients must not be able to forge the headers that nodes use among themselves.
                 headers::strip_request(request.headers_mut());
-                // The entry of another cluster is not in this store, so its call would pass for a repeat.
-                request.headers_mut().remove(const { HeaderName::from_static(headers::ENTRY) });
+                // An outbox entry ID from another cluster does not exist in our store, so the call would be mistaken
+                // for a duplicate.
+                request.headers_mut().remove(const { HeaderName::from_static(headers::OUTBOX_ENTRY) });
                 if let Some(streams) = streams {
-                    let place = match fast_path::first_place(&slot, request.uri().path(), method) {
-                        // Many clients send the head and the message in two packets.
-                        StreamPlace::Aside if upload.is_late() => StreamPlace::WithConnection,
+                    let place = match fast_path::initial_placement(&slot, request.uri().path(), method) {
+                        // Many clients send the headers and the message in separate packets.
+                        StreamPlacement::Inline if upload.is_incomplete() => StreamPlacement::WithConnection,
                         place => place,
                     };
                     task = CallTask::of_stream(streams, place);
@@ -312,11 +327,11 @@ impl Calls {
                 let requester = self.requester(requester, client.as_deref(), request.headers());
                 let held = client.map(BaggageGuard::of);
                 let baggage = held.as_ref().map(BaggageGuard::id);
-                (Origin::Client, (Arrival { baggage, requester, ..Arrival::default() }, held))
+                (CallOrigin::Client, (ForwardedContext { baggage, requester, ..ForwardedContext::default() }, held))
             }
         };
         let module = slot.module().clone();
-        let source = (origin == Origin::Client).then_some(Source::Clients);
+        let source = (origin == CallOrigin::Client).then_some(CallSource::Clients);
         let served = IncomingCall {
             slot,
             request,
@@ -332,30 +347,30 @@ impl Calls {
             fails_fast: false,
         }
         .respond();
-        cut.unless_cut(Box::pin(served)).map(|response| match response {
+        canceller.run_until_cancelled(Box::pin(served)).map(|response| match response {
             Some(response) => response,
             None => CallResponse::Response(Status::from(CallError::NodeStopping { module }).into_http()),
         })
     }
 }
 
-fn grpc_format(request: &mut Request<Body>) -> Result<Format, CallError> {
+fn grpc_format(request: &mut Request<Body>) -> Result<BodyFormat, CallError> {
     match request.uri().query() {
         Some(query) => Err(CallError::InvalidPath(format!("{}?{query:.80}", request.uri().path()))),
-        None => Format::of_grpc(request),
+        None => BodyFormat::of_grpc(request),
     }
 }
 
-/// Moves the fields of a long error from the headers to trailers: some proxies take no large headers.
+/// Moves a large error status from the response headers to trailers, because some proxies reject large headers.
 fn with_trailers(mut response: Response<Body>) -> Response<Body> {
     let fields = response.headers_mut();
-    if !fields.contains_key("grpc-status") || headers::size(fields) <= LONG_ERROR {
+    if !fields.contains_key("grpc-status") || headers::size(fields) <= MAX_ERROR_HEADER_SIZE {
         return response;
     }
     let mut trailers = std::mem::take(fields);
     let content_type = trailers.remove(header::CONTENT_TYPE);
     *fields = HeaderMap::from_iter(content_type.map(|content_type| (header::CONTENT_TYPE, content_type)));
-    // hyper would announce the length of an empty body, and nginx then expects no trailers.
+    // With an empty body, hyper would send `content-length: 0`, and nginx would then ignore the trailers.
     let body = StreamBody::new(stream::iter([Ok::<Frame<Bytes>, Status>(Frame::trailers(trailers))]));
     response.map(|_| Body::new(body))
 }

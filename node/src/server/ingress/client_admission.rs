@@ -1,10 +1,10 @@
-//! Admits or refuses each new connection of a client, before anything is read from it.
+//! The accept loop, which admits or rejects each new connection before reading from it.
 //!
-//! The accept loop is ours. tonic's loop spins when file descriptors run out, has no limit on connections, and finally
-//! waits for clients that never answer.
+//! We don't use tonic's accept loop because it spins when the process runs out of file descriptors, has no connection
+//! limit, and waits for unresponsive clients during shutdown.
 //!
-//! When all places are taken, a new connection displaces an idle one. A request that is only half sent does not make its
-//! connection busy. So it costs a stranger more than an open socket to keep others out.
+//! When the connection limit is reached, a new connection evicts an idle one. A partially sent request does not count
+//! as activity, so an attacker cannot lock out other clients just by holding sockets open.
 
 use std::{
     collections::VecDeque,
@@ -21,34 +21,35 @@ use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::Connection;
+use super::ConnectionContext;
 use crate::{
-    call::activity::Activity,
+    call::activity::ConnectionActivity,
     machine::{TcpListener, TcpStream, net},
     util::{Backoff, LogThrottle},
 };
 
-/// A connection may be displaced once it has run no call for this long.
+/// How long a connection must go without calls before it can be evicted.
 const IDLE: Duration = Duration::from_secs(1);
-/// The number of connections among which the one that has been idle longest is displaced.
+/// Number of connections to sample when choosing one to evict. The longest-idle connection in the sample is chosen.
 const SAMPLE: usize = 128;
-/// The delay after a failed accept.
+/// Backoff applied after `accept` fails.
 const ACCEPT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
-/// The open connections, in the order in which they are sampled.
+/// Open connections that are candidates for eviction, in round-robin sampling order.
 #[derive(Default)]
-struct Candidates(VecDeque<Weak<Activity>>);
+struct EvictionCandidates(VecDeque<Weak<ConnectionActivity>>);
 
-impl Candidates {
-    /// Adds a connection. `open` is the number of connections that have not ended.
-    fn add(&mut self, activity: &Arc<Activity>, open: usize) {
+impl EvictionCandidates {
+    /// Registers a connection. `open` is the current number of open connections.
+    fn add(&mut self, activity: &Arc<ConnectionActivity>, open: usize) {
+        // Prune closed connections only once they outnumber the open ones, which amortizes the cost of the scan.
         if self.0.len() > 2 * open + SAMPLE {
             self.0.retain(|activity| activity.strong_count() > 0);
         }
         self.0.push_back(Arc::downgrade(activity));
     }
 
-    /// Tells an idle connection to end. Returns whether there is one.
+    /// Signals an idle connection to close. Returns `false` if no idle connection was found.
     fn displace(&mut self) -> bool {
         let mut sample = Vec::new();
         while sample.len() < SAMPLE
@@ -56,6 +57,7 @@ impl Candidates {
         {
             sample.extend(next.upgrade().filter(|activity| !activity.displaced.is_cancelled()));
         }
+        // Move the sample to the back of the queue, so that the next eviction considers other connections.
         self.0.extend(sample.iter().map(Arc::downgrade));
         let idle = sample.iter().filter_map(|activity| Some((activity.idle_since()?, activity)));
         let longest = idle.min_by_key(|(since, _)| *since).filter(|(since, _)| *since + IDLE <= Instant::now());
@@ -65,56 +67,60 @@ impl Candidates {
     }
 }
 
-/// Decides whether a new connection is served.
+/// Enforces the `max_connections` limit on newly accepted connections.
 struct ConnectionLimiter<'a> {
-    connection: &'a Connection,
-    candidates: Candidates,
+    connection: &'a ConnectionContext,
+    candidates: EvictionCandidates,
     refusals: LogThrottle,
-    /// The number of the last admitted connection.
+    /// Sequence number of the most recently admitted connection.
     number: u32,
 }
 
 impl<'a> ConnectionLimiter<'a> {
-    fn new(connection: &'a Connection) -> Self {
-        Self { connection, candidates: Candidates::default(), refusals: LogThrottle::default(), number: 0 }
+    fn new(connection: &'a ConnectionContext) -> Self {
+        Self { connection, candidates: EvictionCandidates::default(), refusals: LogThrottle::default(), number: 0 }
     }
 
-    /// Serves a connection in a task of `open`, or closes it if the limit is reached.
+    /// Spawns a task on `open` to serve the connection, or closes the connection if the limit has been reached.
     fn admit(&mut self, open: &mut JoinSet<()>, stream: TcpStream) {
         let connection = self.connection;
         let max = connection.settings.max_connections;
-        // Only the calls of clients tell whether a connection is in use.
-        if open.len() < max || connection.front.has_clients() && self.candidates.displace() {
-            let activity = Activity::new(Arc::clone(&connection.front.responses), connection.passing.clone());
+        // Activity is only tracked for client calls, so the other listeners cannot tell which connections are safe to
+        // evict.
+        if open.len() < max || connection.frontend.has_clients() && self.candidates.displace() {
+            let activity =
+                ConnectionActivity::new(Arc::clone(&connection.frontend.responses), connection.proxied.clone());
             self.candidates.add(&activity, open.len());
             self.number = self.number.wrapping_add(1);
             open.spawn(connection.clone().serve(stream, self.number, activity).boxed());
             return;
         }
-        // The connection is closed, not left in the backlog, so that the client learns at once that it should go
-        // elsewhere.
+        // Close the connection instead of leaving it in the backlog, so that the client can fail over to another node
+        // immediately.
         drop(stream);
         if self.refusals.may_log() {
-            tracing::warn!(max_connections = max, "closed a new connection: too many are open");
+            tracing::warn!(max_connections = max, "connection limit reached; rejecting new connection");
         }
     }
 }
 
-/// Serves at most `max_connections` connections, not counting displaced ones, which end within a second. After
-/// `stopping`, returns once the last connection has ended.
+/// Accepts and serves connections until `stopping` is cancelled, then waits for the open connections to close.
+///
+/// At most `max_connections` are served at a time, not counting evicted connections, which close within a second.
 pub(super) async fn accept(
     listener: TcpListener,
-    connection: Connection,
+    connection: ConnectionContext,
     connections: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) {
     let mut open = JoinSet::new();
     let mut limiter = ConnectionLimiter::new(&connection);
     let mut failures = 0;
-    let mut reaping = pin!(connection.front.responses.reap());
+    let mut reaping = pin!(connection.frontend.responses.reap());
     loop {
         connections.store(open.len(), Ordering::Relaxed);
         let stream = tokio::select! {
+            // Reap closed connections before accepting new ones, so that they don't count toward the limit.
             biased;
             () = stopping.cancelled() => break,
             never = &mut reaping => match never {},
@@ -124,16 +130,16 @@ pub(super) async fn accept(
             }
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => stream,
-                Err(error) if is_of_one_connection(&error) => continue,
+                Err(error) if is_connection_error(&error) => continue,
                 Err(error) => {
-                    // The process may be out of descriptors or memory. The next try would fail at once, and so keep a
-                    // core busy.
+                    // The process is probably out of file descriptors or memory. Retrying immediately would fail again
+                    // and spin the CPU.
                     failures += 1;
                     let wait = ACCEPT_BACKOFF.delay(failures);
-                    tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "can't accept a connection");
+                    tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "failed to accept connection; retrying");
                     tokio::select! {
                         () = tokio::time::sleep(wait) => {}
-                        Some(ended) = open.join_next() => log_panic(ended), // frees a descriptor
+                        Some(ended) = open.join_next() => log_panic(ended), // A descriptor was freed.
                         () = stopping.cancelled() => break,
                     }
                     continue;
@@ -143,17 +149,19 @@ pub(super) async fn accept(
         failures = 0;
         limiter.admit(&mut open, stream);
     }
-    // A client in the queue may have sent a call already, and would not know whether it was executed.
+    // Serve the connections that are still in the backlog. Their clients may have sent a request already, and a reset
+    // would leave them unsure whether it ran.
     for accepted in net::close(listener) {
         match accepted {
             Ok(stream) => limiter.admit(&mut open, stream),
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "can't accept who had connected before the stop");
+                tracing::warn!(%error, "failed to accept pending connections during shutdown");
                 break;
             }
         }
     }
+    // Clients that reconnect will now be refused rather than reset, so it is safe to ask them to disconnect.
     connection.port_closed.cancel();
     while let Some(ended) = open.join_next().await {
         log_panic(ended);
@@ -163,12 +171,12 @@ pub(super) async fn accept(
 
 fn log_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "a connection's task ended");
+        tracing::error!(%error, "connection task failed");
     }
 }
 
-/// Whether the peer went away between connecting and being accepted.
-fn is_of_one_connection(error: &io::Error) -> bool {
+/// Returns `true` if an `accept` error affects only a single connection, for example because the peer disconnected.
+fn is_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     matches!(
         error.kind(),
@@ -181,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pause_after_failures_grows_to_a_second() {
+    fn accept_backoff_doubles_up_to_one_second() {
         let waits: Vec<u128> = (1..=10).map(|failures| ACCEPT_BACKOFF.delay(failures).as_millis()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 160, 320, 640, 1000, 1000, 1000]);
     }

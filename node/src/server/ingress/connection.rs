@@ -1,7 +1,7 @@
-//! Serves one connection: the TLS handshake, HTTP, and the reasons why the connection ends.
+//! Per-connection handling: the TLS handshake, HTTP serving and shutdown.
 //!
-//! A rule about the address of a client belongs here: the address is known before TLS. Rules about names are in
-//! `security::caller_policy`.
+//! Access rules based on the client's address belong here, because the address is known before the TLS handshake. Rules
+//! based on the client's identity are in `security::caller_policy`.
 
 mod lifecycle;
 
@@ -22,35 +22,38 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::server::Connected;
 
 use super::{
-    calls::{Callers, Peer, network},
-    front::{ConnectionService, Front},
+    calls::{CallPeer, CallerKind, network},
+    frontend::{ConnectionService, Frontend},
     head_timer::HeadTimer,
     idle_stream::WatchedStream,
-    web::Visitor,
+    web::WebClient,
 };
 use crate::{
-    call::activity::Activity,
+    call::activity::ConnectionActivity,
     config::IngressSettings,
     context::{requester::Requester, web::ConnectionInfo},
     executor::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, StreamExecutor},
-    link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
+    link::{CONNECTION_WINDOW, MAX_FRAME_SIZE, MAX_HEADERS, MAX_RESET_STREAMS, STREAM_WINDOW},
     machine::{Runtimes, TcpStream},
     security::{Acceptor, ConnectionLifetime, RemoteEnd},
     util::LogThrottle,
 };
-use lifecycle::{Lifecycle, Step};
+use lifecycle::{ConnectionLifecycle, LifecycleAction};
 
-/// The largest headers that are read. Headers over the limit of the settings are refused with a status, so they have to be
-/// read first.
+/// Request headers up to this size are parsed even if they exceed the configured limit.
+///
+/// Oversized headers have to be read before the request can be rejected with a proper gRPC status.
 const MAX_READ_HEADERS: u32 = 256 << 10;
-/// The bytes that a client may send ahead on one stream, and on all streams of a connection. A stream whose module does
-/// not read keeps its part, so the second must be far larger: a proxy has the calls of many clients on one connection.
+/// HTTP/2 flow control window for a single client stream.
+///
+/// If a module stops reading from a stream, the unread data still takes up part of the connection window. Since a proxy
+/// multiplexes many clients over one connection, the connection window must be much larger than the stream window.
 const CLIENT_STREAM_WINDOW: u32 = 256 << 10;
 const CLIENT_CONNECTION_WINDOW: u32 = 4 << 20;
 
 fn http(
     settings: &IngressSettings,
-    front: &Front,
+    frontend: &Frontend,
     streams: StreamExecutor,
     head_timer: HeadTimer,
 ) -> auto::Builder<StreamExecutor> {
@@ -64,63 +67,65 @@ fn http(
         .initial_connection_window_size(CLIENT_CONNECTION_WINDOW)
         .keep_alive_interval(settings.keepalive_interval.get())
         .keep_alive_timeout(settings.keepalive_timeout.get());
-    if front.has_sites() {
+    if frontend.has_web_routes() {
+        // Extended CONNECT (RFC 8441) is needed for WebSockets over HTTP/2.
         http.http2().enable_connect_protocol();
     }
-    if front.callers() == Callers::Nodes {
-        // Many resets from one client are the mark of an attack. From a node they are normal, because many clients may
-        // give up at once, and closing the connection would end the calls of the others. The number of streams has no
-        // limit here, so that no call waits for another to end: the nodes already limit their clients.
+    if frontend.callers() == CallerKind::Nodes {
+        // A burst of stream resets from a client indicates an attack, but it is normal from a peer node, where many
+        // clients can cancel at once. Closing the connection would fail everyone else's calls. We also lift the stream
+        // limit so that calls never queue behind each other, since the peer already limits its own clients.
         http.http2()
-            .max_pending_accept_reset_streams(MAX_FORGOTTEN)
+            .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
             .max_local_error_reset_streams(None)
             .max_concurrent_streams(None)
             .max_header_list_size(MAX_HEADERS)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(MAX_IN_A_FRAME);
+            .max_frame_size(MAX_FRAME_SIZE);
     }
     http.http1().timer(head_timer).header_read_timeout(settings.idle_timeout.get()).max_buf_size(header_list as usize);
     http
 }
 
-/// The parameters with which each connection is served.
+/// Configuration and shared state that is cloned for each accepted connection.
 #[derive(Clone)]
-pub(super) struct Connection {
+pub(super) struct ConnectionContext {
     pub(super) settings: Arc<IngressSettings>,
     pub(super) tls: Option<Acceptor>,
-    pub(super) front: Front,
-    /// The number of reads from clients, and of writes to them.
-    pub(super) moved: Arc<AtomicUsize>,
-    /// Cancelled once the port is closed. Only then are clients told to end their connections: if they connected anew
-    /// before, the new connections would be reset.
+    pub(super) frontend: Frontend,
+    /// Number of socket reads and writes across all connections.
+    pub(super) io_count: Arc<AtomicUsize>,
+    /// Cancelled once the listening socket is closed. Clients are not asked to disconnect until then. Otherwise, they
+    /// could reconnect just before the socket closes and have the new connection reset.
     pub(super) port_closed: CancellationToken,
-    pub(super) cut: CancellationToken,
-    /// Cancelled when the streams of responses that pass through are to end.
-    pub(super) cut_passing: CancellationToken,
-    pub(super) passing: TaskTracker,
+    pub(super) abort: CancellationToken,
+    /// Cancelled to abort response streams that are proxied from other nodes.
+    pub(super) abort_proxied: CancellationToken,
+    pub(super) proxied: TaskTracker,
     pub(super) refusals: Arc<Mutex<LogThrottle>>,
-    /// The runtimes, if connections begin on the control threads.
+    /// The node's runtimes. Only set if connections start out on the control threads.
     pub(super) runtimes: Option<Runtimes>,
 }
 
-/// The other end of a connection, as budgets and as web modules see it.
+/// Information about a connected client: its fair queuing key and the connection details exposed to web modules.
 struct RemoteClient {
     requester: Requester,
     remote: ConnectionInfo,
 }
 
-impl Connection {
-    /// Serves a connection. `number` is the sequence number that the listener gave it.
-    pub(super) async fn serve(self, stream: TcpStream, number: u32, activity: Arc<Activity>) {
-        // A reply must not wait for the next one to fill a packet. This fails if the peer is gone.
+impl ConnectionContext {
+    /// Serves a connection until it closes. `number` is its sequence number on this listener.
+    pub(super) async fn serve(self, stream: TcpStream, number: u32, activity: Arc<ConnectionActivity>) {
+        // Disable Nagle's algorithm so that responses are not delayed. This only fails if the peer has already
+        // disconnected.
         if stream.set_nodelay(true).is_err() {
             return;
         }
         let relocation = self.runtimes.clone().map(Relocation::new);
         let stream = MovableStream::new(stream, relocation.clone());
         let streams = StreamExecutor::following(relocation.clone());
-        let standby = Arc::clone(&self.front.standby);
+        let standby = Arc::clone(&self.frontend.standby);
         let serving = standby.run(self.serve_tls(stream, streams.clone(), number, activity).boxed(), streams);
         match relocation {
             Some(relocation) => relocation.run(serving).await,
@@ -128,7 +133,13 @@ impl Connection {
         }
     }
 
-    async fn serve_tls(self, stream: MovableStream, streams: StreamExecutor, number: u32, activity: Arc<Activity>) {
+    async fn serve_tls(
+        self,
+        stream: MovableStream,
+        streams: StreamExecutor,
+        number: u32,
+        activity: Arc<ConnectionActivity>,
+    ) {
         let peer_address = stream.connect_info().remote_addr();
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
         let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
@@ -137,7 +148,9 @@ impl Connection {
             return self.serve_http(stream, streams, client, activity, None, ConnectionLifetime::default()).await;
         };
         let handshake = tokio::time::timeout(self.settings.handshake_timeout.get(), acceptor.accept(stream));
-        match self.cut.run_until_cancelled(activity.displaced.run_until_cancelled(handshake)).await.flatten() {
+        // A pending handshake is also abandoned on shutdown or eviction, so that a silent client can't hold on to its
+        // slot.
+        match self.abort.run_until_cancelled(activity.displaced.run_until_cancelled(handshake)).await.flatten() {
             Some(Ok(Ok((stream, accepted, until)))) => {
                 self.serve_http(stream, streams, client, activity, accepted, until).await
             }
@@ -145,11 +158,11 @@ impl Connection {
                 let may_log = self.refusals.lock().may_log();
                 let peer = peer_address.map(tracing::field::display);
                 if may_log {
-                    tracing::warn!(peer, %error, "refused a connection");
+                    tracing::warn!(peer, %error, "rejected TLS connection");
                 }
             }
-            Some(Ok(Err(error))) => tracing::debug!(%error, "a TLS handshake failed"),
-            Some(Err(_)) => tracing::debug!("a TLS handshake took too long"),
+            Some(Ok(Err(error))) => tracing::debug!(%error, "TLS handshake failed"),
+            Some(Err(_)) => tracing::debug!("TLS handshake timed out"),
             None => {}
         }
     }
@@ -159,46 +172,52 @@ impl Connection {
         stream: S,
         streams: StreamExecutor,
         RemoteClient { requester, remote }: RemoteClient,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
         accepted: Option<RemoteEnd>,
         until: ConnectionLifetime,
     ) where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     {
         let lifetime = accepted.is_some().then(|| Arc::new(until.clone()));
-        let mut lifecycle = Lifecycle::new(&self, Arc::clone(&activity), until);
+        let mut lifecycle = ConnectionLifecycle::new(&self, Arc::clone(&activity), until);
         let turn = streams.turn().clone();
         let service = ConnectionService {
-            front: self.front.clone(),
+            frontend: self.frontend.clone(),
             info: stream.connect_info(),
             accepted,
             ending: lifecycle.ending.clone(),
-            visitor: Visitor { peer: Peer { cut: lifecycle.calls.clone(), requester }, remote, activity, lifetime },
+            web_client: WebClient {
+                peer: CallPeer { canceller: lifecycle.calls.clone(), requester },
+                remote,
+                activity,
+                lifetime,
+            },
             streams: streams.clone(),
         };
-        let idle = lifecycle.calls.holders();
-        let stream = WatchedStream::new(stream, &self.settings, self.moved, lifecycle.spoke.clone());
+        // No calls have started yet, so this is the baseline against which in-flight calls are detected.
+        let idle = lifecycle.calls.ref_count();
+        let stream = WatchedStream::new(stream, &self.settings, self.io_count, lifecycle.preface_received.clone());
         let head_timer = HeadTimer { has_read: stream.has_read(), head_timeout: self.settings.preface_timeout.get() };
         let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn)));
-        let http = http(&self.settings, &self.front, streams.clone(), head_timer);
+        let http = http(&self.settings, &self.frontend, streams.clone(), head_timer);
         let mut connection = ConnectionTask::new(http.serve_connection_with_upgrades(stream, service), streams);
         loop {
-            // The set polls its future only when that was woken, and not with each request.
+            // `FuturesUnordered` only polls the lifecycle future when it has been woken, rather than on every request.
             let mut steps = FuturesUnordered::from_iter([lifecycle.next(idle)]);
             let step = tokio::select! {
-                biased; // what has come is read first
+                biased; // Process incoming data first.
                 ended = &mut connection => {
                     if let Err(error) = ended {
-                        tracing::debug!(%error, "a connection ended with an error");
+                        tracing::debug!(%error, "connection closed with error");
                     }
                     return;
                 }
                 step = steps.next() => step,
             };
             match (step, connection.connection()) {
-                (Some(Step::Shutdown), Some(connection)) => connection.graceful_shutdown(),
-                (Some(Step::Shutdown), None) => {}
-                (Some(Step::Close) | None, _) => return,
+                (Some(LifecycleAction::Shutdown), Some(connection)) => connection.graceful_shutdown(),
+                (Some(LifecycleAction::Shutdown), None) => {}
+                (Some(LifecycleAction::Close) | None, _) => return,
             }
         }
     }

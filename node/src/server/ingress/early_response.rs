@@ -1,11 +1,12 @@
-//! Protects answers that leave before the whole request has come, such as the refusal of an upload.
+//! Ensures that the client receives a response that is sent before its request body has been read, for example when an
+//! upload is rejected.
 //!
-//! When such an answer is complete and nobody holds the request any more, hyper resets the stream over HTTP/2, and closes
-//! the connection over HTTP/1.1. Some proxies pass on the reset in place of the answer: a client behind haproxy sees
-//! CANCELLED. A client of HTTP/1.1 would send its next call on the closed connection.
+//! If the response completes and the request body is dropped, hyper resets the stream (HTTP/2) or closes the connection
+//! (HTTP/1.1). Some proxies forward the reset instead of the response, so a client behind HAProxy sees `CANCELLED`. An
+//! HTTP/1.1 client would send its next request on the closed connection.
 //!
-//! So the node reads on for a moment after an early answer, and discards what comes. An early answer over HTTP/1.1 says
-//! `connection: close`.
+//! To avoid this, the node keeps reading and discarding the request body for a short time after responding. Early
+//! HTTP/1.1 responses also include `connection: close`.
 
 use std::{
     pin::Pin,
@@ -26,18 +27,18 @@ use tonic::{Status, body::Body};
 
 use crate::link::received_body::ReceivedBody;
 
-/// Time for which the rest of a request is discarded after its answer.
+/// How long to keep discarding the request body after the response has been sent.
 const DISCARD_TIME: Duration = Duration::from_millis(200);
 
-/// The progress of a request, which its answer depends on.
-pub(super) struct Progress {
+/// Tracks whether a request body has been fully read by the time the response is sent.
+pub(super) struct RequestProgress {
     version: Version,
-    /// `None` for a request without a body.
+    /// Guard to attach to the response body, or `None` if the request has no body.
     responded: Option<ResponseGuard>,
 }
 
-/// Notifies the request when the answer has been sent, or will never be.
-struct ResponseGuard(Arc<Exchange>);
+/// A drop guard that tells the request body when the response has been sent or abandoned.
+struct ResponseGuard(Arc<ExchangeState>);
 
 impl Drop for ResponseGuard {
     fn drop(&mut self) {
@@ -46,26 +47,26 @@ impl Drop for ResponseGuard {
 }
 
 #[derive(Default)]
-struct Exchange {
-    /// The request has come to its end.
+struct ExchangeState {
+    /// Whether the request body has been read to the end.
     read: AtomicBool,
-    /// Notified when the answer has been sent, or will never be.
+    /// Notified once the response has been sent or abandoned.
     responded: Notify,
 }
 
-/// Returns a request that outlasts its answer.
-pub(super) fn watch(request: Request<ReceivedBody>) -> (Request<Body>, Progress) {
+/// Wraps a request so that its body is drained in the background if it is dropped early.
+pub(super) fn watch(request: Request<ReceivedBody>) -> (Request<Body>, RequestProgress) {
     let version = request.version();
     if request.body().is_end_stream() {
-        return (request.map(|_| Body::empty()), Progress { version, responded: None });
+        return (request.map(|_| Body::empty()), RequestProgress { version, responded: None });
     }
-    let shared = Arc::new(Exchange::default());
-    let progress = Progress { version, responded: Some(ResponseGuard(Arc::clone(&shared))) };
+    let shared = Arc::new(ExchangeState::default());
+    let progress = RequestProgress { version, responded: Some(ResponseGuard(Arc::clone(&shared))) };
     (request.map(|body| Body::new(WatchedBody { body: Some(body), shared })), progress)
 }
 
-impl Progress {
-    /// Returns the answer, in a form that reaches the client even if the request goes on.
+impl RequestProgress {
+    /// Prepares `response` so that it reaches the client even if the request body is still being sent.
     pub(super) fn respond(self, mut response: Response<Body>) -> Response<Body> {
         let Some(responded) = self.responded.filter(|guard| !guard.0.read.load(Ordering::Relaxed)) else {
             return response;
@@ -73,7 +74,7 @@ impl Progress {
         if self.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        // `map_err` only ties the guard to the body. Unlike `map_frame`, it keeps the size hint.
+        // `map_err` is only used to move the guard into the body. Unlike `map_frame`, it preserves the size hint.
         response.map(|body| {
             Body::new(body.map_err(move |status| {
                 let _held = &responded;
@@ -84,9 +85,9 @@ impl Progress {
 }
 
 struct WatchedBody {
-    /// `None` once the rest is being discarded.
+    /// The inner body, which is taken on drop in order to drain it.
     body: Option<ReceivedBody>,
-    shared: Arc<Exchange>,
+    shared: Arc<ExchangeState>,
 }
 
 impl http_body::Body for WatchedBody {
@@ -114,6 +115,7 @@ impl http_body::Body for WatchedBody {
 impl Drop for WatchedBody {
     fn drop(&mut self) {
         if !self.shared.read.load(Ordering::Relaxed)
+            // `tokio::spawn` would panic if the body is dropped outside of a runtime.
             && let Some(body) = self.body.take()
             && let Ok(runtime) = Handle::try_current()
         {
@@ -122,7 +124,7 @@ impl Drop for WatchedBody {
     }
 }
 
-async fn discard(mut body: ReceivedBody, shared: Arc<Exchange>) {
+async fn discard(mut body: ReceivedBody, shared: Arc<ExchangeState>) {
     let rest = async { while let Some(Ok(_)) = body.frame().await {} };
     let responded = async {
         shared.responded.notified().await;

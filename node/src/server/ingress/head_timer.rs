@@ -1,8 +1,9 @@
-//! Splits the wait for an HTTP/1.1 request in two: the idle time before it, and the time for its head.
+//! Separates the HTTP/1.1 idle timeout from the timeout for reading a request head.
 //!
-//! hyper has one timeout for both, which starts when the previous response ends. An idle connection must outlast the
-//! keep-alive time of a load balancer, but a head that has begun must arrive within seconds. So hyper gets the idle
-//! timeout, and a timer that changes its deadline when the first byte arrives.
+//! hyper uses a single timeout for both, starting when the previous response ends. An idle connection has to outlive
+//! the load balancer's keep-alive, but once a request has started, its head must arrive within seconds. We therefore
+//! configure hyper with the idle timeout and give it a timer that switches to the head timeout when the first byte
+//! arrives.
 
 use std::{
     pin::Pin,
@@ -17,10 +18,10 @@ use std::{
 use hyper::rt::{Sleep, Timer};
 use tokio::time::{Instant, sleep_until};
 
-/// The timer of one HTTP/1.1 connection. hyper uses it only while it waits for a request head.
+/// Timer for a single HTTP/1.1 connection. hyper only uses it while waiting for a request head.
 #[derive(Clone)]
 pub(super) struct HeadTimer {
-    /// Whether the connection has received a byte since it became idle.
+    /// Whether any data has been received since the connection became idle.
     pub(super) has_read: Arc<AtomicBool>,
     pub(super) head_timeout: Duration,
 }
@@ -30,12 +31,13 @@ impl Timer for HeadTimer {
         self.sleep_until(self.now() + duration)
     }
 
-    /// Begins the wait for the first request. Its first bytes were read to detect the HTTP version, so it is never idle.
+    /// Starts the timer for the first request. Version detection has already read some bytes, so the head timeout
+    /// applies immediately.
     fn sleep_until(&self, deadline: std::time::Instant) -> Pin<Box<dyn Sleep>> {
         Box::pin(HeadWait { timer: self.clone(), sleep: Box::pin(sleep_until(deadline.into())), is_idle: true })
     }
 
-    /// Begins the wait for a later request.
+    /// Restarts the timer for a subsequent request.
     fn reset(&self, sleep: &mut Pin<Box<dyn Sleep>>, deadline: std::time::Instant) {
         self.has_read.store(false, Ordering::Relaxed);
         if let Some(mut wait) = sleep.as_mut().downcast_mut_pin::<HeadWait>() {
@@ -60,7 +62,8 @@ impl Sleep for HeadWait {}
 impl Future for HeadWait {
     type Output = ();
 
-    /// hyper polls this after each read that leaves the head incomplete, so a read needs no waker of its own.
+    /// Polls the timer. hyper calls this after every read that leaves the head incomplete, so reads don't need to wake
+    /// it.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if self.is_idle && self.timer.has_read.load(Ordering::Relaxed) {
             self.is_idle = false;

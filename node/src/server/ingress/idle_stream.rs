@@ -1,5 +1,7 @@
-//! Watches a client's connection: closes it if the client sends nothing at first or stops reading, counts reads and writes,
-//! and keeps it open until the client has read the last answer.
+//! A socket wrapper that enforces timeouts on client connections.
+//!
+//! It closes the connection if the client never sends a request or stops reading, counts reads and writes, and lingers
+//! on shutdown so that the client receives the last response.
 
 use std::{
     io,
@@ -21,72 +23,88 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::IngressSettings;
 
-/// The length of HTTP/2's connection preface; no HTTP/1.1 request with a host is shorter.
+/// Length of the HTTP/2 connection preface. Any HTTP/1.1 request with a `Host` header is at least this long.
 const PREFACE: usize = 24;
 
-/// How long a client may be silent while it reads the last data that was sent to it.
+/// How long to wait on shutdown for a silent client to finish reading and close the connection.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// Maximum number of bytes that the client may send meanwhile: more than its acknowledgements need, and the limit of a
-/// flood.
-const LAST_WORDS: usize = 1 << 20;
+/// Maximum number of bytes to discard while lingering. This leaves plenty of room for acknowledgements but stops a
+/// client from flooding the connection.
+const MAX_LINGER_BYTES: usize = 1 << 20;
 
 pin_project! {
-    /// A stream whose first 24 bytes must arrive in time: hyper has no such limit while it detects the version of HTTP.
+    /// A stream that times out unless its first 24 bytes arrive promptly, because hyper applies no timeout while it
+    /// detects the HTTP version.
     ///
-    /// A shutdown does not close the socket at once. If a socket is closed while the peer still sends, even if only to
-    /// acknowledge data, the system resets the connection, and loses what has yet to leave. So a shutdown reads until
-    /// the peer has closed.
+    /// Shutting down the stream performs a lingering close, reading until the peer closes its side. If the socket were
+    /// closed while the peer is still sending (even just acknowledgements), the OS would reset the connection and
+    /// discard any unsent data.
     pub(crate) struct WatchedStream<S> {
         #[pin]
         stream: S,
         missing: usize,
         limit: Option<Pin<Box<Sleep>>>,
-        moved: Arc<AtomicUsize>,
-        spoke: CancellationToken,
+        io_count: Arc<AtomicUsize>,
+        preface_received: CancellationToken,
         has_read: Arc<AtomicBool>,
         linger: Option<Linger>,
-        stall: Stall,
+        stall: WriteTimeout,
     }
 }
 
-/// The time and the bytes that a client has left after the last data was written.
+/// The remaining time and byte budget of a lingering close.
 struct Linger {
     silence: Pin<Box<Sleep>>,
-    words: usize,
+    remaining_bytes: usize,
 }
 
-/// The time for which a client may take no data. A ping can't end such a connection: HTTP/2 first has to send its last frame.
-struct Stall {
+/// Fails writes once the client has stopped reading for too long.
+///
+/// Keep-alive pings cannot handle this case, because HTTP/2 has to write a final frame before it closes the connection.
+struct WriteTimeout {
     limit: Duration,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Stall {
+impl WriteTimeout {
     fn watch<T>(&mut self, poll: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if poll.is_ready() {
             return poll;
         }
         ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(self.limit))).as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client has stopped reading")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "write timed out because the client stopped reading")))
     }
 }
 
 impl<S> WatchedStream<S> {
-    /// `moved` counts the reads and writes of all connections together. `spoke` is cancelled when the first 24 bytes
-    /// have arrived.
+    /// Wraps `stream`.
+    ///
+    /// `io_count` is a counter of reads and writes that is shared by all connections. `preface_received` is cancelled
+    /// once the first 24 bytes have arrived.
     pub(crate) fn new(
         stream: S,
         settings: &IngressSettings,
-        moved: Arc<AtomicUsize>,
-        spoke: CancellationToken,
+        io_count: Arc<AtomicUsize>,
+        preface_received: CancellationToken,
     ) -> Self {
         let limit = Some(Box::pin(sleep(settings.preface_timeout.get())));
-        let stall = Stall { limit: settings.keepalive_interval.get() + settings.keepalive_timeout.get(), timer: None };
-        Self { stream, missing: PREFACE, limit, moved, spoke, has_read: Arc::default(), linger: None, stall }
+        // Give a client that stops reading as much time as one that stops responding to keep-alive pings.
+        let stall =
+            WriteTimeout { limit: settings.keepalive_interval.get() + settings.keepalive_timeout.get(), timer: None };
+        Self {
+            stream,
+            missing: PREFACE,
+            limit,
+            io_count,
+            preface_received,
+            has_read: Arc::default(),
+            linger: None,
+            stall,
+        }
     }
 
-    /// Returns a flag that each read of a byte sets.
+    /// Returns a flag that is set whenever data is read.
     pub(super) fn has_read(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.has_read)
     }
@@ -94,12 +112,12 @@ impl<S> WatchedStream<S> {
 
 fn counted(
     wrote: Poll<io::Result<usize>>,
-    moved: &AtomicUsize,
-    stall: &mut Stall,
+    io_count: &AtomicUsize,
+    stall: &mut WriteTimeout,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     if let Poll::Ready(Ok(1..)) = wrote {
-        moved.fetch_add(1, Ordering::Relaxed);
+        io_count.fetch_add(1, Ordering::Relaxed);
         stall.timer = None;
     }
     stall.watch(wrote, cx)
@@ -112,15 +130,18 @@ impl<S: AsyncRead> AsyncRead for WatchedStream<S> {
         let read = this.stream.poll_read(cx, buf);
         if buf.filled().len() > before {
             this.has_read.store(true, Ordering::Relaxed);
-            this.moved.fetch_add(1, Ordering::Relaxed);
+            this.io_count.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(limit) = this.limit {
             *this.missing = this.missing.saturating_sub(buf.filled().len() - before);
             if *this.missing == 0 {
                 *this.limit = None;
-                this.spoke.cancel();
+                this.preface_received.cancel();
             } else if read.is_pending() && limit.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "no HTTP request came in time")));
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "timed out waiting for the first request",
+                )));
             }
         }
         read
@@ -130,7 +151,7 @@ impl<S: AsyncRead> AsyncRead for WatchedStream<S> {
 impl<S: AsyncRead + AsyncWrite> AsyncWrite for WatchedStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.project();
-        counted(this.stream.poll_write(cx, buf), this.moved, this.stall, cx)
+        counted(this.stream.poll_write(cx, buf), this.io_count, this.stall, cx)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -140,19 +161,23 @@ impl<S: AsyncRead + AsyncWrite> AsyncWrite for WatchedStream<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut this = self.project();
+        // Shut down the write half only once. Later polls resume the lingering read.
         if this.linger.is_none() {
             ready!(this.stall.watch(this.stream.as_mut().poll_shutdown(cx), cx))?;
         }
-        let linger = this.linger.get_or_insert_with(|| Linger { silence: Box::pin(sleep(LINGER)), words: LAST_WORDS });
-        while linger.words > 0 {
+        let linger = this
+            .linger
+            .get_or_insert_with(|| Linger { silence: Box::pin(sleep(LINGER)), remaining_bytes: MAX_LINGER_BYTES });
+        while linger.remaining_bytes > 0 {
             let mut bytes = [0; 1 << 10];
             let mut rest = ReadBuf::new(&mut bytes);
             match this.stream.as_mut().poll_read(cx, &mut rest) {
                 Poll::Ready(Ok(())) if !rest.filled().is_empty() => {
-                    this.moved.fetch_add(1, Ordering::Relaxed);
-                    linger.words = linger.words.saturating_sub(rest.filled().len());
+                    this.io_count.fetch_add(1, Ordering::Relaxed);
+                    linger.remaining_bytes = linger.remaining_bytes.saturating_sub(rest.filled().len());
                     linger.silence.as_mut().reset(Instant::now() + LINGER);
                 }
+                // The peer has closed its side or the read failed, so there is nothing left to wait for.
                 Poll::Ready(_) => break,
                 Poll::Pending => return linger.silence.as_mut().poll(cx).map(Ok),
             }
@@ -170,7 +195,7 @@ impl<S: AsyncRead + AsyncWrite> AsyncWrite for WatchedStream<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.project();
-        counted(this.stream.poll_write_vectored(cx, bufs), this.moved, this.stall, cx)
+        counted(this.stream.poll_write_vectored(cx, bufs), this.io_count, this.stall, cx)
     }
 }
 
@@ -181,11 +206,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn write_fails_only_if_the_client_takes_nothing_for_a_ping_and_its_timeout() {
+    async fn write_times_out_only_after_client_stops_reading() {
         let (mut client, server) = duplex(1);
         let mut server =
             WatchedStream::new(server, &IngressSettings::default(), Arc::default(), CancellationToken::new());
-        let began = Instant::now();
+        let started_at = Instant::now();
         let reads_slowly = async {
             for _ in 0..2 {
                 sleep(Duration::from_secs(14)).await;
@@ -193,6 +218,9 @@ mod tests {
             }
         };
         let (written, ()) = tokio::join!(server.write_all(&[0; 9]), reads_slowly);
-        assert_eq!((written.unwrap_err().kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 14 + 14 + 15));
+        assert_eq!(
+            (written.unwrap_err().kind(), started_at.elapsed().as_secs()),
+            (io::ErrorKind::TimedOut, 14 + 14 + 15)
+        );
     }
 }

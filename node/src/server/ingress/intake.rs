@@ -1,10 +1,11 @@
-//! Receives the messages of requests within the node's bounds, whichever door they come by.
+//! Reads request messages for all protocols while enforcing the node's size, time and memory limits.
 //!
 //! ```text
-//! body ─▶ whole message: size, time, memory ─▶ decompressed ─▶ translated ─▶ plain message of gRPC
+//! body ─▶ whole message: size, time, memory ─▶ decompressed ─▶ transcoded ─▶ plain gRPC message
 //! ```
-//! **Invariant (INV-14):** no part of a message goes on before all of it is there. Its bytes are reserved as they come, and
-//! stay reserved until the answer begins.
+//!
+//! **Invariant (INV-14):** a message is never forwarded until it has been received in full. Memory is reserved as the
+//! bytes arrive and is held until the response starts.
 
 use std::{future::poll_fn, mem, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
@@ -28,60 +29,66 @@ use crate::{
         compression::{ENCODING, Encoding},
         error::CallError,
         headers,
-        message::{PREFIX, Request, framed_size, put_prefix, resetting},
+        message::{PREFIX, Request, framed_size, put_prefix, with_stream_reset},
     },
 };
 
-/// The bytes that a call with a stream of its own takes beside its headers and its message: its task and its buffers.
-const CALL_SIZE: usize = 16 << 10;
-/// The same for a call in the shared stream of another node.
-const CARRIED_SIZE: usize = 2 << 10;
-/// When memory is short, a message is given up whose sender has no credit. A sender begins with some, earns more at this
-/// many bytes a second, and can't save much.
-const FIRST_CREDIT: Duration = Duration::from_millis(100);
-const LEAST_RATE: u32 = 32 << 10;
+/// Estimated overhead in bytes (task and buffers) of a call on a dedicated stream, excluding its headers and message.
+const CALL_OVERHEAD: usize = 16 << 10;
+/// Estimated overhead in bytes of a call that arrives on a peer's mux stream.
+const MUX_CALL_OVERHEAD: usize = 2 << 10;
+/// Initial time allowance (credit) for sending a request.
+///
+/// Under memory pressure, requests whose sender has run out of credit are evicted. A sender earns one second of credit
+/// for every [`MIN_RATE`] bytes that it sends, up to [`MAX_CREDIT`].
+const INITIAL_CREDIT: Duration = Duration::from_millis(100);
+const MIN_RATE: u32 = 32 << 10;
 const MAX_CREDIT: Duration = Duration::from_millis(500);
-/// So is a stream that keeps room for a message of more than this size, once it has been idle for that long.
+/// Streams that have reserved more than this many bytes can be evicted under memory pressure after being idle for
+/// [`IDLE`].
 const LARGE: usize = 16 << 10;
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The flag of a compressed message.
+/// Value of the flags byte in the prefix of a compressed message.
 const COMPRESSED: u8 = 1;
 
-/// The bounds for the requests of a node. All clones share the memory.
+/// Size, time and memory limits for incoming requests. Clones share the same memory limit.
 #[derive(Debug, Clone)]
 pub(crate) struct Intake {
     memory: Arc<MemoryLimit>,
     max_message: usize,
     timeout: Duration,
-    /// Whether a message gets all its room as soon as its prefix has come.
-    believes_prefixes: bool,
+    /// Whether to allocate a message's full size as soon as its length prefix arrives.
+    trusts_length_prefix: bool,
 }
 
-/// A function that appends the wire bytes of a message, or says why it has none. It may give up at the size that it is told.
+/// A function that transcodes a request message and appends its protobuf encoding to a buffer.
+///
+/// The second argument is a size limit, beyond which the function is allowed to stop early.
 pub(super) type Translator = Box<dyn Fn(&[u8], usize, &mut Vec<u8>) -> Result<(), CallError> + Send + Sync>;
 
-/// The form in which a body has its messages.
-pub(super) struct Format {
-    /// Whether each message has a prefix. Otherwise the body is one message.
+/// Describes how messages are framed and encoded in a request body.
+pub(super) struct BodyFormat {
+    /// Whether messages are length-prefixed. If not, the entire body is a single message.
     pub(super) has_envelopes: bool,
     pub(super) encoding: Option<Encoding>,
     pub(super) translator: Option<Translator>,
     pub(super) pace: Pace,
 }
 
-/// The way in which the messages of a stream come.
+/// How promptly the messages of a request stream are expected to arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// The sender may pause between two messages.
+    /// The sender can pause indefinitely between messages.
     Free,
-    /// The sender owes each next message, as it does the parts of an upload by HTTP. Up to `ahead` bytes of them may be on
-    /// their way to another node, and count as the request's memory.
+    /// The sender must keep sending, as in an HTTP upload. Up to `ahead` bytes can be in transit to another node, and
+    /// are charged to the request's memory reservation.
     Steady { ahead: usize },
 }
 
-impl Format {
-    /// Reads the format of a gRPC request, and leaves the headers of one that is not compressed.
+impl BodyFormat {
+    /// Determines the format of a gRPC request and removes its `grpc-encoding` header, since the body is forwarded
+    /// uncompressed.
     pub(super) fn of_grpc(request: &mut Request) -> Result<Self, CallError> {
         let encoding = request.headers_mut().remove(ENCODING);
         let encoding = encoding.map(|name| Encoding::parse(name.as_bytes())).transpose()?.flatten();
@@ -92,53 +99,59 @@ impl Format {
 impl Intake {
     pub(crate) fn new(settings: &IngressSettings) -> Self {
         Self {
-            memory: MemoryLimit::new(settings.max_request_bytes.in_memory()),
-            max_message: settings.max_message_size.in_memory(),
+            memory: MemoryLimit::new(settings.max_request_bytes.as_usize()),
+            max_message: settings.max_message_size.as_usize(),
             timeout: settings.message_timeout.get(),
-            believes_prefixes: false,
+            trusts_length_prefix: false,
         }
     }
 
-    /// Returns the same bounds for the calls of other nodes. A node has a whole message before it sends any of it.
+    /// Returns a copy of these limits for calls from peer nodes.
+    ///
+    /// Length prefixes from peers are trusted, because a node only forwards a message once it has received all of it.
     pub(crate) fn for_nodes(&self) -> Self {
-        Self { believes_prefixes: true, ..self.clone() }
+        Self { trusts_length_prefix: true, ..self.clone() }
     }
 
     pub(super) fn max_message(&self) -> usize {
         self.max_message
     }
 
-    /// Returns the bytes that unanswered requests have now.
+    /// Returns the number of bytes currently reserved by requests that are awaiting a response.
     pub(crate) fn used(&self) -> usize {
         self.memory.used()
     }
 
-    /// Reserves the memory of a call that has come whole, in the shared stream of another node. Returns `None` if the call
-    /// has to take the general path, which refuses it.
+    /// Reserves memory for a complete call received on a peer's mux stream.
+    ///
+    /// Returns `None` if the call exceeds a limit, in which case it must take the general path to be rejected.
     #[inline]
     pub(super) fn reserve(&self, body: &[u8]) -> Option<Reservation> {
         let mut reservation = self.memory.reservation(false);
         if body.len() > PREFIX + self.max_message {
             return None;
         }
-        reservation.grow_to(CARRIED_SIZE + body.len()).ok()?;
+        reservation.grow_to(MUX_CALL_OVERHEAD + body.len()).ok()?;
         Some(reservation)
     }
 
-    /// Reserves the memory of a request that has only a head, of this size. Returns `None` as [`Intake::reserve`] does.
+    /// Reserves memory for a request with `size` bytes of headers and no body. Returns `None` if not enough memory is
+    /// available.
     pub(super) fn reserve_head(&self, size: usize) -> Option<Reservation> {
         let mut reservation = self.memory.reservation(false);
-        reservation.grow_to(CALL_SIZE + size).ok()?;
+        reservation.grow_to(CALL_OVERHEAD + size).ok()?;
         Some(reservation)
     }
 
-    /// Takes over the body of a request. `is_single` says that its method takes exactly one message.
+    /// Starts reading a request body. `is_single` indicates that the method takes exactly one message.
     ///
     /// # Errors
-    /// The node has no room for another call.
-    pub(super) fn open(&self, request: &mut Request, format: Format, is_single: bool) -> Result<Upload, CallError> {
+    ///
+    /// Returns an error if the node's request memory is exhausted.
+    pub(super) fn open(&self, request: &mut Request, format: BodyFormat, is_single: bool) -> Result<Upload, CallError> {
         let is_single = is_single || !format.has_envelopes;
-        let head = CALL_SIZE + headers::size(request.headers()) + request.uri().path().len();
+        let head = CALL_OVERHEAD + headers::size(request.headers()) + request.uri().path().len();
+        // The length would be wrong once the body has been decompressed, transcoded or framed.
         request.headers_mut().remove(http::header::CONTENT_LENGTH);
         let mut messages = self.reader(mem::take(request.body_mut()), head, format, is_single)?;
         if is_single {
@@ -150,30 +163,32 @@ impl Intake {
         Ok(Upload::Stream(stream))
     }
 
-    /// Waits for the first byte of a body or for its end, within the limits for a message.
+    /// Returns `true` if `body` ends without yielding any data. The usual message limits apply while waiting.
     ///
     /// # Errors
-    /// Neither arrives in time, the node needs the memory, or the client resets the request.
+    ///
+    /// Returns an error if the wait times out, the request is evicted to free memory, or the client resets the stream.
     pub(super) async fn is_empty(&self, body: Body) -> Result<bool, Status> {
-        let format = Format { has_envelopes: false, encoding: None, translator: None, pace: Pace::Free };
-        let has_bytes = self.reader(body, CALL_SIZE, format, true)?.has_more().await?;
+        let format = BodyFormat { has_envelopes: false, encoding: None, translator: None, pace: Pace::Free };
+        let has_bytes = self.reader(body, CALL_OVERHEAD, format, true)?.has_more().await?;
         Ok(!has_bytes)
     }
 
-    /// Reserves `head` bytes for a request, and returns the reader of its body.
-    fn reader(&self, body: Body, head: usize, format: Format, is_single: bool) -> Result<Messages, CallError> {
-        // In a flood of heads, all are too young to be given up. So the oldest one that has sent nothing makes room.
-        self.memory.evict_early(2 * head, FIRST_CREDIT);
+    /// Reserves `head` bytes for a request and returns a reader for its body.
+    fn reader(&self, body: Body, head: usize, format: BodyFormat, is_single: bool) -> Result<RequestReader, CallError> {
+        // During a flood of header-only requests, none of them has used up its credit yet. Make room by evicting the
+        // oldest one that has not sent any data.
+        self.memory.evict_early(2 * head, INITIAL_CREDIT);
         let mut reservation = self.memory.reservation(!is_single);
         reservation.grow_to(head)?;
-        Ok(Messages {
+        Ok(RequestReader {
             body,
             unread: Bytes::new(),
             is_due: is_single || format.pace != Pace::Free,
             format,
             max_message: self.max_message,
             timeout: self.timeout,
-            believes_prefixes: self.believes_prefixes,
+            trusts_length_prefix: self.trusts_length_prefix,
             head,
             passed: 0,
             reservation,
@@ -183,50 +198,51 @@ impl Intake {
     }
 }
 
-/// The reader of one request.
-struct Messages {
+/// Reads the messages in a request body.
+struct RequestReader {
     body: Body,
-    /// The rest of the last frame.
+    /// Unconsumed bytes from the most recent frame.
     unread: Bytes,
-    format: Format,
+    format: BodyFormat,
     max_message: usize,
     timeout: Duration,
-    believes_prefixes: bool,
-    /// The reserved bytes that are no part of a message.
+    trusts_length_prefix: bool,
+    /// Number of bytes reserved for headers and per-call overhead.
     head: usize,
-    /// The bytes of a steady stream that may still be on their way.
+    /// Number of bytes of a [`Pace::Steady`] stream that may still be in transit to another node.
     passed: usize,
-    /// A stream keeps the room for its largest message, as the buffer of its module does.
+    /// Memory reserved for this request. For a stream, the reservation stays at the size of the largest message so far,
+    /// because the module's decode buffer does not shrink either.
     reservation: Reservation,
-    /// Whether the sender owes a message, or the rest of one. It may pause between two messages of a stream.
+    /// Whether the message timeout applies. This is `false` while a stream is allowed to pause between messages.
     is_due: bool,
-    /// The wait for the current message, once the node has had to wait.
+    /// Deadlines for the current message. These are set the first time a read has to wait.
     wait: Option<MessageWait>,
-    /// The signal of an eviction, once there can be one.
+    /// Cancelled if the request is evicted. Created lazily, once eviction becomes possible.
     evicted: Option<CancellationToken>,
 }
 
 struct MessageWait {
-    /// The end of the time limit.
+    /// Time at which the message times out.
     until: Instant,
-    /// The end of the sender's credit.
+    /// Time at which the sender's credit runs out.
     credit: Instant,
 }
 
-impl Messages {
-    /// Reads a request to its end, and returns its only message.
+impl RequestReader {
+    /// Reads the entire request, which must contain exactly one message.
     async fn only(mut self) -> Result<(Bytes, Reservation), Status> {
         let framed = match self.format.has_envelopes {
             true => self.envelope().await?.ok_or(CallError::InvalidMessageCount("none"))?,
             false => self.bare().await?,
         };
         if self.has_more().await? {
-            return Err(CallError::InvalidMessageCount("more").into());
+            return Err(CallError::InvalidMessageCount("more than one").into());
         }
         Ok((self.decode(framed)?, self.reservation))
     }
 
-    /// Returns a body that has one message in each frame.
+    /// Converts the reader into a body that yields one complete message per frame.
     fn into_body(self, shared: Arc<RequestStream>) -> Body {
         let frames = stream::try_unfold((self, Arc::clone(&shared)), async |(mut messages, shared)| {
             let Some(framed) = messages.envelope().await? else { return Ok(None) };
@@ -236,39 +252,43 @@ impl Messages {
                 messages.passed = ahead.min(messages.passed + message.len());
                 messages.reservation.grow_to(messages.head + messages.passed).map_err(CallError::from)?;
             }
+            // Each message has its own deadlines.
             messages.is_due = messages.format.pace != Pace::Free;
             messages.wait = None;
             if messages.reservation.bytes() > messages.head + LARGE {
-                messages.reservation.lag(Instant::now() + IDLE, shared.evicted.clone());
+                messages.reservation.mark_stalled(Instant::now() + IDLE, shared.evicted.clone());
             }
             Ok::<_, Status>(Some((Frame::data(message), (messages, shared))))
         });
         Body::new(StreamBody::new(frames).map_err(move |mut status| {
-            if !headers::is_of_a_node(status.metadata().as_ref()) {
+            if !headers::is_framework_error(status.metadata().as_ref()) {
                 return status;
             }
-            // The module may have had earlier messages.
+            // The module may already have processed earlier messages, so the outcome is unknown.
             status.metadata_mut().insert(keys::OUTCOME, MetadataValue::from_static(headers::UNKNOWN));
             shared.fail(status.clone());
-            resetting(status)
+            with_stream_reset(status)
         }))
     }
 
-    /// Returns the next message with its prefix, or `None` at the end.
+    /// Reads the next message, including its prefix. Returns `None` at the end of the body.
     async fn envelope(&mut self) -> Result<Option<Bytes>, Status> {
         let has_more = self.has_more().await?;
-        self.reservation.catch_up().map_err(CallError::from)?;
+        self.reservation.clear_stalled().map_err(CallError::from)?;
         if !has_more {
             return Ok(None);
         }
         self.is_due = true;
-        // Whoever sends no envelope at all must not learn that its first letters are too large a length.
+        // Check the flags first. Otherwise, an unframed body would be misread as a huge length and get a confusing "too
+        // large" error.
         if let flags @ 2.. = self.unread[0] {
-            let problem =
-                format!("it begins with the byte {flags}; a message needs an envelope, which begins with 0 or 1");
+            let problem = format!(
+                "invalid message prefix: expected a flags byte of 0 or 1, found {flags}; messages must be \
+                     length-prefixed"
+            );
             return Err(CallError::InvalidRequest(problem).into());
         }
-        // Most messages come in one frame, and need no copy.
+        // Most messages arrive in a single frame and don't need to be copied.
         if let Some(size) = framed_size(&self.unread).filter(|size| *size <= self.unread.len()) {
             self.reserve(size)?;
             return Ok(Some(self.unread.split_to(size)));
@@ -277,18 +297,18 @@ impl Messages {
         self.fill(&mut framed, PREFIX).await?;
         let size = framed_size(framed.bytes()).unwrap_or(PREFIX);
         self.check(size)?;
-        if self.believes_prefixes {
+        if self.trusts_length_prefix {
             self.reserve(size)?;
-            framed.make_room(size);
+            framed.reserve(size);
         }
         self.fill(&mut framed, size).await?;
         if framed.bytes().len() < size {
-            return Err(CallError::InvalidRequest("it ends within a message".to_owned()).into());
+            return Err(CallError::InvalidRequest("body ended in the middle of a message".to_owned()).into());
         }
         Ok(Some(framed.freeze()))
     }
 
-    /// Returns the whole body, as a message with a prefix.
+    /// Reads the entire body as a single message and adds a prefix to it.
     async fn bare(&mut self) -> Result<Bytes, Status> {
         let announced = self.body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
         let max = PREFIX.saturating_add(announced.unwrap_or(self.max_message));
@@ -298,13 +318,14 @@ impl Messages {
         if self.has_more().await? {
             return Err(CallError::RequestTooLarge { max: self.max_message }.into());
         }
-        seal(framed.bytes());
+        write_prefix(framed.bytes());
         framed.bytes()[0] = if self.format.encoding.is_some() { COMPRESSED } else { 0 };
         Ok(framed.freeze())
     }
 
-    /// Reads until `buffer` has this size, or the body ends. The buffer grows with what has come, and not with what a
-    /// client has announced.
+    /// Reads until `buffer` contains `size` bytes or the body ends.
+    ///
+    /// The buffer grows as data arrives, so a client cannot force an allocation just by declaring a large size.
     async fn fill(&mut self, buffer: &mut MessageBuffer, size: usize) -> Result<(), Status> {
         while let missing @ 1.. = size - buffer.bytes().len()
             && self.has_more().await?
@@ -316,51 +337,53 @@ impl Messages {
         Ok(())
     }
 
-    /// Waits until there are unread bytes. Returns `false` at the end of the body.
+    /// Waits until more data is available. Returns `false` at the end of the body.
     async fn has_more(&mut self) -> Result<bool, Status> {
         while self.unread.is_empty() {
-            // An empty rest would keep the buffer that its frame was read into.
+            // Even an empty `Bytes` would keep the frame's underlying buffer alive while we wait.
             self.unread = Bytes::new();
+            // Poll once before setting up any timers, since the data has usually arrived already.
             let frame = match poll_fn(|cx| Poll::Ready(Pin::new(&mut self.body).poll_frame(cx))).await {
                 Poll::Ready(frame) => frame,
-                // The wait is boxed, so that other calls do not carry its size.
+                // Box the slow path to keep this future small.
                 Poll::Pending if self.is_due => Box::pin(self.late_frame()).await?,
-                // After an eviction, the reservation has the error.
+                // If the request is evicted, the error is reported through the reservation.
                 Poll::Pending => {
                     self.evicted.get_or_insert_default().run_until_cancelled(self.body.frame()).await.flatten()
                 }
             };
             let Some(frame) = frame else {
+                // Replace the finished body so that it is never polled again.
                 self.body = Body::empty();
                 return Ok(false);
             };
             self.unread = frame.map_err(unreadable)?.into_data().unwrap_or_default();
             if let Some(wait) = &mut self.wait {
-                let earned = Duration::from_secs(self.unread.len() as u64) / LEAST_RATE;
+                let earned = Duration::from_secs(self.unread.len() as u64) / MIN_RATE;
                 wait.credit = (wait.credit + earned).min(Instant::now() + MAX_CREDIT);
             }
         }
         Ok(true)
     }
 
-    /// Waits for a frame that the sender owes, unless the time for its message ends, or others need its memory.
+    /// Waits for the next frame, failing if the message times out or the request is evicted to free memory.
     async fn late_frame(&mut self) -> Result<Option<Result<Frame<Bytes>, Status>>, CallError> {
         let now = Instant::now();
-        let wait = self.wait.get_or_insert(MessageWait { until: now + self.timeout, credit: now + FIRST_CREDIT });
+        let wait = self.wait.get_or_insert(MessageWait { until: now + self.timeout, credit: now + INITIAL_CREDIT });
         let evicted = self.evicted.get_or_insert_default();
-        self.reservation.lag(wait.credit, evicted.clone());
+        self.reservation.mark_stalled(wait.credit, evicted.clone());
         let frame = tokio::select! {
             biased;
             () = sleep_until(wait.until) => Err(CallError::RequestTimeout(self.timeout)),
-            // The reservation has the error.
+            // `clear_stalled` below returns the eviction error.
             () = evicted.cancelled() => Ok(None),
             frame = self.body.frame() => Ok(frame),
         };
-        self.reservation.catch_up()?;
+        self.reservation.clear_stalled()?;
         frame
     }
 
-    /// Returns a message as its module takes it.
+    /// Decompresses and transcodes a message into a plain gRPC message.
     fn decode(&mut self, framed: Bytes) -> Result<Bytes, CallError> {
         let plain = match (framed[0], self.format.encoding) {
             (COMPRESSED, Some(encoding)) => Some(encoding.decompress(&framed[PREFIX..], self.max_message)?),
@@ -376,16 +399,18 @@ impl Messages {
             None => out.extend_from_slice(message),
             Some(translate) => {
                 let translated = translate(message, PREFIX + self.max_message, &mut out);
+                // Check the size before the result. If the translator stopped early at the limit, the client should be
+                // told that the request is too large.
                 self.reserve(out.len())?;
                 translated?;
                 out.shrink_to(PREFIX + message.len());
             }
         }
-        seal(&mut out);
+        write_prefix(&mut out);
         Ok(out.into())
     }
 
-    /// Checks the size of a message with its prefix.
+    /// Checks `size`, which includes the prefix, against the message size limit.
     fn check(&self, size: usize) -> Result<(), CallError> {
         if size - PREFIX > self.max_message {
             Err(CallError::RequestTooLarge { max: self.max_message })
@@ -400,12 +425,12 @@ impl Messages {
     }
 }
 
-/// Writes the prefix of a message, for which the first bytes were left free.
-fn seal(framed: &mut [u8]) {
+/// Writes the message prefix into the space reserved at the start of `framed`.
+fn write_prefix(framed: &mut [u8]) {
     put_prefix(framed.len() - PREFIX, &mut &mut *framed);
 }
 
-/// Returns the error of a body as a fault of the request, unless the sender has given the call up.
+/// Maps a body error to an invalid request error, unless the sender cancelled the call.
 fn unreadable(error: Status) -> Status {
     match error.code() {
         Code::Cancelled | Code::Aborted => error,

@@ -1,9 +1,10 @@
-//! Serves calls by the Connect protocol (<https://connectrpc.com/docs/protocol>), and by `google.api.http` rules.
+//! Support for the [Connect protocol](https://connectrpc.com/docs/protocol) and for `google.api.http` transcoding.
 //!
 //! ```text
-//! HTTP request ─▶ request: which method, which codec ─▶ policy ─▶ intake ─▶ gRPC call, to wherever the module is ─▶ response
+//! HTTP request ─▶ resolve method and codec ─▶ policy ─▶ intake ─▶ gRPC call (local or remote) ─▶ response
 //! ```
-//! **Invariant:** the policy admits a call before its body is read. From there on, it is a gRPC call like any other.
+//!
+//! **Invariant:** a call is authorized before its body is read. After that, it is handled like any other gRPC call.
 
 mod connect_head;
 mod envelope;
@@ -17,10 +18,10 @@ use std::{
 };
 
 use http::{HeaderValue, header};
-use outpost_json::{Api, HttpRule, Method, UnknownNames};
+use outpost_json::{HttpRule, JsonApi, JsonMethod, UnknownNames};
 use outpost_proto::descriptors::decode;
 
-use super::calls::{Calls, Peer};
+use super::calls::{CallPeer, CallRouter};
 use crate::{
     call::call_response::CallResponse,
     config::IngressSettings,
@@ -29,41 +30,41 @@ use crate::{
         message::{Request, Response},
     },
 };
-pub(super) use error::foreign_page;
+pub(super) use error::cross_origin_denied;
 use request::Translation;
 
-/// The door for clients that do not speak gRPC.
+/// Transcodes Connect and REST requests to gRPC calls.
 #[derive(Debug)]
 pub(super) struct JsonIngress {
     descriptors: BTreeMap<String, &'static [u8]>,
-    /// The tables, which the first request builds. A program without JSON clients never pays for them.
-    api: OnceLock<Arc<Api>>,
+    /// Transcoding tables. These are built on first use so that applications without JSON clients don't pay for them.
+    api: OnceLock<Arc<JsonApi>>,
     unknown: UnknownNames,
 }
 
 /// The encoding of a call's messages.
 #[derive(Clone)]
-enum Codec {
+enum TranscodingCodec {
     Proto,
-    Json(Arc<Api>, Arc<Method>),
-    Rule(Arc<Api>, Arc<HttpRule>),
+    Json(Arc<JsonApi>, Arc<JsonMethod>),
+    Rule(Arc<JsonApi>, Arc<HttpRule>),
 }
 
-impl Codec {
-    /// Appends a response, as the client reads it. Returns its content type, if the response itself names one.
+impl TranscodingCodec {
+    /// Encodes a response message and appends it to `out`. Returns the content type if the message specifies one.
     fn write(&self, message: &[u8], out: &mut Vec<u8>) -> Result<Option<HeaderValue>, CallError> {
         match self {
             Self::Proto => out.extend_from_slice(message),
             Self::Json(api, method) => api.write(method, None, message, out).map_err(CallError::InvalidResponse)?,
-            Self::Rule(api, rule) if rule.gives_bytes => {
-                let body = api.body_of(rule, message).map_err(CallError::InvalidResponse)?;
+            Self::Rule(api, rule) if rule.has_raw_response => {
+                let body = api.raw_response_body(rule, message).map_err(CallError::InvalidResponse)?;
                 out.extend_from_slice(body.data);
                 if body.content_type.is_empty() {
                     return Ok(Some(response::BYTES));
                 }
                 return match HeaderValue::from_bytes(body.content_type.as_bytes()) {
                     Ok(content_type) => Ok(Some(content_type)),
-                    Err(_) => Err(CallError::InvalidResponse("its `content_type` can't be a header".to_owned())),
+                    Err(_) => Err(CallError::InvalidResponse("`content_type` is not a valid header value".to_owned())),
                 };
             }
             Self::Rule(api, rule) => {
@@ -75,15 +76,16 @@ impl Codec {
 }
 
 impl JsonIngress {
-    /// Offers the services that have these encoded descriptors. Other services take binary messages only.
+    /// Creates a transcoder from the encoded descriptors of each service. Services without descriptors only accept
+    /// binary protobuf.
     pub(super) fn new(descriptors: BTreeMap<String, &'static [u8]>, settings: &IngressSettings) -> Self {
         Self { descriptors, api: OnceLock::new(), unknown: settings.json_unknown_names }
     }
 
-    fn api(&self) -> &Arc<Api> {
+    fn api(&self) -> &Arc<JsonApi> {
         self.api.get_or_init(|| {
-            let mut api = Api::new(&self.descriptors, decode);
-            // The standard details of errors are in no file of the program.
+            let mut api = JsonApi::new(&self.descriptors, decode);
+            // The standard error detail types are not part of the application's descriptors.
             if let Ok(details) = decode(tonic_types::pb::FILE_DESCRIPTOR_SET) {
                 api.add_messages(&details);
             }
@@ -94,20 +96,21 @@ impl JsonIngress {
         })
     }
 
-    /// Returns whether some `google.api.http` rule has a path, for any verb.
+    /// Returns `true` if a `google.api.http` rule matches `path` for any HTTP method.
     pub(super) fn has_rule(&self, path: &str) -> bool {
+        // No rule has an empty method, so look at the error, which lists the methods that do match the path.
         self.api().rule("", path).map_or_else(|verbs| !verbs.is_empty(), |_| true)
     }
 
-    /// Answers a request. Dropping the future, or the body of the response, ends the call.
-    pub(super) async fn serve(&self, calls: &Calls, mut request: Request, peer: Peer) -> Response {
+    /// Serves a request. Dropping the returned future or the response body cancels the call.
+    pub(super) async fn serve(&self, calls: &CallRouter, mut request: Request, peer: CallPeer) -> Response {
         let translation = match Translation::of(self, &calls.table, &mut request) {
             Ok(translation) => translation,
             Err(refused) => return refused,
         };
         let unused_body = translation.take_unused_body(&mut request);
         let mut admitted = calls.admit(&mut request, |request| translation.apply(request));
-        // A proxy may end an empty body in a frame of its own, so only a byte shows that there is a body.
+        // A proxy can end an empty body with a separate frame, so we have to read it to find out whether it is empty.
         if admitted.is_ok()
             && let Some(body) = unused_body
             && let Some(intake) = &calls.intake
@@ -127,9 +130,10 @@ impl JsonIngress {
             CallResponse::Message { fields, message, .. } if !streams => {
                 response::message(&codec, gzip, fields, &message)
             }
-            // The rest is boxed, so that calls of the fast path do not carry its size.
+            // Box the slow path to keep the future small for fast-path calls.
             call_response => Box::pin(response::translate(codec, streams, gzip, call_response.into_response())).await,
         };
+        // Responses to `GET` can be cached, and they depend on these request headers.
         if is_get {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("accept-encoding, origin"));
         }

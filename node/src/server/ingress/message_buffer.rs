@@ -1,17 +1,18 @@
-//! Collects a message that comes in parts.
+//! A buffer for reassembling a message that spans multiple frames.
 
 use bytes::Bytes;
 use memmap2::MmapMut;
 
-/// The capacity from which a buffer of a busy node has pages of its own.
-const OWN_PAGES: usize = 64 << 10;
+/// Under memory pressure, a buffer that reaches this capacity switches to a dedicated memory mapping.
+const MMAP_THRESHOLD: usize = 64 << 10;
 
-/// The start of a message.
+/// A partially received message.
 pub(super) enum MessageBuffer {
     Heap(Vec<u8>),
-    /// Pages for the whole message, and the number of bytes in them. A page takes memory only once it is written, and goes
-    /// back to the system with the buffer. The heap keeps what was freed, once for each thread: there, a flood of large
-    /// messages that come and go takes twice what they have.
+    /// An anonymous memory mapping that can hold the entire message, paired with the number of bytes written so far.
+    ///
+    /// Pages only consume memory once they are written, and are returned to the OS on drop. In contrast, the allocator
+    /// retains freed memory per thread, which doubles memory usage during a flood of large messages.
     Pages(MmapMut, usize),
 }
 
@@ -23,7 +24,8 @@ impl MessageBuffer {
         }
     }
 
-    /// Returns the memory that the buffer takes with `more` bytes, if it is to have `size` in the end.
+    /// Returns how much memory the buffer would use after appending `more` bytes, given a final length of at most
+    /// `size`.
     pub(super) fn memory_with(&self, more: usize, size: usize) -> usize {
         match self {
             Self::Heap(bytes) if bytes.len() + more <= bytes.capacity() => bytes.capacity(),
@@ -32,20 +34,21 @@ impl MessageBuffer {
         }
     }
 
-    /// Makes room for a message of this size, so that the buffer need not grow.
-    pub(super) fn make_room(&mut self, size: usize) {
+    /// Reserves capacity for a message of `size` bytes to avoid reallocating later.
+    pub(super) fn reserve(&mut self, size: usize) {
         if let Self::Heap(bytes) = self {
             bytes.reserve_exact(size - bytes.len());
         }
     }
 
-    /// Appends a part of a message that has `size` bytes at most. Fresh pages are slower than the heap, so they are only
-    /// for a node that `is_busy`.
+    /// Appends `part` to a message whose final length is at most `size`.
+    ///
+    /// Freshly mapped pages are slower than the heap, so a mapping is only used if `is_busy` is set.
     pub(super) fn append(&mut self, part: &[u8], size: usize, is_busy: bool) {
         let memory = self.memory_with(part.len(), size);
         if let Self::Heap(bytes) = self
             && is_busy
-            && memory >= OWN_PAGES
+            && memory >= MMAP_THRESHOLD
             && let Ok(mut pages) = MmapMut::map_anon(size)
         {
             pages[..bytes.len()].copy_from_slice(bytes);
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_keeps_its_bytes_when_the_node_gets_busy() {
+    fn switching_to_mmap_preserves_contents() {
         let message: Vec<u8> = (0..=250).cycle().take(300_000).collect();
         let mut buffer = MessageBuffer::Heap(Vec::new());
         for (index, part) in message.chunks(7000).enumerate() {

@@ -1,7 +1,7 @@
-//! Serves the shared stream, in which another node sends many calls. `link::mux_client` is the calling end.
+//! Server side of the mux stream, over which a peer node multiplexes many calls. The client side is `link::mux_client`.
 //!
-//! Each call is served as if it had come on a stream of its own. An answer that is too large waits as a parcel, which
-//! the other node fetches on a separate stream.
+//! Each call is served as if it had arrived on a dedicated stream. A response that is too large for the mux stream is
+//! stored under a token, which the peer uses to fetch it on a separate stream.
 
 use std::{
     collections::HashMap,
@@ -16,48 +16,52 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
-use outpost_proto::cluster::v1::{CarryRequest, MuxCall, MuxParcel, carry_request, carry_response, link_server};
+use outpost_proto::cluster::v1::{
+    MultiplexRequest, MuxCall, MuxLargeResponse, link_server, multiplex_request, multiplex_response,
+};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Status, Streaming, body::Body};
 use tonic_prost::ProstDecoder;
 
-use super::front::{Ending, Front};
+use super::frontend::{DrainSignal, Frontend};
 use crate::{
     BoxError,
     call::slot::Slot,
     context::error::CallError,
     executor::{MuxCalls, PollLoop, StreamExecutor},
     host::local::GrpcService,
-    link::{CARRY, PARCELS, frame, lane::Lane, send_queue::Outbox},
+    link::{LARGE_RESPONSES_PATH, MUX_PATH, frame, lane::Lane, send_queue::SendQueue},
     util::requeue,
 };
 
-/// Maximum number of calls of one stream that run at a time. Further calls are not read.
+/// Maximum number of concurrent calls per mux stream. Reading pauses while this limit is reached.
 const MAX_RUNNING: usize = 4096;
-/// While this many bytes of answers wait for the connection, no call is read.
+/// Maximum number of response bytes to queue for the connection before reading pauses.
 const MAX_UNSENT: usize = 1 << 20;
-/// Once this many frames were read, their calls run and their answers go out. So the other node has something to do while
-/// this one goes on.
-const AT_ONCE: usize = 16;
-/// How long an answer waits to be fetched.
-const PARCEL_TTL: Duration = Duration::from_secs(10);
+/// Number of frames to read before yielding so that responses can be flushed. This lets the peer process responses
+/// while we continue reading.
+const FRAMES_PER_YIELD: usize = 16;
+/// How long a large response is kept for the peer to fetch.
+const LARGE_RESPONSE_TTL: Duration = Duration::from_secs(10);
 
-/// Answers that wait to be fetched. Cheap to clone.
+/// Responses that are too large for the mux stream and are waiting to be fetched. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LargeResponses(Arc<Mutex<HashMap<u64, LargeResponse>>>);
 
-/// An answer, and the signal to its keeper that the answer was fetched.
+/// A stored response, paired with a channel for signaling that it has been fetched.
 type LargeResponse = (http::Response<Body>, oneshot::Sender<()>);
 
 impl LargeResponses {
-    /// Returns the answer to a request for this path, if the path is that of a parcel.
+    /// Takes the stored response that `path` refers to, or returns `410 Gone` if it has expired.
+    ///
+    /// Returns `None` if `path` is not a large response path.
     pub(crate) fn fetch(&self, path: &str) -> Option<http::Response<Body>> {
-        let token = path.strip_prefix(PARCELS)?;
-        let parcel = token.parse().ok().and_then(|token| self.0.lock().remove(&token));
-        Some(match parcel {
+        let token = path.strip_prefix(LARGE_RESPONSES_PATH)?;
+        let entry = token.parse().ok().and_then(|token| self.0.lock().remove(&token));
+        Some(match entry {
             Some((response, fetched)) => {
-                // The keeper may have given the parcel up in this moment.
+                // This can fail if the storing task has just timed out, which is harmless.
                 let _ = fetched.send(());
                 response
             }
@@ -69,90 +73,98 @@ impl LargeResponses {
         })
     }
 
-    /// Keeps an answer until it is fetched, or for [`PARCEL_TTL`]. `tell` gets the parcel's token.
-    async fn keep(&self, response: http::Response<Body>, tell: impl FnOnce(u64)) {
+    /// Stores a response until it is fetched or [`LARGE_RESPONSE_TTL`] elapses. `on_stored` is called with the token
+    /// needed to fetch it.
+    async fn keep(&self, response: http::Response<Body>, on_stored: impl FnOnce(u64)) {
         let (sender, fetched) = oneshot::channel();
-        let parcel = LargeResponseGuard { parcels: self, token: rand::random() };
-        self.0.lock().insert(parcel.token, (response, sender));
-        tell(parcel.token);
-        let _ = timeout(PARCEL_TTL, fetched).await;
+        let entry = LargeResponseGuard { large_responses: self, token: rand::random() };
+        self.0.lock().insert(entry.token, (response, sender));
+        // Only hand out the token after the response has been stored, since the peer can fetch it immediately.
+        on_stored(entry.token);
+        let _ = timeout(LARGE_RESPONSE_TTL, fetched).await;
     }
 }
 
-/// A guard that removes its parcel when it is dropped.
+/// Removes a stored response when dropped.
 struct LargeResponseGuard<'a> {
-    parcels: &'a LargeResponses,
+    large_responses: &'a LargeResponses,
     token: u64,
 }
 
 impl Drop for LargeResponseGuard<'_> {
     fn drop(&mut self) {
-        let parcel = self.parcels.0.lock().remove(&self.token);
-        drop(parcel);
+        // Bind the entry so that the response is dropped after the lock has been released.
+        let entry = self.large_responses.0.lock().remove(&self.token);
+        drop(entry);
     }
 }
 
-/// The gRPC service of the shared stream.
+/// The gRPC service that serves the mux stream.
 #[derive(Debug)]
 struct MuxServer {
-    front: Arc<Front>,
+    frontend: Arc<Frontend>,
 }
 
-/// Returns the slot by which other nodes open the shared stream. `front` serves the calls in it.
-pub(super) fn slot(front: Front) -> Arc<Slot> {
-    Arc::new(Slot::built_in(link_server::SERVICE_NAME, Box::new(MuxServer { front: Arc::new(front) })))
+/// Returns the service slot that peers call to open a mux stream. Calls on the stream are served by `frontend`.
+pub(super) fn slot(frontend: Frontend) -> Arc<Slot> {
+    Arc::new(Slot::built_in(link_server::SERVICE_NAME, Box::new(MuxServer { frontend: Arc::new(frontend) })))
 }
 
 impl GrpcService for MuxServer {
     fn call(&self, request: http::Request<Body>) -> BoxFuture<'static, Result<http::Response<Body>, BoxError>> {
-        if request.uri().path() != CARRY {
-            let status = Status::unimplemented(format!("there is no method `{}` here", request.uri().path()));
+        if request.uri().path() != MUX_PATH {
+            let status = Status::unimplemented(format!("method `{}` not found", request.uri().path()));
             return ready(Ok(status.into_http())).boxed();
         }
         let outgoing = ResponseQueue::default();
-        let ending = request.extensions().get::<Ending>().cloned().unwrap_or_default();
+        let ending = request.extensions().get::<DrainSignal>().cloned().unwrap_or_default();
         let Some(streams) = request.extensions().get::<StreamExecutor>().cloned() else {
-            return ready(Ok(Status::internal("this call has not come by a connection").into_http())).boxed();
+            return ready(Ok(Status::internal("mux stream is not associated with a connection").into_http())).boxed();
         };
         let calls = Streaming::new_request(ProstDecoder::default(), request.into_body(), None, None);
-        let serving = serve(calls, MuxCalls::new(streams), Arc::clone(&self.front), ending, outgoing.clone()).boxed();
+        let serving =
+            serve(calls, MuxCalls::new(streams), Arc::clone(&self.frontend), ending, outgoing.clone()).boxed();
         let mut response = http::Response::new(Body::new(MuxResponseBody::new(outgoing, serving)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         ready(Ok(response)).boxed()
     }
 }
 
-/// Answers that wait for the connection, in their encoded form. Cheap to clone.
+/// A queue of encoded responses waiting to be written to the connection. Cheap to clone.
 ///
-/// This is not a channel of tokio: each answer would then use up some of the module's cooperative budget.
+/// We don't use a tokio channel here because every response would consume some of the module's cooperative scheduling
+/// budget.
 #[derive(Debug, Clone, Default)]
-struct ResponseQueue(Arc<Mutex<Queue>>);
+struct ResponseQueue(Arc<Mutex<ResponseQueueState>>);
 
 #[derive(Debug, Default)]
-struct Queue {
-    responses: Outbox,
-    /// The waker of the stream, while it waits for an answer.
+struct ResponseQueueState {
+    responses: SendQueue,
+    /// Waker for the response body, set while it is waiting for a response.
     stream: Option<Waker>,
-    /// The waker of the task that reads calls, while too many answers wait.
+    /// Waker for the task that reads calls, set while the queue is full.
     reader: Option<Waker>,
 }
 
 impl ResponseQueue {
-    /// Queues an answer. The queue is bounded: each call has one answer, and no call is read while too many answers
-    /// wait.
-    fn put(&self, response: carry_response::Frame) {
+    /// Queues a response.
+    ///
+    /// This never blocks, but the queue is still bounded: each call produces one response, and no new calls are read
+    /// while the queue is full.
+    fn put(&self, response: multiplex_response::Frame) {
         let stream = {
             let mut queue = self.0.lock();
             queue.responses.put(|to| frame::put_response(response, to));
             queue.stream.take()
         };
+        // Wake after releasing the lock, because the response body needs it.
         if let Some(stream) = stream {
             stream.wake();
         }
     }
 
-    /// Waits until the connection has taken enough of the answers.
-    async fn room(&self) {
+    /// Waits until the queue has drained below [`MAX_UNSENT`].
+    async fn wait_for_capacity(&self) {
         poll_fn(|cx| {
             let mut queue = self.0.lock();
             if queue.responses.size() < MAX_UNSENT {
@@ -164,7 +176,7 @@ impl ResponseQueue {
         .await;
     }
 
-    /// Takes the next answers, if there are any.
+    /// Takes the next batch of encoded responses, if any.
     fn take(&self) -> Option<Bytes> {
         let (responses, reader) = {
             let mut queue = self.0.lock();
@@ -177,9 +189,10 @@ impl ResponseQueue {
         Some(responses)
     }
 
-    /// Wakes the stream when there is an answer, which may be now.
+    /// Registers the task to be woken when a response is available, or wakes it immediately if one already is.
     fn listen(&self, cx: &Context<'_>) {
         let mut queue = self.0.lock();
+        // Check again under the lock, since a response may have been queued since the last call to `take`.
         if queue.responses.size() == 0 {
             queue.stream = Some(cx.waker().clone());
         } else {
@@ -189,22 +202,23 @@ impl ResponseQueue {
     }
 }
 
-/// The body of the response: answers, and finally the status OK. Dropping it ends the calls.
+/// Response body of the mux stream, which yields responses followed by an OK status. Dropping it cancels all running
+/// calls.
 struct MuxResponseBody {
     responses: ResponseQueue,
-    /// Reads calls, and begins them.
+    /// Future that reads and starts incoming calls.
     serving: Option<BoxFuture<'static, ()>>,
-    /// Whether the connection is to send its data before more is read. It sends when nothing is ready.
-    sends: bool,
-    /// Whether the status OK was sent.
+    /// Whether the connection should flush before more calls are read. Returning `Pending` triggers the flush.
+    needs_flush: bool,
+    /// Whether the OK trailers have been sent.
     ended: bool,
-    /// The loop that polls `serving`.
-    inward: PollLoop,
+    /// Poll loop that drives `serving`.
+    poll_loop: PollLoop,
 }
 
 impl MuxResponseBody {
     fn new(responses: ResponseQueue, serving: BoxFuture<'static, ()>) -> Self {
-        Self { responses, serving: Some(serving), sends: false, ended: false, inward: PollLoop::new() }
+        Self { responses, serving: Some(serving), needs_flush: false, ended: false, poll_loop: PollLoop::new() }
     }
 }
 
@@ -214,148 +228,155 @@ impl http_body::Body for MuxResponseBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        this.inward.listen(cx);
+        this.poll_loop.listen(cx);
         loop {
             if let Some(responses) = this.responses.take() {
-                this.sends = true;
+                this.needs_flush = true;
                 return Poll::Ready(Some(Ok(Frame::data(responses))));
             }
-            // The calls that still ran have ended with `serving`.
+            // Dropping `serving` cancelled any remaining calls, so no more responses can arrive.
             let Some(serving) = &mut this.serving else {
                 let ended = std::mem::replace(&mut this.ended, true);
                 return Poll::Ready((!ended).then(|| Ok(Frame::trailers(frame::ok()))));
             };
-            if std::mem::replace(&mut this.sends, true) {
-                this.sends = false;
-                // The task may have been woken for `serving` while the connection had no room, and then did not get
-                // here.
-                if this.inward.is_rung() {
+            if std::mem::replace(&mut this.needs_flush, true) {
+                this.needs_flush = false;
+                // A wakeup for `serving` may have been consumed while the connection was full and this body was not
+                // being polled. Wake the task again so that it is not lost.
+                if this.poll_loop.is_notified() {
                     cx.waker().wake_by_ref();
                 }
                 this.responses.listen(cx);
                 return Poll::Pending;
             }
-            if this.inward.poll_once(cx, |cx| serving.as_mut().poll(cx)).is_ready() {
+            if this.poll_loop.poll_once(cx, |cx| serving.as_mut().poll(cx)).is_ready() {
                 this.serving = None;
             }
         }
     }
 }
 
-/// Serves a stream until the other node ends it. It also ends when this node takes no more calls, or no more on this
-/// connection, and the running calls are over.
+/// Serves a mux stream until the peer closes it.
+///
+/// Also returns if the node or the connection has stopped accepting calls and all running calls have completed.
 async fn serve(
-    mut calls: Streaming<CarryRequest>,
+    mut calls: Streaming<MultiplexRequest>,
     running: MuxCalls,
-    front: Arc<Front>,
-    ending: Ending,
+    frontend: Arc<Frontend>,
+    ending: DrainSignal,
     to: ResponseQueue,
 ) {
     let mut frames = 0;
     let mut last = 0;
     let mut open = true;
-    let mut told = false;
+    let mut notified = false;
     loop {
-        to.room().await;
+        to.wait_for_capacity().await;
         let count = match running.count() {
             Ok(count) => count,
-            // The stream ends, so the caller learns that the outcome of the call is unknown.
-            Err(call) => return tracing::error!(call, "a call that another node carried here panicked"),
+            // Ending the stream signals to the caller that the outcome of the call is unknown.
+            Err(call) => return tracing::error!(call, "multiplexed call from peer panicked; closing stream"),
         };
-        if !told && ending.is_given() {
+        if !notified && ending.is_set() {
             open = false;
-            told = true;
-            // The other node then makes later calls elsewhere at once, however long the running ones take.
-            to.put(carry_response::Frame::Last(last));
+            notified = true;
+            // Notify the peer right away so that it can send new calls elsewhere without waiting for the running ones.
+            to.put(multiplex_response::Frame::Last(last));
         }
-        open = open && !front.refuses();
+        open = open && !frontend.refuses();
         if !open && count == 0 {
-            return to.put(carry_response::Frame::Last(last));
+            return to.put(multiplex_response::Frame::Last(last));
         }
         tokio::select! {
-            // While calls arrive, nothing else is awaited: the rest was checked above.
+            // Prefer reading calls. The other branches can't be starved because their conditions are checked above.
             biased;
             frame = calls.message(), if count < MAX_RUNNING => match frame {
-                // The other node knows that this call was not taken.
-                Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Call(_)) })) if told => {}
-                Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Call(call)) })) => {
+                // The peer already knows from the `Last` frame that this call was not accepted.
+                Ok(Some(MultiplexRequest { frame: Some(multiplex_request::Frame::Call(_)) })) if notified => {}
+                Ok(Some(MultiplexRequest { frame: Some(multiplex_request::Frame::Call(call)) })) => {
                     let id = call.id;
                     last = last.max(id);
-                    // A larger message takes long in any method, and other threads can share that work.
+                    // Large messages are slow to process in any method, so leave them to other threads instead of
+                    // running them inline.
                     let inline_tracker = match Lane::of(call.body.len()) {
-                        Lane::Small => front.inline_tracker(&call.path).cloned(),
+                        Lane::Small => frontend.inline_tracker(&call.path).cloned(),
                         Lane::Bulk => None,
                     };
-                    running.begin(id, inline_tracker, run(call, Arc::clone(&front), to.clone()));
+                    running.begin(id, inline_tracker, run(call, Arc::clone(&frontend), to.clone()));
                 }
-                Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) })) => running.cancel(id),
-                // The frame is of a later version.
-                Ok(Some(CarryRequest { frame: None })) => {}
-                // Nobody is there for the answers.
+                Ok(Some(MultiplexRequest { frame: Some(multiplex_request::Frame::Cancelled(id)) })) => running.cancel(id),
+                // Ignore unknown frame types, which can come from a newer version.
+                Ok(Some(MultiplexRequest { frame: None })) => {}
+                // The peer has gone away, so there is no point in finishing the running calls.
                 Ok(None) | Err(_) => return,
             },
-            // Waiting for the end of a call has a cost, so it is done only if something depends on it.
+            // Waiting for call completions has overhead, so only do it when we need to react to them.
             () = running.fewer_than(count), if !open || count >= MAX_RUNNING => {}
-            () = front.refusing(), if open => {}
-            () = ending.given(), if !told => {}
+            () = frontend.refusing(), if open => {}
+            () = ending.fired(), if !notified => {}
         }
         frames += 1;
-        if frames == AT_ONCE {
+        if frames == FRAMES_PER_YIELD {
             frames = 0;
-            // Lets answers go out. The loop that polls the connection decides when other tasks have their turn.
+            // Yield so that responses can be flushed. The connection's poll loop decides when to yield to other tasks.
             requeue().await;
         }
     }
 }
 
-/// Runs a call.
-fn run(call: MuxCall, front: Arc<Front>, to: ResponseQueue) -> BoxFuture<'static, ()> {
+/// Runs a multiplexed call, using the fast path if possible.
+fn run(call: MuxCall, frontend: Arc<Frontend>, to: ResponseQueue) -> BoxFuture<'static, ()> {
     let id = call.id;
     let lane = Lane::of(call.body.len());
     let call = if lane == Lane::Bulk { frame::detached(call) } else { call };
-    match front.enter(call) {
-        // The call counts as in flight until its answer is on its way.
+    match frontend.enter(call) {
+        // Keep the call counted as in flight until its response has been queued.
         Ok((mut execution, in_flight)) => Box::pin(async move {
             let _in_flight = in_flight;
-            let Some(response) = execution.run().await else { return run_long(execution.into_call(), front, to).await };
-            if frame::small_enough(&response, lane) {
-                to.put(carry_response::Frame::Reply(response));
+            let Some(response) = execution.run().await else {
+                return run_general(execution.into_call(), frontend, to).await;
+            };
+            if frame::fits_lane(&response, lane) {
+                to.put(multiplex_response::Frame::Reply(response));
             } else {
-                keep(id, execution.large(response), &front, &to).await;
+                keep(id, execution.large(response), &frontend, &to).await;
             }
         }),
-        Err(call) => run_long(call, front, to),
+        Err(call) => run_general(call, frontend, to),
     }
 }
 
-/// Runs a call that can't take the fast path.
-fn run_long(call: MuxCall, front: Arc<Front>, to: ResponseQueue) -> BoxFuture<'static, ()> {
+/// Runs a multiplexed call on the general path.
+fn run_general(call: MuxCall, frontend: Arc<Frontend>, to: ResponseQueue) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let id = call.id;
         let lane = Lane::of(call.body.len());
         let response = match frame::request(call) {
-            Ok(request) => front.respond(request).await,
-            // The call may be of a later version.
+            Ok(request) => frontend.respond(request).await,
+            // This can happen if the peer is running a newer version.
             Err(malformed) => Status::from(CallError::MalformedCall(malformed.to_string())).into_http(),
         };
-        // The call counts as in flight until its answer is on its way, not only until the answer is read.
-        let _in_flight = front.calls().token();
+        // Keep the call counted as in flight until its response has been queued, not just until the body has been read.
+        let _in_flight = frontend.calls().token();
         match frame::whole(response, lane).await {
-            Ok(reply) => to.put(carry_response::Frame::Reply(frame::to_mux_reply(id, reply))),
-            Err(large) => keep(id, large, &front, &to).await,
+            Ok(reply) => to.put(multiplex_response::Frame::Reply(frame::to_mux_reply(id, reply))),
+            Err(large) => keep(id, large, &frontend, &to).await,
         }
     })
 }
 
-/// Keeps an answer that is too large for the shared stream, and sends the parcel's token.
+/// Stores a response that is too large for the mux stream and sends the peer a token for fetching it.
 fn keep<'a>(
     id: u64,
     response: Box<http::Response<Body>>,
-    front: &'a Front,
+    frontend: &'a Frontend,
     to: &'a ResponseQueue,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        front.parcels().keep(*response, |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }))).await;
+        frontend
+            .large_responses()
+            .keep(*response, |token| to.put(multiplex_response::Frame::LargeResponse(MuxLargeResponse { id, token })))
+            .await;
     })
 }
 
@@ -376,9 +397,9 @@ mod tests {
     use super::*;
     use crate::{
         BoxError,
-        call::{slot::Slot, table::Table},
+        call::{slot::Slot, table::ServiceTable},
         config::Settings,
-        context::arrival::Arrival,
+        context::arrival::ForwardedContext,
         executor::connection_task::tests,
         host::local::GrpcService,
         link::{Link, Links, SendError},
@@ -387,15 +408,15 @@ mod tests {
             Acceptor, NodeTls,
             test_ca::{self, TestCa},
         },
-        server::ingress::Server,
+        server::ingress::IngressServer,
     };
     use outpost_proto::id::{ModuleName, NodeId};
 
     const SMALL: usize = Lane::Small.max_size();
 
-    /// A service that answers as the method's name says.
+    /// A test service whose behavior is selected by the method name.
     struct Service {
-        /// How many calls of `Hold` are under way.
+        /// Number of `Hold` calls in progress.
         held: watch::Sender<usize>,
     }
 
@@ -438,38 +459,39 @@ mod tests {
         }
     }
 
-    struct Peer {
-        server: Server,
-        front: Front,
+    struct TestPeer {
+        server: IngressServer,
+        frontend: Frontend,
         held: watch::Receiver<usize>,
-        /// The owner of the link. Dropping it closes the link.
+        /// Owns the link, which is closed when this is dropped.
         links: Links,
         link: Arc<Link>,
     }
 
-    /// Makes another node.
-    async fn peer() -> Peer {
+    /// Starts a peer node without TLS.
+    async fn peer() -> TestPeer {
         peer_with(&NodeTls::default(), NodeTls::default()).await
     }
 
-    /// Makes another node, with the certificates of both sides.
-    async fn peer_with(theirs: &NodeTls, ours: NodeTls) -> Peer {
+    /// Starts a peer node with the given TLS configuration for each side.
+    async fn peer_with(theirs: &NodeTls, ours: NodeTls) -> TestPeer {
         let (sender, held) = watch::channel(0);
         let service = Arc::new(Slot::built_in("test.Service", Box::new(Service { held: sender })));
-        let front = Front::for_nodes(Arc::new(Table::new([service]))).with_shared_stream();
+        let frontend = Frontend::for_nodes(Arc::new(ServiceTable::new([service]))).with_mux();
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await.unwrap();
         let acceptor = Acceptor::for_nodes(theirs);
-        let server = Server::start(listener, acceptor, front.clone(), &Settings::default().private_listener(), None);
+        let server =
+            IngressServer::start(listener, acceptor, frontend.clone(), &Settings::default().private_listener(), None);
         let links = Links::new(ours, String::new());
         let link = links.to(&NodeId::parse("peer").unwrap(), server.address);
-        Peer { server, front, held, links, link }
+        TestPeer { server, frontend, held, links, link }
     }
 
     async fn call(link: &Link, method: &str, body: Bytes) -> Result<(http::HeaderMap, Bytes, bool), SendError> {
         send(link, method, body, true).await
     }
 
-    /// Makes a call. Only a unary call may take the shared stream.
+    /// Sends a call over `link`. Only unary calls use the mux stream.
     async fn send(
         link: &Link,
         method: &str,
@@ -480,8 +502,8 @@ mod tests {
         let request = http::Request::post(uri).version(http::Version::HTTP_2);
         let request = request.header("content-type", "application/grpc").body(Body::new(Full::new(body))).unwrap();
         let module = ModuleName::parse("test").unwrap();
-        let way = Arrival { hops: 1, ..Arrival::default() };
-        let (parts, body) = link.send(&module, request, way, is_unary).await?.into_parts();
+        let arrival = ForwardedContext { hops: 1, ..ForwardedContext::default() };
+        let (parts, body) = link.send(&module, request, arrival, is_unary).await?.into_parts();
         let body = body.collect().await.unwrap();
         let ok = body.trailers().is_some_and(|trailers| trailers["grpc-status"] == "0");
         Ok((parts.headers, body.to_bytes(), ok))
@@ -500,16 +522,16 @@ mod tests {
             assert!(response.len() == 3 * SMALL && ok, "{is_unary}");
             let (fields, response, ok) = send(&peer.link, "Fields", Bytes::from_static(b"x"), is_unary).await.unwrap();
             assert_eq!((fields["x-large"].len(), &*response, ok), (9 << 10, &b"x"[..], true), "{is_unary}");
-            assert_eq!(peer.front.parcels().0.lock().len(), 0, "what was fetched is gone");
+            assert_eq!(peer.frontend.large_responses().0.lock().len(), 0, "fetched responses should be removed");
         }
     }
 
-    /// Time limit for everything that a test waits to see.
+    /// Timeout for any condition that a test waits for.
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// Calls until the number of open connections at the other node satisfies `connections`. A call may fail because it
-    /// was not run, but none is lost.
-    async fn call_until(peer: &Peer, connections: impl Fn(usize) -> bool) {
+    /// Sends calls until the peer's open connection count satisfies `connections`. Panics if a call fails with an
+    /// unknown outcome.
+    async fn call_until(peer: &TestPeer, connections: impl Fn(usize) -> bool) {
         let end = Instant::now() + TEST_TIMEOUT;
         while !connections(peer.server.connections.load(Ordering::Relaxed)) {
             assert!(Instant::now() < end, "{:?} connections", peer.server.connections);
@@ -528,9 +550,9 @@ mod tests {
     #[ignore = "slow"]
     async fn certificate_renewal_reconnects_without_losing_calls() {
         for renewed in ["here", "there"] {
-            let realm = TestCa::new();
-            let ours = realm.trust("here");
-            let theirs = realm.trust("peer");
+            let ca = TestCa::new();
+            let ours = ca.trust("here");
+            let theirs = ca.trust("peer");
             let mut peer = peer_with(&theirs, ours.clone()).await;
             let link = Arc::clone(&peer.link);
             let mut calling = Box::pin(call(&link, "Hold", Bytes::new()));
@@ -540,9 +562,9 @@ mod tests {
             }
             call_until(&peer, |connections| connections == 1).await;
             let (node, trust) = if renewed == "here" { ("here", &ours) } else { ("peer", &theirs) };
-            realm.issue(node, A_DAY);
-            test_ca::follow(trust);
-            // The call in flight keeps the old connection.
+            ca.issue(node, A_DAY);
+            test_ca::reload(trust);
+            // The in-flight call keeps the old connection open.
             tokio::select! {
                 response = &mut calling => panic!("{renewed}: {response:?}"),
                 () = call_until(&peer, |connections| connections == 2) => {}
@@ -556,9 +578,9 @@ mod tests {
 
     #[tokio::test]
     async fn certificate_renewal_keeps_calls_without_mux() {
-        let realm = TestCa::new();
-        let ours = realm.trust("here");
-        let theirs = realm.trust("peer");
+        let ca = TestCa::new();
+        let ours = ca.trust("here");
+        let theirs = ca.trust("peer");
         let mut peer = peer_with(&theirs, ours).await;
         let link = Arc::clone(&peer.link);
         let mut calling = Box::pin(send(&link, "Hold", Bytes::new(), false));
@@ -566,11 +588,11 @@ mod tests {
             response = &mut calling => panic!("{response:?}"),
             held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
         }
-        // The shared stream gets its connection first, so that only the renewal can add one.
+        // Open the mux connection first, so that any additional connection must be caused by the renewal.
         call(&link, "Echo", Bytes::new()).await.unwrap();
         let before = peer.server.connections.load(Ordering::Relaxed);
-        realm.issue("peer", A_DAY);
-        test_ca::follow(&theirs);
+        ca.issue("peer", A_DAY);
+        test_ca::reload(&theirs);
         tokio::select! {
             response = &mut calling => panic!("{response:?}"),
             () = call_until(&peer, |connections| connections > before) => {}
@@ -582,46 +604,46 @@ mod tests {
     #[ignore = "slow"]
     async fn connection_ends_when_either_certificate_expires() {
         for expires in ["here", "peer"] {
-            let realm = TestCa::new();
+            let ca = TestCa::new();
             let soon = |node| if node == expires { Duration::from_secs(8) } else { A_DAY };
-            let [ours, theirs] = ["here", "peer"].map(|node| realm.trust_for(node, soon(node)));
+            let [ours, theirs] = ["here", "peer"].map(|node| ca.trust_for(node, soon(node)));
             let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
             let end = Instant::now() + TEST_TIMEOUT;
-            // A connection with an expired certificate may look usable until the other node has checked it.
+            // The connection can remain usable until the peer notices that the certificate has expired.
             while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
-                assert!(Instant::now() < end, "{expires}: its calls are answered still");
+                assert!(Instant::now() < end, "{expires}: calls should fail after expiry");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             while peer.server.connections.load(Ordering::Relaxed) > 0 {
-                assert!(Instant::now() < end, "{expires}: it is open still");
+                assert!(Instant::now() < end, "{expires}: connection should be closed after expiry");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
     }
 
     #[tokio::test]
-    async fn connection_ends_when_peer_drops_our_authority() {
-        let realm = TestCa::new();
+    async fn connection_ends_when_peer_stops_trusting_our_ca() {
+        let ca = TestCa::new();
         let next = TestCa::new();
-        let ours = realm.trust("here");
-        let theirs = realm.trust("peer");
+        let ours = ca.trust("here");
+        let theirs = ca.trust("peer");
         let peer = peer_with(&theirs, ours).await;
         call(&peer.link, "Echo", Bytes::new()).await.unwrap();
-        let both = format!("{}{}", realm.pem, next.pem);
-        let follow = |authorities: &str| {
-            realm.write("ca.pem", authorities);
-            test_ca::follow(&theirs);
+        let both = format!("{}{}", ca.pem, next.pem);
+        let reload = |authorities: &str| {
+            ca.write("ca.pem", authorities);
+            test_ca::reload(&theirs);
         };
-        follow(&both);
+        reload(&both);
         let [certificate, key] = next.issue("peer", A_DAY).map(|path| std::fs::read_to_string(path.unwrap()).unwrap());
-        realm.write("peer.pem", &certificate);
-        realm.write("peer.key", &key);
-        test_ca::follow(&theirs);
-        follow(&next.pem);
+        ca.write("peer.pem", &certificate);
+        ca.write("peer.key", &key);
+        test_ca::reload(&theirs);
+        reload(&next.pem);
         let end = Instant::now() + TEST_TIMEOUT;
         while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
-            assert!(Instant::now() < end, "its calls are answered still");
+            assert!(Instant::now() < end, "calls should fail once our CA is untrusted");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -629,25 +651,25 @@ mod tests {
     #[tokio::test]
     async fn connection_ends_when_either_certificate_is_revoked() {
         for revoked in ["here", "peer"] {
-            let realm = TestCa::new();
-            realm.revoke(&[], A_DAY);
-            let ours = realm.trust("here");
-            let theirs = realm.trust("peer");
+            let ca = TestCa::new();
+            ca.revoke(&[], A_DAY);
+            let ours = ca.trust("here");
+            let theirs = ca.trust("peer");
             let other = if revoked == "here" { theirs.clone() } else { ours.clone() };
             let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
-            realm.revoke(&[revoked], A_DAY);
-            test_ca::follow(&other);
+            ca.revoke(&[revoked], A_DAY);
+            test_ca::reload(&other);
             let end = Instant::now() + TEST_TIMEOUT;
             while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
-                assert!(Instant::now() < end, "{revoked}: its calls are answered still");
+                assert!(Instant::now() < end, "{revoked}: calls should fail after revocation");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
     }
 
     #[tokio::test]
-    async fn abandoned_call_ends_at_the_other_node() {
+    async fn dropping_call_cancels_it_on_peer() {
         let mut peer = peer().await;
         {
             let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
@@ -660,7 +682,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn closed_link_ends_its_calls_at_the_other_node() {
+    async fn closing_link_cancels_calls_on_peer() {
         let mut peer = peer().await;
         let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
         tokio::select! {
@@ -674,7 +696,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_in_flight_may_have_run_when_the_other_node_dies() {
+    async fn in_flight_call_has_unknown_outcome_when_peer_dies() {
         let mut peer = peer().await;
         let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
         tokio::select! {
@@ -687,39 +709,43 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn node_refusing_calls_ends_its_streams_and_stops_at_once() {
+    async fn node_rejecting_calls_closes_streams_and_stops_promptly() {
         let peer = peer().await;
         call(&peer.link, "Echo", Bytes::new()).await.unwrap();
-        peer.front.refuse();
-        let began = Instant::now();
-        assert_eq!(peer.server.stop(began + Duration::from_secs(30)).await, 0);
-        assert!(began.elapsed() < Duration::from_secs(10), "it waited for the link: {:?}", began.elapsed());
+        peer.frontend.refuse();
+        let started_at = Instant::now();
+        assert_eq!(peer.server.stop(started_at + Duration::from_secs(30)).await, 0);
+        assert!(
+            started_at.elapsed() < Duration::from_secs(10),
+            "shutdown should not wait for the link: {:?}",
+            started_at.elapsed()
+        );
         let ended = call(&peer.link, "Echo", Bytes::new()).await;
         assert!(matches!(ended, Err(SendError::NotSent(..) | SendError::NotRun(_))), "{ended:?}");
     }
 
     #[tokio::test]
-    async fn reading_of_calls_pauses_while_too_many_answers_wait() {
+    async fn reading_pauses_while_response_queue_is_full() {
         let responses = ResponseQueue::default();
         let cx = &mut Context::from_waker(Waker::noop());
-        while responses.room().now_or_never().is_some() {
-            responses.put(carry_response::Frame::Last(1));
+        while responses.wait_for_capacity().now_or_never().is_some() {
+            responses.put(multiplex_response::Frame::Last(1));
         }
-        let mut room = std::pin::pin!(responses.room());
+        let mut wait_for_capacity = std::pin::pin!(responses.wait_for_capacity());
         let (woken, waker) = tests::task();
-        assert!(room.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        assert!(wait_for_capacity.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         let taken = responses.take().unwrap().len();
         assert_eq!(woken.0.load(Ordering::Relaxed), 1);
-        assert!(room.as_mut().poll(cx).is_ready());
+        assert!(wait_for_capacity.as_mut().poll(cx).is_ready());
         let left: usize = std::iter::from_fn(|| responses.take()).map(|responses| responses.len()).sum();
         assert!((MAX_UNSENT..2 * MAX_UNSENT).contains(&(taken + left)), "{taken} + {left}");
         responses.listen(&Context::from_waker(&waker));
-        responses.put(carry_response::Frame::Last(0));
-        assert_eq!(woken.0.load(Ordering::Relaxed), 2, "the stream hears of the next one");
+        responses.put(multiplex_response::Frame::Last(0));
+        assert_eq!(woken.0.load(Ordering::Relaxed), 2, "a new response should wake the stream");
     }
 
     #[test]
-    fn answers_are_sent_before_further_calls_begin() {
+    fn responses_are_flushed_before_more_calls_start() {
         let outgoing = ResponseQueue::default();
         let to = outgoing.clone();
         let started = Arc::new(std::sync::atomic::AtomicU64::new(0));
@@ -727,7 +753,7 @@ mod tests {
         let serving = async move {
             for id in 1..=3 {
                 begins.store(id, Ordering::Relaxed);
-                to.put(carry_response::Frame::Last(id));
+                to.put(multiplex_response::Frame::Last(id));
                 requeue().await;
             }
         };
@@ -735,39 +761,39 @@ mod tests {
         let (woken, waker) = tests::task();
         let cx = &mut Context::from_waker(&waker);
         for slice in 1..=3 {
-            // Reads the body as hyper does, until nothing is ready.
+            // Poll the body until it is pending, as hyper does.
             let mut sent = 0;
             while let Poll::Ready(Some(frame)) = Pin::new(&mut responses).poll_frame(cx) {
                 sent += usize::from(frame.unwrap().is_data());
             }
             assert_eq!((sent, started.load(Ordering::Relaxed)), (1, slice));
-            assert!(woken.0.swap(0, Ordering::Relaxed) > 0, "it is asked again");
+            assert!(woken.0.swap(0, Ordering::Relaxed) > 0, "task should be woken to poll again");
         }
     }
 
     #[tokio::test]
-    async fn calls_on_full_connection_are_read_once_it_has_room() {
+    async fn reading_resumes_once_connection_has_capacity() {
         let responses = ResponseQueue::default();
         let to = responses.clone();
         let arrived = Arc::new(tokio::sync::Notify::new());
         let arrives = Arc::clone(&arrived);
         let serving = async move {
-            to.put(carry_response::Frame::Last(1));
+            to.put(multiplex_response::Frame::Last(1));
             arrives.notified().await;
-            to.put(carry_response::Frame::Last(2));
+            to.put(multiplex_response::Frame::Last(2));
             pending().await
         };
         let mut responses = MuxResponseBody::new(responses, serving.boxed());
         let (woken, waker) = tests::task();
         let cx = &mut Context::from_waker(&waker);
         assert!(Pin::new(&mut responses).poll_frame(cx).is_ready());
-        // The connection has no room: its task wakes up, and does not ask for answers.
+        // Simulate a full connection: the task is woken but does not poll the body.
         woken.0.store(0, Ordering::Relaxed);
         arrived.notify_one();
         assert_eq!(woken.0.swap(0, Ordering::Relaxed), 1);
-        // The connection has room again, and sends its data first.
+        // Once the connection has capacity again, it flushes before reading.
         assert!(Pin::new(&mut responses).poll_frame(cx).is_pending());
-        assert_eq!(woken.0.swap(0, Ordering::Relaxed), 1, "nobody would ever read the call");
+        assert_eq!(woken.0.swap(0, Ordering::Relaxed), 1, "the wakeup for the pending call should not be lost");
         assert!(Pin::new(&mut responses).poll_frame(cx).is_ready());
     }
 }

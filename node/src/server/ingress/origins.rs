@@ -1,37 +1,38 @@
-//! Decides which pages may call.
+//! Cross-origin request protection.
 //!
-//! CORS only keeps a page from reading a response. Forms, WebSockets and some calls need no preflight, and would run. So the
-//! node itself refuses them. Like Go's `CrossOriginProtection`, it relies on the headers that browsers add, so other clients
-//! are not affected.
+//! CORS only prevents a page from reading a response. Form submissions, WebSockets and some API calls don't trigger a
+//! preflight and would still run, so the node rejects them itself. Like Go's `CrossOriginProtection`, this relies on
+//! headers that browsers add and does not affect other clients.
 
 use http::{HeaderName, HeaderValue, Request, header};
 use outpost_proto::keys::metadata as keys;
 use tonic::Status;
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
-/// The origins whose pages may call, beside the node's own.
+/// The origins that are allowed to make cross-origin requests.
 #[derive(Debug, Default)]
-pub(super) struct Origins {
+pub(super) struct AllowedOrigins {
     any: bool,
     listed: Vec<HeaderValue>,
 }
 
-impl Origins {
+impl AllowedOrigins {
     pub(super) fn new(origins: &[String]) -> Self {
         let listed = origins.iter().filter_map(|origin| HeaderValue::from_str(origin).ok()).collect();
         Self { any: origins.iter().any(|origin| origin == "*"), listed }
     }
 
-    /// Refuses a call of a service that a foreign page makes.
+    /// Rejects an API call from a disallowed origin.
     pub(super) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Status> {
-        // A link from another site has no `origin`, and that site can't read the response.
+        // Following a link from another site sends no `origin` header, and that site cannot read the response.
         let is_link = request.method().is_safe() && !request.headers().contains_key(header::ORIGIN);
         if self.any || is_link { Ok(()) } else { self.check(request) }
     }
 
-    /// Refuses a request to a web module that a foreign page makes, if it may change something or opens a socket.
+    /// Rejects a web module request from a disallowed origin if it uses an unsafe method or opens a WebSocket.
     ///
-    /// `*` does not apply here. It is meant for a public API, and must not expose the visitors' cookies to every site.
+    /// The `*` wildcard is ignored here. It is intended for public APIs and must not let arbitrary sites use visitors'
+    /// cookies.
     pub(super) fn check_page<B>(&self, request: &Request<B>, is_upgrade: bool) -> Result<(), Status> {
         if request.method().is_safe() && !is_upgrade { Ok(()) } else { self.check(request) }
     }
@@ -39,7 +40,8 @@ impl Origins {
     fn check<B>(&self, request: &Request<B>) -> Result<(), Status> {
         let origin = request.headers().get(header::ORIGIN);
         let is_own = match request.headers().get("sec-fetch-site") {
-            // The browser knows best, since a proxy may change the host. `none` is the user's own action.
+            // Prefer the browser's verdict, since a proxy can rewrite the host. `none` means that the user initiated
+            // the request.
             Some(site) => site == "same-origin" || site == "none",
             None => origin.is_none_or(|origin| has_host(origin, authority(request))),
         };
@@ -48,11 +50,11 @@ impl Origins {
         }
         let origin = String::from_utf8_lossy(origin.map_or(b"null", HeaderValue::as_bytes));
         Err(Status::permission_denied(format!(
-            "cross-origin requests from `{origin:.200}` are not allowed; list the origin in `ingress.allowed_origins`"
+            "cross-origin requests from `{origin:.200}` are not allowed; add the origin to `ingress.allowed_origins`"
         )))
     }
 
-    /// Returns the layer that tells browsers the same.
+    /// Returns a CORS layer that advertises the allowed origins to browsers.
     pub(super) fn cors(&self) -> CorsLayer {
         let exposed = [
             "grpc-status",
@@ -71,13 +73,13 @@ impl Origins {
     }
 }
 
-/// Returns the host that a request names, with its port if it has one.
+/// Returns the request's host, including the port if present.
 pub(super) fn authority<B>(request: &Request<B>) -> &str {
     let in_uri = request.uri().authority().and_then(|authority| authority.as_str().rsplit('@').next());
     in_uri.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
 }
 
-/// The scheme is not compared: behind a proxy, the node may not know it.
+/// Returns `true` if `origin` matches `host`. The scheme is ignored because it may be unknown behind a proxy.
 fn has_host(origin: &HeaderValue, host: &str) -> bool {
     let parts = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
     parts.is_some_and(|(_, of_origin)| of_origin.eq_ignore_ascii_case(host))

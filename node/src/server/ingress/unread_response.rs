@@ -1,7 +1,8 @@
-//! Counts the bytes of answers until their clients have read them.
+//! Memory accounting for responses that clients have not read yet.
 //!
-//! An answer can't be refused, since its call has run. And hyper can't take back what it has queued. So a client that
-//! does not read loses its connection, once others need the memory.
+//! A response cannot be rejected because its call has already run, and hyper cannot discard data that it has queued.
+//! The only way to reclaim the memory is to close the connection. Under memory pressure, the node therefore disconnects
+//! clients that have stopped reading.
 
 use std::{
     pin::Pin,
@@ -14,27 +15,27 @@ use http_body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use tonic::{Status, body::Body};
 
-use crate::call::{activity::Activity, memory::Reservation};
+use crate::call::{activity::ConnectionActivity, memory::Reservation};
 
-/// The first frame of an answer is not counted if it is smaller.
+/// The first frame of a response does not count toward the memory limit if it is smaller than this.
 const SMALL: usize = 2 << 10;
-/// A frame goes out in parts of this size, so that a client that reads shows progress.
+/// Chunk size used to split large frames, which makes it possible to track a slow client's progress.
 const PART: usize = 64 << 10;
 
-/// The body of an answer to a client.
+/// A response body that reserves memory for its data until the data has been written to the client.
 pub(super) struct CountedBody {
     body: Body,
-    connection: Arc<Activity>,
+    connection: Arc<ConnectionActivity>,
     is_first: bool,
-    /// The rest of a large frame.
+    /// Remainder of a frame that is being sent in chunks.
     rest: Option<CountedData>,
 }
 
-/// A part of a frame. The frame is reserved until hyper has written its last part.
+/// A chunk of a frame. The frame's reservation is held until hyper has written its last chunk.
 struct CountedData {
     data: Bytes,
     frame: Arc<Mutex<Reservation>>,
-    connection: Arc<Activity>,
+    connection: Arc<ConnectionActivity>,
 }
 
 impl AsRef<[u8]> for CountedData {
@@ -45,6 +46,7 @@ impl AsRef<[u8]> for CountedData {
 
 impl Drop for CountedData {
     fn drop(&mut self) {
+        // A chunk was written but others remain, so the client is making progress.
         if Arc::strong_count(&self.frame) > 1 {
             self.connection.renew(&mut self.frame.lock());
         }
@@ -52,17 +54,18 @@ impl Drop for CountedData {
 }
 
 impl CountedBody {
-    pub(super) fn new(body: Body, connection: Arc<Activity>) -> Self {
+    pub(super) fn new(body: Body, connection: Arc<ConnectionActivity>) -> Self {
         Self { body, connection, is_first: true, rest: None }
     }
 
-    /// Returns the next part, and keeps the rest.
+    /// Splits off the next chunk and stores the remainder.
     fn part(&mut self, mut whole: CountedData) -> Frame<Bytes> {
         if whole.data.len() > PART {
             let data = whole.data.split_off(PART);
             self.rest =
                 Some(CountedData { data, frame: Arc::clone(&whole.frame), connection: Arc::clone(&whole.connection) });
         }
+        // Making the chunk the owner of the `Bytes` lets us detect when hyper has written and dropped it.
         Frame::data(Bytes::from_owner(whole))
     }
 }
@@ -92,7 +95,7 @@ impl http_body::Body for CountedBody {
         self.rest.is_none() && self.body.is_end_stream()
     }
 
-    /// hyper asks only before the first frame.
+    /// Returns the inner body's size hint. hyper only calls this before the first frame.
     fn size_hint(&self) -> SizeHint {
         if self.rest.is_none() { self.body.size_hint() } else { SizeHint::default() }
     }

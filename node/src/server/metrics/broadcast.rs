@@ -1,4 +1,4 @@
-//! Writes the metrics of live topics.
+//! Metrics for broadcast (pub/sub) topics.
 
 use std::{
     fmt,
@@ -10,38 +10,44 @@ use std::{
 
 use prometheus_client::registry::Unit;
 
-use super::page::{Description, Labels, Page};
+use super::page::{Labels, MetricDescriptor, MetricsEncoder};
 use crate::broadcast::{
-    hub::Hub,
-    topic::{Topic, TopicStats},
+    hub::BroadcastHub,
+    topic::{BroadcastTopic, TopicStats},
 };
 
-pub(super) fn write(page: &mut Page<'_>, hub: &Hub) -> fmt::Result {
+pub(super) fn write(page: &mut MetricsEncoder<'_>, hub: &BroadcastHub) -> fmt::Result {
     let topics = hub.topics();
     page.gauge(
-        Description("broadcast_subscribers", "The subscriptions on this node."),
+        MetricDescriptor("broadcast_subscribers", "Number of active subscriptions to the topic on this node."),
         each(&topics, |it| &it.subscribers),
     )?;
     page.gauge_in(
         Unit::Bytes,
-        Description("broadcast_unread", "The size of the messages that subscribers on this node have not read yet."),
+        MetricDescriptor("broadcast_unread", "Size of the broadcast messages buffered for subscribers on this node."),
         [([], hub.unread.bytes() as u64)],
     )?;
     page.counter(
-        Description("broadcast_messages", "The messages that this node has sent."),
+        MetricDescriptor("broadcast_messages", "Total number of messages published to the topic by this node."),
         each(&topics, |it| &it.sent),
     )?;
     page.counter(
-        Description("broadcast_copies", "The copies of those that went to other nodes."),
+        MetricDescriptor("broadcast_copies", "Total number of message copies forwarded to other nodes."),
         each(&topics, |it| &it.forwarded),
     )?;
     page.counter(
-        Description("broadcast_gaps", "The gaps that subscribers on this node were told."),
+        MetricDescriptor(
+            "broadcast_gaps",
+            "Total number of times a subscriber on this node was notified of missed messages.",
+        ),
         each(&topics, |it| &it.gaps),
     )
 }
 
-/// Returns one value for each topic.
-fn each(topics: &[Arc<Topic>], value: fn(&TopicStats) -> &AtomicU64) -> impl Iterator<Item = (Labels<'_, 1>, u64)> {
+/// Returns one labeled sample per topic.
+fn each(
+    topics: &[Arc<BroadcastTopic>],
+    value: fn(&TopicStats) -> &AtomicU64,
+) -> impl Iterator<Item = (Labels<'_, 1>, u64)> {
     topics.iter().map(move |topic| ([("topic", topic.name.as_str())], value(&topic.stats).load(Relaxed)))
 }

@@ -1,23 +1,30 @@
-//! Writes the metrics of external modules and of pools.
+//! Metrics for external modules and pools.
 
 use std::{fmt, sync::Arc};
 
-use super::page::{Description, Page};
-use crate::server::View;
+use super::page::{MetricDescriptor, MetricsEncoder};
+use crate::server::ClusterHandle;
 
-pub(super) fn write(page: &mut Page<'_>, view: &View) -> fmt::Result {
+pub(super) fn write(page: &mut MetricsEncoder<'_>, view: &ClusterHandle) -> fmt::Result {
     let members = Arc::clone(&view.members.borrow());
     let Some(me) = members.get(&view.me) else { return Ok(()) };
     let servers = me.externals.iter().flat_map(|(module, reach)| {
         [("up", reach.up), ("ejected", reach.known - reach.up)]
             .map(|(state, count)| ([("module", module.as_str()), ("state", state)], count as u64))
     });
-    page.gauge(Description("external_servers", "Servers of an external module, as this node reaches them."), servers)?;
+    page.gauge(
+        MetricDescriptor(
+            "external_servers",
+            "Number of the external module's servers that are up or ejected, as seen by this node.",
+        ),
+        servers,
+    )?;
     let pools = me.pools.iter().map(|(module, load)| ([("module", module.as_str())], load));
     page.gauge(
-        Description("pool_desired_hosts", "Hosts that a pool wants."),
+        MetricDescriptor("pool_desired_hosts", "Desired number of hosts for the pool."),
         pools.clone().map(|(labels, load)| (labels, u64::from(load.wanted))),
     )?;
-    let about = Description("pool_demand", "Calls of a pool that began at this node, and run or wait.");
-    page.gauge(about, pools.map(|(labels, load)| (labels, f64::from(load.demand) / 100.0)))
+    let descriptor =
+        MetricDescriptor("pool_demand", "Number of running or queued calls to the pool that originated on this node.");
+    page.gauge(descriptor, pools.map(|(labels, load)| (labels, f64::from(load.demand) / 100.0)))
 }

@@ -1,4 +1,4 @@
-//! Writes metrics in OpenMetrics' text format, by means of prometheus-client.
+//! Helpers for encoding metric families with prometheus-client.
 
 use std::fmt;
 
@@ -8,80 +8,82 @@ use prometheus_client::{
     registry::Unit,
 };
 
-use crate::observe::counters::{BOUNDS_US, Durations};
+use crate::observe::counters::{BOUNDS_US, LatencyHistogram};
 
-/// Names and values of labels. The names are ours. The values are ours too, or names of the program or of a node.
+/// Label names and values. Values must be constants, names defined by the application, or node names.
 pub(crate) type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
-/// The name of a metric, and its help text.
-pub(crate) struct Description(pub(super) &'static str, pub(super) &'static str);
+/// A metric's name and help text.
+pub(crate) struct MetricDescriptor(pub(super) &'static str, pub(super) &'static str);
 
-/// The page that answers one request. A metric without a value is left out.
-pub(crate) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
+/// Encodes the metrics for a single scrape. Metric families without samples are omitted.
+pub(crate) struct MetricsEncoder<'a>(pub(super) DescriptorEncoder<'a>);
 
-impl Page<'_> {
-    /// Writes a metric that only grows. The name gets the suffix `_total`.
+impl MetricsEncoder<'_> {
+    /// Writes a counter. The `_total` suffix is appended to the name.
     pub(crate) fn counter<'v, const N: usize>(
         &mut self,
-        about: Description,
+        descriptor: MetricDescriptor,
         values: impl IntoIterator<Item = (Labels<'v, N>, u64)>,
     ) -> fmt::Result {
-        self.family(&about, None, MetricType::Counter, values, |mut encoder, value| {
+        self.family(&descriptor, None, MetricType::Counter, values, |mut encoder, value| {
             encoder.encode_counter::<NoLabelSet, _, u64>(&value, None)
         })
     }
 
-    /// Writes a time that only grows. The name gets the suffix `_seconds_total`.
+    /// Writes a counter measured in seconds. The `_seconds_total` suffix is appended to the name.
     pub(crate) fn seconds<'v, const N: usize>(
         &mut self,
-        about: Description,
+        descriptor: MetricDescriptor,
         values: impl IntoIterator<Item = (Labels<'v, N>, f64)>,
     ) -> fmt::Result {
-        self.family(&about, Some(&Unit::Seconds), MetricType::Counter, values, |mut encoder, value| {
+        self.family(&descriptor, Some(&Unit::Seconds), MetricType::Counter, values, |mut encoder, value| {
             encoder.encode_counter::<NoLabelSet, _, u64>(&value, None)
         })
     }
 
     pub(crate) fn gauge<'v, const N: usize, V: EncodeGaugeValue>(
         &mut self,
-        about: Description,
+        descriptor: MetricDescriptor,
         values: impl IntoIterator<Item = (Labels<'v, N>, V)>,
     ) -> fmt::Result {
-        self.family(&about, None, MetricType::Gauge, values, |mut encoder, value| encoder.encode_gauge(&value))
+        self.family(&descriptor, None, MetricType::Gauge, values, |mut encoder, value| encoder.encode_gauge(&value))
     }
 
-    /// Writes a gauge without labels that is 1 or 0.
-    pub(crate) fn flag(&mut self, about: Description, is_set: bool) -> fmt::Result {
-        self.gauge(about, [([], u64::from(is_set))])
+    /// Writes a boolean as an unlabeled gauge with the value 0 or 1.
+    pub(crate) fn flag(&mut self, descriptor: MetricDescriptor, is_set: bool) -> fmt::Result {
+        self.gauge(descriptor, [([], u64::from(is_set))])
     }
 
-    /// Writes a gauge in seconds or bytes. The name gets the unit as its suffix.
+    /// Writes a gauge with a unit, which is appended to the name.
     pub(crate) fn gauge_in<'v, const N: usize, V: EncodeGaugeValue>(
         &mut self,
         unit: Unit,
-        about: Description,
+        descriptor: MetricDescriptor,
         values: impl IntoIterator<Item = (Labels<'v, N>, V)>,
     ) -> fmt::Result {
-        self.family(&about, Some(&unit), MetricType::Gauge, values, |mut encoder, value| encoder.encode_gauge(&value))
+        self.family(&descriptor, Some(&unit), MetricType::Gauge, values, |mut encoder, value| {
+            encoder.encode_gauge(&value)
+        })
     }
 
-    /// Writes facts that do not change, as labels. The name gets the suffix `_info`.
+    /// Writes an info metric, which exposes static information as labels. The `_info` suffix is appended to the name.
     pub(crate) fn info<'v, const N: usize>(
         &mut self,
-        about: Description,
+        descriptor: MetricDescriptor,
         values: impl IntoIterator<Item = Labels<'v, N>>,
     ) -> fmt::Result {
         let values = values.into_iter().map(|labels| ([], labels));
-        self.family(&about, None, MetricType::Info, values, |mut encoder, labels| encoder.encode_info(&labels))
+        self.family(&descriptor, None, MetricType::Info, values, |mut encoder, labels| encoder.encode_info(&labels))
     }
 
     /// Writes a histogram of durations, in seconds.
     pub(crate) fn durations<'v, const N: usize>(
         &mut self,
-        about: Description,
-        values: impl IntoIterator<Item = (Labels<'v, N>, &'v Durations)>,
+        descriptor: MetricDescriptor,
+        values: impl IntoIterator<Item = (Labels<'v, N>, &'v LatencyHistogram)>,
     ) -> fmt::Result {
-        self.family(&about, Some(&Unit::Seconds), MetricType::Histogram, values, |mut encoder, durations| {
+        self.family(&descriptor, Some(&Unit::Seconds), MetricType::Histogram, values, |mut encoder, durations| {
             let (counts, sum) = durations.counts();
             let bounds = BOUNDS_US.iter().map(|us| *us as f64 / 1e6).chain([f64::INFINITY]);
             let buckets: Vec<_> = bounds.zip(counts).collect();
@@ -89,9 +91,9 @@ impl Page<'_> {
         })
     }
 
-    /// Writes a histogram of counts. Each bucket has its upper bound, and nothing is above the last one.
-    pub(crate) fn sizes(&mut self, about: Description, buckets: Vec<(u64, u64)>, sum: u64) -> fmt::Result {
-        self.family(&about, None, MetricType::Histogram, [([], buckets)], |mut encoder, buckets| {
+    /// Writes a histogram of sizes from `(upper bound, count)` pairs. No value may exceed the last bound.
+    pub(crate) fn sizes(&mut self, descriptor: MetricDescriptor, buckets: Vec<(u64, u64)>, sum: u64) -> fmt::Result {
+        self.family(&descriptor, None, MetricType::Histogram, [([], buckets)], |mut encoder, buckets| {
             let count = buckets.iter().map(|(_, count)| count).sum();
             let bounded = buckets.into_iter().map(|(bound, count)| (bound as f64, count));
             let buckets: Vec<_> = bounded.chain([(f64::INFINITY, 0)]).collect();
@@ -101,7 +103,7 @@ impl Page<'_> {
 
     fn family<'v, const N: usize, V>(
         &mut self,
-        Description(name, help): &Description,
+        MetricDescriptor(name, help): &MetricDescriptor,
         unit: Option<&Unit>,
         kind: MetricType,
         values: impl IntoIterator<Item = (Labels<'v, N>, V)>,

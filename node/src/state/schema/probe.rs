@@ -1,4 +1,5 @@
-//! Defines [`Probe`]: a deserializer that leads a type down one path, and fails with what the type asks for there. Pure.
+//! A deserializer that follows a single path of fields and variants into a type, and then returns an error that
+//! describes the value expected there. This module performs no I/O.
 
 use std::{any::type_name, fmt::Display};
 
@@ -8,51 +9,51 @@ use serde::{
 };
 use serde_json::Value;
 
-/// The names of a type's fields or variants, with their aliases.
-pub(super) type Names = &'static [&'static str];
-/// The fields that a struct is offered, with their values.
-pub(super) type Members<'a> = &'a [(&'static str, Value)];
+/// The field or variant names of a type, including aliases.
+pub(super) type FieldNames = &'static [&'static str];
+/// Field names and values to feed to a struct.
+pub(super) type FieldValues<'a> = &'a [(&'static str, Value)];
 
-/// The step into the key of a map. Any other step leads into its value.
+/// Path segment for descending into a map's key. Any other segment descends into its value.
 pub(super) const KEY: &str = "key";
-/// The name of the scalar that holds text.
+/// Scalar type name for strings.
 pub(super) const STRING: &str = "string";
 
-/// The kind of value that a type has asked its deserializer for.
+/// The kind of value that a type requested from the deserializer.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Request {
+pub(super) enum TypeRequest {
     Scalar(&'static str),
     Newtype,
     Option,
     List,
-    /// An array or a tuple, with its length.
+    /// An array or tuple of the given length.
     Tuple(usize),
     Map,
-    /// A struct, or a struct variant, which has no type of its own.
+    /// A struct or struct variant. Variants have no `type_name`.
     Struct {
         type_name: Option<&'static str>,
-        fields: Names,
+        fields: FieldNames,
     },
     Enum {
         type_name: &'static str,
-        variants: Names,
+        variants: FieldNames,
     },
 }
 
-/// The result of a probe. It travels up through the type's code as an error.
+/// The result of a probe, which is propagated through the type's `Deserialize` implementation as an error.
 #[derive(Debug, thiserror::Error)]
-#[error("the end of a probe")]
-pub(super) enum Outcome {
-    Request(Request),
+#[error("schema probe finished")]
+pub(super) enum ProbeOutcome {
+    TypeRequest(TypeRequest),
     MissingField(&'static str),
     DuplicateField(&'static str),
     UnknownField,
-    /// The string at the end of the path has accepted the text.
+    /// The string type at the end of the path accepted the sample.
     Accepted,
     Other,
 }
 
-impl de::Error for Outcome {
+impl de::Error for ProbeOutcome {
     fn custom<T: Display>(_: T) -> Self {
         Self::Other
     }
@@ -65,42 +66,49 @@ impl de::Error for Outcome {
         Self::DuplicateField(field)
     }
 
-    fn unknown_field(_: &str, _: Names) -> Self {
+    fn unknown_field(_: &str, _: FieldNames) -> Self {
         Self::UnknownField
     }
 }
 
+/// A deserializer that follows `path` into a type.
 #[derive(Clone, Copy)]
-pub(super) struct Probe<'a> {
-    /// The names of the fields and variants that are still ahead. Any name leads into a value that has only one part.
+pub(super) struct SchemaProbe<'a> {
+    /// The remaining field and variant names to follow. For a value with a single child, any name descends into it.
     pub(super) path: &'a [&'static str],
-    /// The members to offer the struct at the end of the path, instead of reporting its request.
-    pub(super) members: Option<Members<'a>>,
-    /// The text to offer the string at the end of the path, instead of reporting its request.
+    /// Field values to supply to the struct at the end of the path. If `None`, the probe reports what the struct
+    /// expects instead.
+    pub(super) members: Option<FieldValues<'a>>,
+    /// A sample to supply to the string type at the end of the path. If `None`, the probe reports what the type expects
+    /// instead.
     pub(super) text: Option<&'a str>,
 }
 
-impl<'a> Probe<'a> {
+impl<'a> SchemaProbe<'a> {
     pub(super) fn along(path: &'a [&'static str]) -> Self {
         Self { path, members: None, text: None }
     }
 
-    /// Lets a part of a value read from this probe. Even a success ends the probe: a type may validate its input after its
-    /// visitor has returned, so this is the first place where an offered text is known to be valid.
-    fn feed<'de, S: DeserializeSeed<'de>, T>(self, seed: S) -> Result<T, Outcome> {
-        seed.deserialize(self).and(Err(Outcome::Accepted))
+    /// Deserializes a child value using this probe. The probe stops afterwards, even if deserialization succeeds.
+    ///
+    /// A type may validate its input after its visitor returns, so this is the earliest point at which a sample string
+    /// is known to be valid.
+    fn feed<'de, S: DeserializeSeed<'de>, T>(self, seed: S) -> Result<T, ProbeOutcome> {
+        seed.deserialize(self).and(Err(ProbeOutcome::Accepted))
     }
 
-    /// Takes the next step, or ends the probe with the request.
-    fn step(self, request: Request) -> Result<Part<'a>, Outcome> {
-        let (name, path) = self.path.split_first().ok_or(Outcome::Request(request))?;
-        Ok(Part { name, probe: Self { path, ..self }, is_taken: false })
+    /// Advances to the next path segment, or ends the probe with `request` if the path is exhausted.
+    fn step(self, request: TypeRequest) -> Result<ProbeAccess<'a>, ProbeOutcome> {
+        let (name, path) = self.path.split_first().ok_or(ProbeOutcome::TypeRequest(request))?;
+        Ok(ProbeAccess { name, probe: Self { path, ..self }, is_taken: false })
     }
 
-    fn visit_struct<'de, V: Visitor<'de>>(self, request: Request, visitor: V) -> Result<V::Value, Outcome> {
+    fn visit_struct<'de, V: Visitor<'de>>(self, request: TypeRequest, visitor: V) -> Result<V::Value, ProbeOutcome> {
         match self.members {
-            // Even a success ends the probe, or the structs around this one would report their own missing fields.
-            Some(members) if self.path.is_empty() => visitor.visit_map(Offer(members)).and(Err(Outcome::Other)),
+            // End the probe even on success. Otherwise, the enclosing structs would report their own missing fields.
+            Some(members) if self.path.is_empty() => {
+                visitor.visit_map(FieldFeeder(members)).and(Err(ProbeOutcome::Other))
+            }
             _ => visitor.visit_map(self.step(request)?),
         }
     }
@@ -108,14 +116,14 @@ impl<'a> Probe<'a> {
 
 macro_rules! scalars {
     ($($method:ident => $name:literal),* $(,)?) => {
-        $(fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Outcome> {
-            Err(Outcome::Request(Request::Scalar($name)))
+        $(fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, ProbeOutcome> {
+            Err(ProbeOutcome::TypeRequest(TypeRequest::Scalar($name)))
         })*
     };
 }
 
-impl<'de> Deserializer<'de> for Probe<'_> {
-    type Error = Outcome;
+impl<'de> Deserializer<'de> for SchemaProbe<'_> {
+    type Error = ProbeOutcome;
 
     scalars! {
         deserialize_bool => "bool",
@@ -139,16 +147,16 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     serde::forward_to_deserialize_any! { unit_struct identifier ignored_any }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_str(self.text.ok_or(Outcome::Request(Request::Scalar(STRING)))?)
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_str(self.text.ok_or(ProbeOutcome::TypeRequest(TypeRequest::Scalar(STRING)))?)
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeOutcome> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_seq(self.step(Request::Tuple(length))?)
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_seq(self.step(TypeRequest::Tuple(length))?)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -156,50 +164,60 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         _: &str,
         length: usize,
         visitor: V,
-    ) -> Result<V::Value, Outcome> {
+    ) -> Result<V::Value, ProbeOutcome> {
         self.deserialize_tuple(length, visitor)
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Outcome> {
-        Err(Outcome::Other)
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, ProbeOutcome> {
+        Err(ProbeOutcome::Other)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_some(self.step(Request::Option)?.probe)
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_some(self.step(TypeRequest::Option)?.probe)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_newtype_struct(self.step(Request::Newtype)?.probe)
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_newtype_struct(self.step(TypeRequest::Newtype)?.probe)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_seq(self.step(Request::List)?)
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_seq(self.step(TypeRequest::List)?)
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_map(Entry(self.step(Request::Map)?))
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_map(ProbeMapEntry(self.step(TypeRequest::Map)?))
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, fields: Names, visitor: V) -> Result<V::Value, Outcome> {
-        self.visit_struct(Request::Struct { type_name: Some(type_name::<V::Value>()), fields }, visitor)
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        fields: FieldNames,
+        visitor: V,
+    ) -> Result<V::Value, ProbeOutcome> {
+        self.visit_struct(TypeRequest::Struct { type_name: Some(type_name::<V::Value>()), fields }, visitor)
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, variants: Names, visitor: V) -> Result<V::Value, Outcome> {
-        visitor.visit_enum(self.step(Request::Enum { type_name: type_name::<V::Value>(), variants })?)
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &str,
+        variants: FieldNames,
+        visitor: V,
+    ) -> Result<V::Value, ProbeOutcome> {
+        visitor.visit_enum(self.step(TypeRequest::Enum { type_name: type_name::<V::Value>(), variants })?)
     }
 }
 
-/// The only element, field or variant that a probe shows of a value.
-struct Part<'a> {
+/// Presents a compound value as if it had only one element, field or variant.
+struct ProbeAccess<'a> {
     name: &'static str,
-    probe: Probe<'a>,
+    probe: SchemaProbe<'a>,
     is_taken: bool,
 }
 
-impl<'de> SeqAccess<'de> for Part<'_> {
-    type Error = Outcome;
+impl<'de> SeqAccess<'de> for ProbeAccess<'_> {
+    type Error = ProbeOutcome;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Outcome> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ProbeOutcome> {
         if std::mem::replace(&mut self.is_taken, true) {
             return Ok(None);
         }
@@ -207,69 +225,71 @@ impl<'de> SeqAccess<'de> for Part<'_> {
     }
 }
 
-impl<'de> MapAccess<'de> for Part<'_> {
-    type Error = Outcome;
+impl<'de> MapAccess<'de> for ProbeAccess<'_> {
+    type Error = ProbeOutcome;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Outcome> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ProbeOutcome> {
         if std::mem::replace(&mut self.is_taken, true) {
-            return Err(Outcome::Other);
+            return Err(ProbeOutcome::Other);
         }
         seed.deserialize(StrDeserializer::new(self.name)).map(Some)
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Outcome> {
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ProbeOutcome> {
         self.probe.feed(seed)
     }
 }
 
-impl<'de, 'a> EnumAccess<'de> for Part<'a> {
-    type Error = Outcome;
-    type Variant = Probe<'a>;
+impl<'de, 'a> EnumAccess<'de> for ProbeAccess<'a> {
+    type Error = ProbeOutcome;
+    type Variant = SchemaProbe<'a>;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Probe<'a>), Outcome> {
-        Ok((seed.deserialize(StrDeserializer::<Outcome>::new(self.name))?, self.probe))
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, SchemaProbe<'a>), ProbeOutcome> {
+        Ok((seed.deserialize(StrDeserializer::<ProbeOutcome>::new(self.name))?, self.probe))
     }
 }
 
-impl<'de> VariantAccess<'de> for Probe<'_> {
-    type Error = Outcome;
+impl<'de> VariantAccess<'de> for SchemaProbe<'_> {
+    type Error = ProbeOutcome;
 
-    fn unit_variant(self) -> Result<(), Outcome> {
-        Err(Outcome::Request(Request::Scalar("unit")))
+    fn unit_variant(self) -> Result<(), ProbeOutcome> {
+        Err(ProbeOutcome::TypeRequest(TypeRequest::Scalar("unit")))
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Outcome> {
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, ProbeOutcome> {
         self.feed(seed)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Outcome> {
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, ProbeOutcome> {
         self.deserialize_tuple(length, visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value, Outcome> {
-        self.visit_struct(Request::Struct { type_name: None, fields }, visitor)
+    fn struct_variant<V: Visitor<'de>>(self, fields: FieldNames, visitor: V) -> Result<V::Value, ProbeOutcome> {
+        self.visit_struct(TypeRequest::Struct { type_name: None, fields }, visitor)
     }
 }
 
-/// The only entry of a map. It shows either its key or its value, since no key is valid for every type.
-struct Entry<'a>(Part<'a>);
+/// Presents a map as if it had only one entry.
+///
+/// Either the key or the value is probed, but never both, because there is no key that every type would accept.
+struct ProbeMapEntry<'a>(ProbeAccess<'a>);
 
-impl<'de> MapAccess<'de> for Entry<'_> {
-    type Error = Outcome;
+impl<'de> MapAccess<'de> for ProbeMapEntry<'_> {
+    type Error = ProbeOutcome;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<Option<S::Value>, Outcome> {
-        Err(Outcome::Other)
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<Option<S::Value>, ProbeOutcome> {
+        Err(ProbeOutcome::Other)
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value, Outcome> {
-        Err(Outcome::Other)
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value, ProbeOutcome> {
+        Err(ProbeOutcome::Other)
     }
 
     fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
         &mut self,
         key: K,
         value: V,
-    ) -> Result<Option<(K::Value, V::Value)>, Outcome> {
+    ) -> Result<Option<(K::Value, V::Value)>, ProbeOutcome> {
         if self.0.name == KEY {
             return self.0.probe.feed(key);
         }
@@ -277,18 +297,18 @@ impl<'de> MapAccess<'de> for Entry<'_> {
     }
 }
 
-/// The members that a struct has yet to read.
-struct Offer<'a>(Members<'a>);
+/// A `MapAccess` that yields the remaining members to a struct.
+struct FieldFeeder<'a>(FieldValues<'a>);
 
-impl<'de> MapAccess<'de> for Offer<'_> {
-    type Error = Outcome;
+impl<'de> MapAccess<'de> for FieldFeeder<'_> {
+    type Error = ProbeOutcome;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Outcome> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ProbeOutcome> {
         self.0.first().map(|(name, _)| seed.deserialize(StrDeserializer::new(name))).transpose()
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Outcome> {
-        let (_, value) = self.0.split_off_first().ok_or(Outcome::Other)?;
-        seed.deserialize(value.clone()).map_err(|_| Outcome::Other)
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ProbeOutcome> {
+        let (_, value) = self.0.split_off_first().ok_or(ProbeOutcome::Other)?;
+        seed.deserialize(value.clone()).map_err(|_| ProbeOutcome::Other)
     }
 }

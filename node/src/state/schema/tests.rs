@@ -1,4 +1,4 @@
-#![expect(dead_code, reason = "only the forms of the types are used")]
+#![expect(dead_code, reason = "the types are only used for their schemas")]
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -29,7 +29,7 @@ enum Phase<T> {
     Sent { parcel: T },
 }
 
-/// A state with a `T` in each place whose unknown fields are kept, behind fields that reject most values.
+/// A state with a `T` in every position that preserves unknown fields, preceded by fields that reject most values.
 #[derive(Deserialize)]
 struct Everywhere<T> {
     address: Ipv4Addr,
@@ -45,7 +45,7 @@ fn changes<A: DeserializeOwned, B: DeserializeOwned>() -> Vec<String> {
     of::<A>().one_way_changes(&of::<B>())
 }
 
-/// Checks that the change from `A` to `B` is refused for this reason alone, and that its rollback is refused too.
+/// Asserts that changing `A` to `B` is rejected for `reason` only, and that the reverse change is also rejected.
 #[track_caller]
 fn assert_one_way<A: DeserializeOwned, B: DeserializeOwned>(reason: &str) {
     let found = changes::<A, B>();
@@ -54,14 +54,16 @@ fn assert_one_way<A: DeserializeOwned, B: DeserializeOwned>(reason: &str) {
 }
 
 #[test]
-fn optional_field_may_come_and_go_outside_of_lists() {
+fn optional_field_can_be_added_or_removed_outside_lists() {
     assert_eq!(changes::<Everywhere<Old>, Everywhere<New>>(), [""; 0]);
     assert_eq!(changes::<Everywhere<New>, Everywhere<Old>>(), [""; 0]);
 }
 
 #[test]
 fn field_inside_a_list_is_a_one_way_change() {
-    assert_one_way::<Vec<Old>, Vec<New>>("`state[].note`, and the other one can't keep a field inside a list");
+    assert_one_way::<Vec<Old>, Vec<New>>(
+        "`state[].note` exists in only one version, and unknown fields cannot be preserved",
+    );
 
     #[derive(Deserialize)]
     struct Tree<T> {
@@ -86,11 +88,11 @@ fn field_without_a_default_is_a_one_way_change() {
         inner: Everywhere<Old>,
         last: u8,
     }
-    assert_one_way::<Before, After>("`state.last`, and it has no `#[serde(default)]`");
+    assert_one_way::<Before, After>("`state.last` exists in only one version, and the field is missing");
 }
 
 #[test]
-fn field_that_the_other_version_denies_is_a_one_way_change() {
+fn new_field_with_deny_unknown_fields_is_a_one_way_change() {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Strict {
@@ -114,9 +116,9 @@ fn rename_is_a_one_way_change_even_with_an_alias() {
     struct City {
         city: Option<String>,
     }
-    assert_one_way::<Town, City>("loses `town` and gains `city`");
-    assert_one_way::<Town, Aliased>("loses `town` and gains `city`");
-    assert!(changes::<Aliased, City>()[0].contains("loses its alias `town`"));
+    assert_one_way::<Town, City>("`town` was removed from `state` and `city` was added");
+    assert_one_way::<Town, Aliased>("`town` was removed from `state` and `city` was added");
+    assert!(changes::<Aliased, City>()[0].contains("alias `town` was removed"));
 }
 
 #[test]
@@ -128,14 +130,14 @@ fn variant_type_and_version_are_one_way_changes() {
         Sent { parcel: Old },
         Lost,
     }
-    assert_one_way::<Phase<Old>, More>("the variant `Lost` of `state`");
-    assert_one_way::<HashMap<u8, u32>, BTreeMap<u8, u64>>("`state.*` changes its type from u32 to u64");
+    assert_one_way::<Phase<Old>, More>("variant `Lost` of `state`");
+    assert_one_way::<HashMap<u8, u32>, BTreeMap<u8, u64>>("type of `state.*` changed from u32 to u64");
     let next = StateSchema { version: 2, ..of::<Old>() };
-    assert!(of::<Old>().one_way_changes(&next)[0].contains("version changes from 1 to 2"));
+    assert!(of::<Old>().one_way_changes(&next)[0].contains("version changed from 1 to 2"));
 }
 
 #[test]
-fn type_that_does_not_say_what_it_expects_is_opaque() {
+fn self_describing_types_are_opaque() {
     #[derive(Deserialize)]
     struct Flat {
         #[serde(flatten)]
@@ -147,12 +149,12 @@ fn type_that_does_not_say_what_it_expects_is_opaque() {
         One(Old),
     }
     for schema in [of::<Flat>(), of::<Tagged>(), of::<Value>()] {
-        assert_eq!(schema.root, Shape::Opaque);
+        assert_eq!(schema.root, ValueShape::Opaque);
     }
 }
 
 #[test]
-fn endless_type_has_a_schema_that_the_log_can_read() {
+fn infinitely_nested_type_has_a_deserializable_schema() {
     #[derive(Deserialize)]
     #[serde(transparent)]
     struct Endless(Vec<Self>);
@@ -161,7 +163,7 @@ fn endless_type_has_a_schema_that_the_log_can_read() {
 }
 
 #[test]
-fn keys_of_a_map_are_compared() {
+fn map_keys_are_compared() {
     #[derive(Deserialize, PartialEq, Eq, Hash)]
     enum Before {
         Open,
@@ -173,15 +175,15 @@ fn keys_of_a_map_are_compared() {
     }
     assert_eq!(
         changes::<HashMap<Before, u32>, HashMap<After, u32>>(),
-        ["only one version can read the variant `Closed` of `state.<key>`"]
+        ["variant `Closed` of `state.<key>` exists in only one version"]
     );
     assert_eq!(
         changes::<HashMap<u64, u32>, HashMap<String, u32>>(),
-        ["`state.<key>` changes its type from u64 to string"]
+        ["type of `state.<key>` changed from u64 to string"]
     );
 }
 
-/// A string that is validated after it was read.
+/// A string type that is validated after deserialization.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 struct Mail;
@@ -195,12 +197,12 @@ impl TryFrom<String> for Mail {
 }
 
 #[test]
-fn format_of_a_string_is_compared() {
+fn string_formats_are_compared() {
     assert_one_way::<Option<IpAddr>, Option<String>>(r#"from string such as ["127.0.0.1", "::1"] to string"#);
-    assert_one_way::<Vec<Ipv4Addr>, Vec<IpAddr>>("`state[]` changes its type");
-    assert_one_way::<HashMap<IpAddr, u8>, HashMap<String, u8>>("`state.<key>` changes its type");
+    assert_one_way::<Vec<Ipv4Addr>, Vec<IpAddr>>("type of `state[]` changed");
+    assert_one_way::<HashMap<IpAddr, u8>, HashMap<String, u8>>("type of `state.<key>` changed");
     assert_one_way::<Phase<Mail>, Mail>("from enum to string such as [\"ada@example.com\"]");
-    assert_one_way::<BTreeMap<u8, Mail>, BTreeMap<u8, String>>("`state.*` changes its type");
+    assert_one_way::<BTreeMap<u8, Mail>, BTreeMap<u8, String>>("type of `state.*` changed");
 
     #[derive(Deserialize)]
     struct Name(Box<str>);
@@ -208,7 +210,7 @@ fn format_of_a_string_is_compared() {
 }
 
 #[test]
-fn field_without_a_default_is_found_behind_a_validated_one() {
+fn required_field_is_found_after_validated_field() {
     #[derive(Deserialize)]
     struct Before {
         mail: Mail,
@@ -220,14 +222,18 @@ fn field_without_a_default_is_found_behind_a_validated_one() {
         corners: [Old; 4],
         last: u8,
     }
-    assert_one_way::<Option<Before>, Option<After>>("`state.last`, and it has no `#[serde(default)]`");
+    assert_one_way::<Option<Before>, Option<After>>(
+        "`state.last` exists in only one version, and the field is missing",
+    );
 }
 
 #[test]
-fn length_and_first_element_of_an_array_or_a_tuple_are_compared() {
-    assert_one_way::<[u32; 2], [u32; 3]>("`state` changes its length from 2 to 3");
-    assert_one_way::<(u8, bool), (u8, bool, u8)>("`state` changes its length from 2 to 3");
-    assert_one_way::<[Old; 2], [New; 2]>("`state[].note`, and the other one can't keep a field inside a list");
+fn tuple_length_and_first_element_are_compared() {
+    assert_one_way::<[u32; 2], [u32; 3]>("length of `state` changed from 2 to 3");
+    assert_one_way::<(u8, bool), (u8, bool, u8)>("length of `state` changed from 2 to 3");
+    assert_one_way::<[Old; 2], [New; 2]>(
+        "`state[].note` exists in only one version, and unknown fields cannot be preserved",
+    );
     assert_one_way::<[u8; 2], Vec<u8>>("from array or tuple to list");
     assert_eq!(changes::<[u8; 0], [u8; 0]>(), [""; 0]);
 }

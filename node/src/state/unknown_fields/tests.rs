@@ -3,7 +3,7 @@ use serde::Deserialize;
 use super::*;
 use crate::state::schema;
 
-const FORMATS: [Format; 2] = [Format::Json, Format::MessagePack];
+const FORMATS: [StateFormat; 2] = [StateFormat::Json, StateFormat::MessagePack];
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Old {
@@ -40,11 +40,12 @@ fn order() -> Order<New> {
     Order { plain: new(1, u64::MAX), optional: Some(new(2, 20)), by_id, phase: Phase::Paid(new(5, 50)) }
 }
 
-/// Lets the old version read [`order`] in one format, change it, and write it in another. Returns what the new version reads.
-fn after_rollback(from: Format, to: Format, changes: &[fn(&mut Order<Old>)]) -> Order<New> {
+/// Decodes [`order`] as the old version, applies `changes`, re-encodes it, and returns what the new version reads back.
+fn after_rollback(from: StateFormat, to: StateFormat, changes: &[fn(&mut Order<Old>)]) -> Order<New> {
     let schema = schema::of::<Order<Old>>();
     let encoded = from.encode(&order()).unwrap();
-    let decoded = if from == Format::Json { decode_whole(&schema, &encoded) } else { decode(&schema, from, &encoded) };
+    let decoded =
+        if from == StateFormat::Json { decode_lossless(&schema, &encoded) } else { decode(&schema, from, &encoded) };
     let Decoded { mut state, mut unknown } = decoded.unwrap();
     for change in changes {
         change(&mut state);
@@ -54,7 +55,7 @@ fn after_rollback(from: Format, to: Format, changes: &[fn(&mut Order<Old>)]) -> 
 }
 
 #[test]
-fn fields_stay_with_their_structs_through_changes() {
+fn unknown_fields_survive_changes() {
     let change = |order: &mut Order<Old>| {
         order.plain.count = 9;
         order.by_id.insert(0, Old { count: 7 });
@@ -70,7 +71,7 @@ fn fields_stay_with_their_structs_through_changes() {
 }
 
 #[test]
-fn struct_that_was_removed_does_not_pass_its_fields_on() {
+fn recreated_struct_does_not_inherit_unknown_fields() {
     let remove = |order: &mut Order<Old>| {
         order.optional = None;
         order.by_id.remove(&1);
@@ -111,16 +112,16 @@ enum Plan<T> {
     Paid(T),
 }
 
-/// Returns the text that the store gets back for a profile.
+/// Decodes a stored profile and returns the JSON that would be written back.
 fn rewritten(text: &str) -> Result<String, StateError> {
-    let Decoded { state, unknown } = decode_whole::<Profile>(&schema::of::<Profile>(), text.as_bytes())?;
+    let Decoded { state, unknown } = decode_lossless::<Profile>(&schema::of::<Profile>(), text.as_bytes())?;
     let encoded = json::encode(&state)?;
-    let merged = unknown.map_or(Ok(encoded.clone()), |unknown| unknown.merge(Format::Json, &encoded))?;
+    let merged = unknown.map_or(Ok(encoded.clone()), |unknown| unknown.merge(StateFormat::Json, &encoded))?;
     Ok(String::from_utf8(merged).unwrap())
 }
 
 #[test]
-fn kept_value_has_its_exact_text_and_known_names_are_not_kept() {
+fn only_unknown_fields_are_preserved_verbatim() {
     let text = r#"{"home": {"count": 1, "a\"b": 1.10}, "visits": 3, "huge": 340282366920938463463374607431768211455}"#;
     assert_eq!(
         rewritten(text).unwrap(),
@@ -129,7 +130,7 @@ fn kept_value_has_its_exact_text_and_known_names_are_not_kept() {
 }
 
 #[test]
-fn stored_field_that_cannot_be_kept_is_refused() {
+fn stored_field_that_cannot_be_preserved_is_rejected() {
     for (text, field) in [
         (r#"{"history": [{"count": 1, "added": 2}]}"#, "`history.0.added`"),
         (r#"{"plan": {"kind": "Paid", "count": 1, "added": 2}}"#, "`plan.added`"),
@@ -141,7 +142,7 @@ fn stored_field_that_cannot_be_kept_is_refused() {
 }
 
 #[test]
-fn state_without_unknown_fields_carries_nothing() {
+fn state_without_unknown_fields_stores_none() {
     for format in FORMATS {
         let decoded = decode::<Order<New>>(&schema::of::<Order<New>>(), format, &format.encode(&order()).unwrap());
         assert!(decoded.unwrap().unknown.is_none());
@@ -149,21 +150,31 @@ fn state_without_unknown_fields_carries_nothing() {
 }
 
 #[test]
-fn sample_shows_a_new_field_in_an_opaque_value() {
+fn sample_check_detects_new_field_in_opaque_value() {
     #[derive(Serialize, Deserialize)]
     struct Flat<T> {
         #[serde(flatten)]
         inner: T,
     }
-    fn check<T: Serialize + DeserializeOwned>(format: Format, sample: &impl Serialize) -> Result<(), StateError> {
+    fn check<T: Serialize + DeserializeOwned>(format: StateFormat, sample: &impl Serialize) -> Result<(), StateError> {
         let sample = format.encode(sample).unwrap();
         check_sample(&schema::of::<T>(), format, &sample, &format.decode::<T>(&sample).unwrap())
     }
     for format in FORMATS {
         let plans = [Plan::Paid(Old::default())].map(Some).into_iter().collect::<Vec<_>>();
         check::<Vec<Option<Plan<Old>>>>(format, &plans).unwrap();
-        assert!(check::<Vec<Option<Plan<New>>>>(format, &plans).unwrap_err().to_string().ends_with("`state[].added`"));
-        assert!(check::<Flat<New>>(format, &Old::default()).unwrap_err().to_string().ends_with("`state.added`"));
+        assert!(
+            check::<Vec<Option<Plan<New>>>>(format, &plans)
+                .unwrap_err()
+                .to_string()
+                .contains("field `state[].added` would be lost")
+        );
+        assert!(
+            check::<Flat<New>>(format, &Old::default())
+                .unwrap_err()
+                .to_string()
+                .contains("field `state.added` would be lost")
+        );
         check::<New>(format, &Old::default()).unwrap();
     }
 }

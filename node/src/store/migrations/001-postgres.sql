@@ -1,4 +1,4 @@
--- The built-in store on PostgreSQL. docs/store.md explains the tables.
+-- Initial PostgreSQL schema for the built-in store. See docs/store.md for a description of the tables.
 
 CREATE TABLE IF NOT EXISTS outpost_store (
     id text NOT NULL,
@@ -11,8 +11,8 @@ CREATE TABLE IF NOT EXISTS outpost_writers (
     batch bigint NOT NULL
 );
 
--- A state is JSON as text: `jsonb` would refuse some strings, and change some numbers. With room left in a page, an update
--- changes no index.
+-- State is stored as `text` because `jsonb` rejects some strings and normalizes some numbers. The reduced fill factor
+-- leaves free space in each page, so that updates don't have to touch the indexes.
 CREATE TABLE IF NOT EXISTS outpost_entities (
     module text COLLATE "C" NOT NULL,
     hash bigint NOT NULL,
@@ -37,7 +37,7 @@ CREATE TABLE IF NOT EXISTS outpost_answers (
 );
 CREATE INDEX IF NOT EXISTS outpost_answers_age ON outpost_answers (at_ms);
 
--- Most rows last for milliseconds, so the table needs a vacuum far more often than its size would say.
+-- Most rows only live for milliseconds, so this table must be vacuumed far more often than its size suggests.
 CREATE TABLE IF NOT EXISTS outpost_outbox (
     module text COLLATE "C" NOT NULL,
     hash bigint NOT NULL,
@@ -53,7 +53,7 @@ CREATE TABLE IF NOT EXISTS outpost_outbox (
     PRIMARY KEY (module, hash, method, key, number)
 ) WITH (autovacuum_vacuum_scale_factor = 0.01);
 CREATE INDEX IF NOT EXISTS outpost_outbox_failed ON outpost_outbox (module, hash) WHERE due_ms <> 0;
--- Numbers the events of modules with tables of their own.
+-- Sequence numbers for events published by modules that manage their own tables.
 CREATE SEQUENCE IF NOT EXISTS outpost_outbox_numbers;
 
 CREATE TABLE IF NOT EXISTS outpost_checkpoints (

@@ -1,4 +1,4 @@
--- The built-in store on SQLite. docs/store.md explains the tables.
+-- Initial SQLite schema for the built-in store. See docs/store.md for a description of the tables.
 
 CREATE TABLE IF NOT EXISTS outpost_store (
     id TEXT NOT NULL,

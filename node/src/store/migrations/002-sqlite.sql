@@ -1,5 +1,5 @@
--- Orders the outbox by stream, a pair of a sending and a receiving key, instead of by method and sending key. An existing entry
--- keeps its place in the primary key, so it stays in order with the entries that were saved before this migration.
+-- Orders the outbox by stream (a sender and receiver key pair) instead of by method and sender key. Existing entries
+-- keep their primary key, which preserves their order relative to other entries written before this migration.
 ALTER TABLE outpost_outbox RENAME COLUMN method TO receiver;
 ALTER TABLE outpost_outbox RENAME COLUMN key TO stream;
 ALTER TABLE outpost_outbox ADD COLUMN method TEXT NOT NULL DEFAULT '';

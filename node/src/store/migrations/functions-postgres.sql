@@ -1,22 +1,24 @@
--- The functions of the current schema. They are installed after each migration. A function whose parameters change gets a new name.
+-- Functions for the current schema, reinstalled after every migration. If the parameters of a function change, it must
+-- be given a new name.
 
--- Functions keep their plans, also behind a pooler, where a client can't keep a prepared statement. A plan may have been
--- made while a table was empty, so the settings ask for the indexes.
+-- Functions cache their query plans even behind a connection pooler, where clients cannot use prepared statements.
+-- A plan may have been created while a table was still empty, so the planner settings below force index scans.
 
--- Commits a batch. Returns the places of the shards whose fences let it pass, or NULL if the batch is out of its order. Also
--- returns the changes that it has left out, since their entries had gone.
+-- Commits a batch. Returns the indices of the shards that passed the fence check, or NULL if the batch is out of order.
+-- Also returns the indices of changes that were skipped because their outbox entries had already been deleted.
 CREATE OR REPLACE FUNCTION outpost_commit_2(
     _writer text, _least_generation bigint, _least_batch bigint, _generation bigint, _batch bigint, _now_ms bigint,
-    -- One element for each shard.
+    -- One element per shard.
     _shards text[], _tokens text[],
-    -- One element for each change. A change without a state deletes its entity.
+    -- One element per change. A NULL state deletes the entity.
     _places bigint[], _modules text[], _hashes bigint[], _keys bytea[], _versions bigint[], _states text[],
     _reminders bytea[], _reminder_counts bigint[], _dues_ms bigint[], _calls bytea[], _responses bytea[],
-    -- One element for each entry that a change sends.
+    -- One element per new outbox entry.
     _sent_changes bigint[], _sent_modules text[], _sent_hashes bigint[], _sent_receivers text[], _sent_streams bytea[],
     _sent_numbers bigint[], _sent_nonces bigint[], _sent_ats_ms bigint[], _sent_requests bytea[], _sent_traces text[],
     _sent_methods text[], _sent_keys bytea[],
-    -- One element for each entry that a change takes, and for each report, whose change is NULL. An entry without attempts goes.
+    -- One element per outbox entry that is consumed by a change or updated by a report. For reports, the change is
+    -- NULL. If attempts is NULL, the entry is deleted.
     _edit_places bigint[], _edit_changes bigint[], _edit_modules text[], _edit_hashes bigint[], _edit_receivers text[],
     _edit_streams bytea[], _edit_numbers bigint[], _edit_nonces bigint[], _edit_attempts bytea[], _edit_dues_ms bigint[],
     OUT _held bigint[], OUT _repeats bigint[]
@@ -45,7 +47,7 @@ BEGIN
         FOR UPDATE OF fence
     );
 
-    -- The node's other changes wait behind this batch. So it gives up at once, and the node sends the locked row alone.
+    -- This batch blocks the node's other writes, so fail fast on a locked row. The node will retry that row separately.
     PERFORM set_config('lock_timeout', '5ms', true);
 
     IF array_remove(_edit_changes, NULL) <> '{}' THEN
@@ -61,7 +63,7 @@ BEGIN
             RETURNING taker.change
         )
         SELECT ARRAY(SELECT change FROM taker EXCEPT SELECT change FROM taken) INTO _repeats;
-        -- No shard has the place 0, so the statements below leave these changes out.
+        -- Shard indices start at 1, so setting this to 0 makes the statements below skip the change.
         FOREACH _repeat IN ARRAY _repeats LOOP
             _places[_repeat] := 0;
         END LOOP;
@@ -121,8 +123,8 @@ BEGIN
 END
 $$;
 
--- Returns a row for each key: its entity, or the answer of a call if one is named. Each row has the writer's last batch.
--- A policy that would hide a row raises an error instead.
+-- Returns one row per key, containing either the entity or, if a call is given, its cached response. Every row also
+-- includes the writer's last batch. Row-level security policies raise an error instead of silently hiding rows.
 CREATE OR REPLACE FUNCTION outpost_load(_writer text, _modules text[], _hashes bigint[], _keys bytea[], _calls bytea[])
 RETURNS TABLE (generation bigint, batch bigint, version bigint, state text, reminders bytea, at_ms bigint, response bytea)
 LANGUAGE plpgsql STABLE

@@ -1,4 +1,4 @@
-//! Sends a batch to the function `outpost_commit_2`, as one array for each column.
+//! Encodes a batch as arguments to the `outpost_commit_2` SQL function, using one array per column.
 
 use std::sync::LazyLock;
 
@@ -9,12 +9,12 @@ use tokio_postgres::{
 };
 
 use crate::store::{
-    batch::{Batch, Change, Committed},
+    batch::{CommitResult, EntityChange, WriteBatch},
     engine::sql_time,
-    entry::{Entry, EntryId},
+    entry::{EntryId, OutboxEntry},
 };
 
-/// The number of the function's parameters.
+/// Number of parameters that `outpost_commit_2` takes.
 const PARAMETERS: usize = 41;
 
 static COMMIT: LazyLock<String> = LazyLock::new(|| {
@@ -22,11 +22,11 @@ static COMMIT: LazyLock<String> = LazyLock::new(|| {
     format!("SELECT * FROM outpost_commit_2({})", parameters.join(", "))
 });
 
-/// The values of the parameters, in their order.
+/// The function arguments, in positional order.
 #[derive(Default)]
-struct Arguments<'a>(Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>);
+struct CommitArguments<'a>(Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>);
 
-impl<'a> Arguments<'a> {
+impl<'a> CommitArguments<'a> {
     fn add(&mut self, kind: Type, value: impl ToSql + Send + Sync + 'a) {
         self.0.push((Box::new(value), kind));
     }
@@ -45,51 +45,52 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// An entry that a change takes, or that a report is about.
-struct Edit<'a> {
+/// An update to an outbox entry, caused either by a change that consumes the entry or by a delivery report.
+struct OutboxEdit<'a> {
     fencing_token: usize,
     change: Option<usize>,
     id: &'a EntryId,
     attempts: Option<Vec<u8>>,
-    /// See [`Report::due_column`](crate::store::entry::Report::due_column).
+    /// Value for the `due_ms` column; see [`OutboxReport::due_column`](crate::store::entry::OutboxReport::due_column).
     due: i64,
 }
 
-/// SQL counts from 1.
-fn place(index: usize) -> i64 {
+/// Converts a zero-based index to a one-based SQL array index.
+fn sql_index(index: usize) -> i64 {
     index as i64 + 1
 }
 
-pub(super) async fn run(client: &Client, batch: &Batch) -> Result<Option<Committed>, Error> {
-    let Batch { writer, least, position, now, fencing_tokens, .. } = batch;
-    let mut arguments = Arguments::default();
+pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<Option<CommitResult>, Error> {
+    let WriteBatch { writer, min_position, position, now, fencing_tokens, .. } = batch;
+    let mut arguments = CommitArguments::default();
     arguments.add(Type::TEXT, writer);
-    for number in [least.generation, least.batch, position.generation, position.batch, sql_time(*now)] {
+    for number in [min_position.generation, min_position.batch, position.generation, position.batch, sql_time(*now)] {
         arguments.add(Type::INT8, number);
     }
-    let of_fencing_tokens: Vec<_> = fencing_tokens.iter().map(AsRef::as_ref).collect();
-    arguments.column(Type::TEXT_ARRAY, &of_fencing_tokens, |fencing_token| fencing_token.shard.as_str());
-    arguments.column(Type::TEXT_ARRAY, &of_fencing_tokens, |fencing_token| &fencing_token.token);
+    let tokens: Vec<_> = fencing_tokens.iter().map(AsRef::as_ref).collect();
+    arguments.column(Type::TEXT_ARRAY, &tokens, |fencing_token| fencing_token.shard.as_str());
+    arguments.column(Type::TEXT_ARRAY, &tokens, |fencing_token| &fencing_token.token);
     add_changes(&mut arguments, batch);
     add_sent(&mut arguments, batch);
     add_edits(&mut arguments, batch);
 
     let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
         arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
-    // The row comes before the commit. This call also waits for the end of the answer, and so for the commit.
+    // The server sends the result row before it commits. This method waits for the complete response, which includes
+    // the commit.
     let row = client.query_typed_one(&COMMIT, &parameters).await?;
     let Some(held) = row.try_get::<_, Option<Vec<i64>>>(0)? else { return Ok(None) };
-    let repeats: Vec<i64> = row.try_get(1)?;
-    Ok(Some(Committed {
-        held: (0..fencing_tokens.len()).map(|index| held.contains(&place(index))).collect(),
-        repeats: repeats.into_iter().map(|place| place as usize - 1).collect(),
+    let duplicates: Vec<i64> = row.try_get(1)?;
+    Ok(Some(CommitResult {
+        held: (0..fencing_tokens.len()).map(|index| held.contains(&sql_index(index))).collect(),
+        duplicates: duplicates.into_iter().map(|sql_index| sql_index as usize - 1).collect(),
     }))
 }
 
-fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { fencing_tokens, changes, .. }: &'a Batch) {
-    arguments.column(Type::INT8_ARRAY, changes, |(fencing_token, _)| place(*fencing_token));
+fn add_changes<'a>(arguments: &mut CommitArguments<'a>, WriteBatch { fencing_tokens, changes, .. }: &'a WriteBatch) {
+    arguments.column(Type::INT8_ARRAY, changes, |(fencing_token, _)| sql_index(*fencing_token));
     arguments.column(Type::TEXT_ARRAY, changes, |(fencing_token, _)| fencing_tokens[*fencing_token].shard.module());
-    let changes: Vec<&'a Change> = changes.iter().map(|(_, change)| &**change).collect();
+    let changes: Vec<&'a EntityChange> = changes.iter().map(|(_, change)| &**change).collect();
     arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
     arguments.column(Type::INT8_ARRAY, &changes, |it| Some(it.row.as_ref()?.version));
@@ -101,12 +102,12 @@ fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { fencing_tokens, change
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.response.as_ref()?.response.as_ref());
 }
 
-fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
-    let mut sent: Vec<(usize, &'a Entry)> = Vec::new();
+fn add_sent<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
+    let mut sent: Vec<(usize, &'a OutboxEntry)> = Vec::new();
     for (index, (_, change)) in batch.changes.iter().enumerate() {
         sent.extend(change.sent.iter().map(|entry| (index, &**entry)));
     }
-    arguments.column(Type::INT8_ARRAY, &sent, |(change, _)| place(*change));
+    arguments.column(Type::INT8_ARRAY, &sent, |(change, _)| sql_index(*change));
     arguments.ids(&sent, |(_, entry)| &entry.id);
     arguments.column(Type::INT8_ARRAY, &sent, |(_, entry)| sql_time(entry.sent_at));
     arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.request[..]);
@@ -115,17 +116,17 @@ fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
     arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.key);
 }
 
-fn add_edits<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
+fn add_edits<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     let mut edits = Vec::new();
     for (index, (fencing_token, change)) in batch.changes.iter().enumerate() {
         if let Some(id) = &change.taken {
-            edits.push(Edit { fencing_token: *fencing_token, change: Some(index), id, attempts: None, due: 0 });
+            edits.push(OutboxEdit { fencing_token: *fencing_token, change: Some(index), id, attempts: None, due: 0 });
         }
     }
     for (fencing_token, reports) in &batch.reports {
         for report in reports.iter() {
             let attempts = report.attempts_column();
-            edits.push(Edit {
+            edits.push(OutboxEdit {
                 fencing_token: *fencing_token,
                 change: None,
                 id: &report.id,
@@ -134,8 +135,8 @@ fn add_edits<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
             });
         }
     }
-    arguments.column(Type::INT8_ARRAY, &edits, |edit| place(edit.fencing_token));
-    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.change.map(place));
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| sql_index(edit.fencing_token));
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.change.map(sql_index));
     arguments.ids(&edits, |edit| edit.id);
     arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts.clone());
     arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.due);

@@ -1,7 +1,8 @@
-//! Keeps one connection to PostgreSQL, and judges the results of its statements.
+//! Manages a single PostgreSQL connection and classifies statement errors.
 //!
-//! The wait for a turn, the handshake and the statement each have their own time limit. With one limit for all three, a slow
-//! server would never be reached: each timeout closes the connection, and the next request begins with a handshake again.
+//! Waiting for the connection, performing the handshake and executing the statement each have a separate timeout. With
+//! one overall timeout, a request to a slow server might never succeed, because every timeout closes the connection and
+//! forces the next request to start with a new handshake.
 
 use std::{
     future::poll_fn,
@@ -25,63 +26,69 @@ use tokio_postgres::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::server::Server;
+use super::server::PgServer;
 use crate::store::engine::StoreError;
 
-/// The time limit of a handshake, in multiples of `store.timeout`. With TLS and a password, it takes seven round trips.
+/// Handshake timeout, as a multiple of `store.timeout`. A handshake with TLS and a password takes seven round trips.
 const HANDSHAKE_TIMEOUTS: u32 = 3;
-/// The longest wait for a turn on a lane that makes progress, in multiples of `store.timeout`.
+/// Maximum time to wait for a connection that is busy but making progress, as a multiple of `store.timeout`.
 const QUEUE_TIMEOUTS: u32 = 12;
 
-/// A connection that is opened when it is needed, and that has one statement at a time.
+/// A lazily opened connection that executes one statement at a time.
 #[derive(Debug)]
-pub(super) struct Lane {
-    server: Server,
+pub(super) struct LazyConnection {
+    server: PgServer,
     timeout: Duration,
-    connection: Mutex<Connection>,
-    /// The last time at which a handshake or a statement got its response.
+    connection: Mutex<SessionState>,
+    /// Time at which a handshake or statement last completed.
     last_progress: parking_lot::Mutex<Instant>,
 }
 
 #[derive(Debug, Default)]
-enum Connection {
+enum SessionState {
     #[default]
     Closed,
-    /// The handshake outlives the request that began it, so that the next request can use the connection.
-    Opening(AbortOnDropHandle<Result<Session, StoreError>>),
-    Open(Session),
+    /// A handshake is in progress. It keeps running if its request times out, so that the next request can use it.
+    Opening(AbortOnDropHandle<Result<PgSession, StoreError>>),
+    Open(PgSession),
 }
 
 #[derive(Debug)]
-struct Session {
+struct PgSession {
     client: Client,
-    /// Whether the server has stopped waiting for a synchronous standby. It then reports a success, with a warning.
+    /// Whether the server gave up waiting for a synchronous standby. When that happens, PostgreSQL emits a warning but
+    /// still reports success.
     is_unreplicated: Arc<AtomicBool>,
     _connection: AbortOnDropHandle<()>,
 }
 
-/// The use of a lane. Dropping it closes the connection, since a statement goes on without its future.
-pub(super) struct Turn<'a> {
-    lane: &'a Lane,
-    connection: MutexGuard<'a, Connection>,
-    session: Session,
+/// Exclusive access to a connection for one request.
+///
+/// Dropping the guard closes the connection, because the server would otherwise keep executing the abandoned statement.
+pub(super) struct SessionGuard<'a> {
+    owner: &'a LazyConnection,
+    connection: MutexGuard<'a, SessionState>,
+    session: PgSession,
     is_new: bool,
 }
 
-impl Lane {
-    pub(super) fn new(server: Server, timeout: Duration) -> Self {
+impl LazyConnection {
+    pub(super) fn new(server: PgServer, timeout: Duration) -> Self {
         Self { server, timeout, connection: Mutex::default(), last_progress: Instant::now().into() }
     }
 
-    /// Waits for the earlier requests and for a connection, until the lane has made no progress for `store.timeout`.
-    pub(super) async fn turn(&self) -> Result<Turn<'_>, StoreError> {
+    /// Waits for exclusive access to the connection, opening it if necessary.
+    ///
+    /// Times out if the connection makes no progress for `store.timeout`.
+    pub(super) async fn acquire(&self) -> Result<SessionGuard<'_>, StoreError> {
         let limit = Instant::now() + self.timeout * QUEUE_TIMEOUTS;
         let mut deadline = Instant::now() + self.timeout;
-        let mut turn = pin!(self.connected());
+        let mut guard = pin!(self.connected());
         loop {
-            if let Ok(turn) = timeout_at(deadline, &mut turn).await {
-                return turn;
+            if let Ok(guard) = timeout_at(deadline, &mut guard).await {
+                return guard;
             }
+            // Extend the deadline as long as the requests ahead of us are completing, up to the overall limit.
             let extended = limit.min(*self.last_progress.lock() + self.timeout);
             if extended <= deadline {
                 return Err(StoreError::timed_out(self.timeout));
@@ -90,49 +97,52 @@ impl Lane {
         }
     }
 
-    async fn connected(&self) -> Result<Turn<'_>, StoreError> {
+    async fn connected(&self) -> Result<SessionGuard<'_>, StoreError> {
         let mut connection = self.connection.lock().await;
-        // The result of a handshake that nobody waited for may be out of date.
-        let mut is_stale = matches!(&*connection, Connection::Opening(handshake) if handshake.is_finished());
+        // If the handshake finished while no request was waiting for it, its result may be stale.
+        let mut is_stale = matches!(&*connection, SessionState::Opening(handshake) if handshake.is_finished());
         loop {
-            if let Connection::Opening(handshake) = &mut *connection {
-                let opened = handshake.await.unwrap_or_else(|error| Err(StoreError::Away(error.to_string())));
-                *connection = Connection::Closed;
+            if let SessionState::Opening(handshake) = &mut *connection {
+                let opened = handshake.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())));
+                // The guard takes ownership of the session, so the state stays `Closed` unless the request completes
+                // and puts it back.
+                *connection = SessionState::Closed;
                 if !is_stale || opened.as_ref().is_ok_and(|session| !session.client.is_closed()) {
                     let session = opened?;
                     *self.last_progress.lock() = Instant::now();
-                    return Ok(Turn { lane: self, connection, session, is_new: true });
+                    return Ok(SessionGuard { owner: self, connection, session, is_new: true });
                 }
             }
-            if let Connection::Open(session) = std::mem::take(&mut *connection)
+            if let SessionState::Open(session) = std::mem::take(&mut *connection)
                 && !session.client.is_closed()
             {
-                return Ok(Turn { lane: self, connection, session, is_new: false });
+                return Ok(SessionGuard { owner: self, connection, session, is_new: false });
             }
-            *connection = Connection::Opening(self.begin_handshake());
+            *connection = SessionState::Opening(self.begin_handshake());
             is_stale = false;
         }
     }
 
-    fn begin_handshake(&self) -> AbortOnDropHandle<Result<Session, StoreError>> {
+    fn begin_handshake(&self) -> AbortOnDropHandle<Result<PgSession, StoreError>> {
         let server = self.server.clone();
         let limit = self.timeout;
         AbortOnDropHandle::new(Handle::current().spawn(async move {
-            let opened = timeout(limit * HANDSHAKE_TIMEOUTS, Session::open(&server)).await;
+            let opened = timeout(limit * HANDSHAKE_TIMEOUTS, PgSession::open(&server)).await;
             opened.unwrap_or_else(|_| Err(StoreError::timed_out(limit)))
         }))
     }
 }
 
-impl Session {
-    async fn open(server: &Server) -> Result<Self, StoreError> {
-        let (client, mut connection) = server.connect().await.map_err(|error| StoreError::Away(error.to_string()))?;
+impl PgSession {
+    async fn open(server: &PgServer) -> Result<Self, StoreError> {
+        let (client, mut connection) =
+            server.connect().await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let is_unreplicated = Arc::new(AtomicBool::new(false));
         let warned = Arc::clone(&is_unreplicated);
-        // The connection passes a warning on before it passes the result that follows.
+        // The connection yields a notice before the result that follows it, so the flag is always set in time.
         let drive = async move {
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
-                // The text depends on the server's language, and the code is that of any warning.
+                // Match on the source file, because the message is localized and the code is a generic warning.
                 if matches!(message, AsyncMessage::Notice(notice) if notice.file() == Some("syncrep.c")) {
                     warned.store(true, SeqCst);
                 }
@@ -142,51 +152,54 @@ impl Session {
     }
 }
 
-impl Turn<'_> {
-    /// Returns whether the connection was opened for this turn.
+impl SessionGuard<'_> {
+    /// Returns `true` if the connection was newly opened for this request.
     pub(super) fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// Runs a statement for up to `store.timeout`, and ends the turn.
+    /// Executes a statement, waiting up to `store.timeout`, and then releases the connection.
     pub(super) async fn run<T>(
         self,
         statement: impl AsyncFnOnce(&Client) -> Result<T, tokio_postgres::Error>,
     ) -> Result<T, StoreError> {
-        let limit = self.lane.timeout;
+        let limit = self.owner.timeout;
         let result = timeout(limit, statement(&self.session.client)).await.map_err(|_| StoreError::timed_out(limit))?;
         self.end(result)
     }
 
-    /// Judges the result of the turn. The connection stays only if the server has given a clear answer.
+    /// Classifies the result of a statement. The connection is only reused if the outcome is known.
     fn end<T>(mut self, result: Result<T, tokio_postgres::Error>) -> Result<T, StoreError> {
         if self.session.is_unreplicated.load(SeqCst) {
-            return Err(StoreError::Away("the server has stopped waiting for its synchronous standby".to_owned()));
+            return Err(StoreError::Unavailable(
+                "commit may not be replicated: the server stopped waiting for its synchronous standby".to_owned(),
+            ));
         }
         let result = result.map_err(|error| match error.as_db_error() {
             Some(lock) if *lock.code() == SqlState::LOCK_NOT_AVAILABLE => {
-                StoreError::Locked(format!("another session holds a lock: {}", describe(lock)))
+                StoreError::Locked(format!("blocked by a lock held by another database session: {}", describe(lock)))
             }
-            Some(refusal) if is_refusal(refusal) => StoreError::Refused(describe(refusal)),
-            Some(other) => StoreError::Away(describe(other)),
-            None => StoreError::Away(with_causes(&error)),
+            Some(rejection) if is_rejection(rejection) => StoreError::Rejected(describe(rejection)),
+            Some(other) => StoreError::Unavailable(describe(other)),
+            None => StoreError::Unavailable(with_causes(&error)),
         });
-        if !matches!(result, Err(StoreError::Away(_))) {
-            *self.lane.last_progress.lock() = Instant::now();
-            *self.connection = Connection::Open(self.session);
+        if !matches!(result, Err(StoreError::Unavailable(_))) {
+            *self.owner.last_progress.lock() = Instant::now();
+            *self.connection = SessionState::Open(self.session);
         }
         result
     }
 }
 
-/// Leaves out the detail, which quotes the data.
+/// Formats a database error. The `DETAIL` field is omitted because it can contain user data.
 fn describe(error: &DbError) -> String {
     format!("{} ({})", error.message(), error.code().code())
 }
 
-/// Returns whether the server has rolled a statement back, for a reason that another attempt would meet too.
-fn is_refusal(error: &DbError) -> bool {
-    // These are the classes of data, constraints, rights and names, limits, and triggers.
+/// Returns `true` if the server rolled back the statement and a retry would fail for the same reason.
+fn is_rejection(error: &DbError) -> bool {
+    // SQLSTATE classes for data exceptions, constraint violations, syntax and access errors, limits and PL/pgSQL
+    // errors.
     const CLASSES: [&str; 5] = ["22", "23", "42", "54", "P0"];
     const CODES: [SqlState; 4] =
         [SqlState::DISK_FULL, SqlState::CARDINALITY_VIOLATION, SqlState::DATA_CORRUPTED, SqlState::INDEX_CORRUPTED];

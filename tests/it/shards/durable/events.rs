@@ -26,13 +26,13 @@ on_both_engines!(
     #[ignore = "slow"]
     events_arrive_once_and_in_order_through_moves_a_split_and_a_crash,
     dead_letter_blocks_only_the_later_events_of_its_key,
-    stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound,
+    stuck_subscriber_is_isolated_and_bounded,
     repeated_delivery_changes_no_durable_entity,
     #[ignore = "slow"]
     transfers_in_all_directions_keep_the_sum,
 );
 
-/// A cluster of the program `post`.
+/// A cluster running the `post` test program.
 struct Post {
     cluster: TestCluster,
     desk: Arc<Desk>,
@@ -62,7 +62,7 @@ impl Post {
         self.cluster.handle::<SinkHandle>("n1").get(notes(key, 0)).await.unwrap().get_ref().number
     }
 
-    /// Returns the numbers of a key that the journal has taken.
+    /// Returns the event numbers that the journal has accepted for a key.
     fn journal(&self, key: &str) -> Vec<i64> {
         let arrivals = self.arrivals.borrow();
         arrivals.iter().filter(|it| it.is_taken && it.note.key == key).map(|it| it.note.number).collect()
@@ -80,7 +80,7 @@ impl Post {
         change_deliveries(&self.cluster, "source", action, filter).await
     }
 
-    async fn shown(&self, part: &str) {
+    async fn wait_for_problem(&self, part: &str) {
         shown_for(&self.cluster, "source", part).await;
     }
 }
@@ -120,18 +120,18 @@ async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engin
         () = faults => {}
     }
     post.cluster
-        .wait_until("the take-over", |view| {
+        .wait_until("the failover", |view| {
             module(view, "sink")?.shards_on("n3").next().map_or(Ok(()), |_| Err(String::new()))
         })
         .await;
-    // A call that has lost its caller runs to its end, before the next one of its key.
+    // A call whose caller has gone away still runs to completion before the next call for the same key.
     let last = join_all((0..KEYS).map(|key| sources.publish(notes(&key.to_string(), 1)))).await;
     post.cluster.wait_idle().await;
     for (key, last) in last.into_iter().enumerate() {
         let key = key.to_string();
         let last = last.unwrap().get_ref().number;
         assert_eq!(post.sunk(&key).await, last, "key {key}");
-        // A plain method may get a run of events again, but none before the one that it follows.
+        // A plain subscriber may receive duplicates, but never receives an event before its predecessor.
         let next = |highest: i64, number: i64| (number <= highest + 1).then_some(highest.max(number));
         assert_eq!(post.journal(&key).into_iter().try_fold(0, next), Some(last), "{:?}", post.journal(&key));
     }
@@ -152,13 +152,13 @@ async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
 
     post.cluster.kill("n1");
     post.cluster.restart("n1").await;
-    post.shown("see `outpost delivery list source --dead-letters`").await;
+    post.wait_for_problem("run `outpost delivery list source --dead-letters`").await;
     post.cluster.wait_idle().await;
     let Backlog { waiting, dead_letters, .. } = post.backlog("journal").await;
     assert_eq!([waiting, dead_letters], [5, 2]);
     let metrics = scrape(post.cluster.node("n1")).await;
     assert_eq!(metrics.get("outpost_deliveries_dead_letters", &[("kind", "call"), ("target", "journal")]), Some(2.0));
-    let failed = listed(&post.cluster, "source", |_| true).await;
+    let failed = wait_for_deliveries(&post.cluster, "source", |_| true).await;
     assert_eq!((failed.total, &*failed.deliveries[0].error), (4, "InvalidArgument: the note is smudged"));
 
     post.desk.refused().clear();
@@ -167,13 +167,13 @@ async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
     post.cluster.wait_idle().await;
     assert_eq!([post.journal("ada"), post.journal("eve")], [vec![1, 2, 3], vec![2, 3]]);
     assert_eq!([post.sunk("ada").await, post.sunk("eve").await], [3, 3]);
-    at_rest(&post.cluster, "source", |it| it.runtime_problems.is_empty()).await;
+    wait_serving(&post.cluster, "source", |it| it.runtime_problems.is_empty()).await;
 }
 
-async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engine) {
+async fn stuck_subscriber_is_isolated_and_bounded(engine: Engine) {
     let post = Post::start(engine.nodes(1).set("delivery.max_backlog", "200")).await;
     post.desk.latch.shut(true);
-    // The backlog takes several pages, by its number and by its bytes.
+    // The backlog spans several pages, both by count and by size.
     for round in 1..=4 {
         post.sources.publish(Batch { padding: 3000, ..notes("ada", 50) }).await.unwrap();
         let has_all =
@@ -181,11 +181,11 @@ async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engi
         until("the other subscriber", has_all).await;
     }
     refused(post.sources.publish(notes("ada", 1)).await, Code::ResourceExhausted, "`delivery.max_backlog`");
-    post.shown("events and calls for `journal` are late").await;
+    post.wait_for_problem("events and calls for `journal` are delayed").await;
     post.desk.latch.shut(false);
     post.cluster.wait_idle().await;
     assert_eq!(post.journal("ada"), Vec::from_iter(1..=200));
-    assert_eq!(post.sunk("ada").await, 200, "a refused event reaches no subscriber");
+    assert_eq!(post.sunk("ada").await, 200, "a rejected event must not be delivered");
 
     post.desk.latch.shut(true);
     post.publish("ada", 100).await;
@@ -193,7 +193,7 @@ async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engi
     assert_eq!(post.backlog("journal").await.waiting, 0);
 }
 
-/// Adds an interceptor that keeps the metadata of the last one-way call.
+/// Adds an interceptor that captures the metadata of the most recent one-way call.
 fn with_tap(app: App, tap: &Arc<Mutex<MetadataMap>>) -> App {
     let tap = Arc::clone(tap);
     app.interceptor(move |request: Request<()>| {
@@ -204,7 +204,7 @@ fn with_tap(app: App, tap: &Arc<Mutex<MetadataMap>>) -> App {
     })
 }
 
-/// Sends two one-way calls, and makes the first one again. Returns that call.
+/// Sends two one-way calls and replays the first. Returns a function that rebuilds the replayed request.
 async fn repeat_first_call(post: &Post, tap: &Mutex<MetadataMap>) -> impl Fn() -> Request<Note> + use<> {
     let mut first = None;
     for _ in 0..2 {
@@ -226,9 +226,9 @@ async fn repeated_delivery_changes_no_durable_entity(engine: Engine) {
     let shared = Arc::clone(&tap);
     let post = Post::of(engine.nodes(1), move |desk| with_tap(post::app(desk), &shared)).await;
     let again = repeat_first_call(&post, &tap).await;
-    // Another cluster is a client, and its entries are in another store.
+    // Calls from another cluster arrive as client calls, and their outbox entries are in a different store.
     SinkClient::new(post.cluster.client("n1")).take(again()).await.unwrap();
-    assert_eq!(post.sunk("ada").await, -1, "an answered change was left out");
+    assert_eq!(post.sunk("ada").await, -1, "an acknowledged update was skipped");
 }
 
 async fn transfers_in_all_directions_keep_the_sum(engine: Engine) {
@@ -238,7 +238,7 @@ async fn transfers_in_all_directions_keep_the_sum(engine: Engine) {
     for owner in owners {
         wallets.deposit(DepositRequest { owner: owner.to_owned(), cents: 1000 }).await.unwrap();
     }
-    let shard = at_rest(&cluster, "wallets", |_| true).await.shard_of("bob").name.clone();
+    let shard = wait_serving(&cluster, "wallets", |_| true).await.shard_of("bob").name.clone();
     cluster.move_module(&shard, "n2").await;
     let transfer = |number: usize| {
         let owner = owners[number % 2].to_owned();
@@ -259,7 +259,7 @@ async fn event_is_saved_with_its_change_or_not_at_all() {
     post.sources.publish(Batch { panics: true, ..notes("ada", 5) }).await.unwrap_err();
     post.sources.publish(Batch { fails: true, ..notes("ada", 5) }).await.unwrap_err();
     let huge = Batch { padding: 300_000, ..notes("ada", 1) };
-    refused(post.sources.publish(huge).await, Code::ResourceExhausted, "send its id instead");
+    refused(post.sources.publish(huge).await, Code::ResourceExhausted, "send its ID instead");
     post.publish("ada", 1).await;
     post.cluster.wait_idle().await;
     post.cluster.store().fail();
@@ -293,14 +293,14 @@ async fn subscriber_that_is_down_costs_no_attempt() {
 async fn shard_that_is_down_delays_no_call_for_another_shard() {
     let engine = Engine::sqlite();
     let mut post = Post::start(engine.nodes(1)).await;
-    let sink = at_rest(&post.cluster, "sink", |_| true).await;
+    let sink = wait_serving(&post.cluster, "sink", |_| true).await;
     post.cluster.stop("n1").await;
     engine.sql("UPDATE outpost_fence SET owner = 'another-cluster' WHERE shard = 'sink/0'").await;
     post.cluster.restart("n1").await;
     post.sources = post.cluster.handle("n1");
-    // Each shard of the source has more keys for the shard that is down than it makes calls at a time.
+    // Each source shard has more keys for the unavailable shard than its delivery concurrency allows.
     let keys: Vec<String> = (0..1200).map(|key| key.to_string()).collect();
-    // A busy machine does not finish 1,200 writes at once in time.
+    // On a loaded machine, 1,200 concurrent writes would time out.
     for keys in keys.chunks(100) {
         let sent = keys.iter().map(|key| post.sources.publish(Batch { is_one_way: true, ..notes(key, 1) }));
         futures_util::future::try_join_all(sent).await.unwrap();
@@ -337,7 +337,7 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
     let program = move |desk: &Arc<Desk>| {
         app(post::lone_source()).add(if is_new.load(SeqCst) { post::sink(desk) } else { post::journal(desk) })
     };
-    // A backlog is late once it has more than half of its limit.
+    // A backlog is reported as delayed once it exceeds half of its limit.
     let setup = nodes(1).set("delivery.max_attempts", "1").set("delivery.max_backlog", "4");
     let mut post = Post::of(setup, program).await;
     post.desk.latch.shut(true);
@@ -345,10 +345,10 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
     post.cluster.kill("n1");
     version.store(true, SeqCst);
     let refusal = outpost_tests::cluster::add_with_override(&mut post.cluster, "n1").await;
-    assert!(refusal.contains("3 saved calls of `source` wait for"), "{refusal}");
+    assert!(refusal.contains("has 3 pending deliveries from `source`"), "{refusal}");
     post.sources = post.cluster.handle("n1");
     post.publish("bob", 2).await;
-    post.shown("no module serves `post.v1.Journal`").await;
+    post.wait_for_problem("unknown service `post.v1.Journal`").await;
     until("bob's events", async || (post.sunk("bob").await == 2).then_some(()).ok_or_else(String::new)).await;
     assert_eq!(post.sunk("ada").await, 0);
     let Backlog { waiting, dead_letters, .. } = post.backlog("journal").await;
@@ -359,7 +359,7 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
 async fn one_way_call_needs_a_declared_dependency_and_no_client_reaches_a_subscriber() {
     let post = Post::of(nodes(1), |desk| app(post::lone_source()).add(post::sink(desk)).add(post::journal(desk))).await;
     let one_way = post.sources.publish(Batch { is_one_way: true, ..notes("ada", 1) }).await;
-    assert!(one_way.unwrap_err().message().contains("depends_on"), "a subscription is no dependency");
+    assert!(one_way.unwrap_err().message().contains("depends_on"), "a subscription is not a dependency");
     let mut journal = post::v1::journal_client::JournalClient::new(post.cluster.client("n1"));
     journal.on_note(Note::default()).await.unwrap_err();
     assert_eq!(post.desk.latch.arrivals(), 0);
@@ -385,7 +385,7 @@ async fn subscriber_may_be_outside_the_program() {
 async fn reminder_follows_a_calendar_and_catches_up_once() {
     const DAY: Duration = Duration::from_secs(86_400);
     let post = Post::start(nodes(1)).await;
-    // The next time is at least two hours away, so the real clock adds none.
+    // The next occurrence is at least two hours away, so real time cannot trigger an extra firing.
     let hour = post.cluster.now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() / 3600;
     let cron = format!("0 {} * * *", (hour + 12) % 24);
     post.sources.publish(Batch { cron, ..notes("ada", 1) }).await.unwrap();
@@ -394,10 +394,10 @@ async fn reminder_follows_a_calendar_and_catches_up_once() {
         assert_eq!(post.sunk("ada").await, runs);
     }
     let never = Batch { cron: "0 0 30 2 *".to_owned(), ..notes("ada", 1) };
-    refused(post.sources.publish(never).await, Code::InvalidArgument, "is no cron expression");
+    refused(post.sources.publish(never).await, Code::InvalidArgument, "invalid cron expression");
 }
 
-/// The retry of such a commit finds the event's entry deleted, just as a duplicate delivery would.
+/// When the commit is retried, the outbox entry is already deleted, which looks the same as a duplicate delivery.
 #[tokio::test]
 async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
     let Some(server) = Postgres::start().await else { return };
@@ -421,13 +421,14 @@ async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
         .await;
     proxy.drop_responses();
     server.sql("INSERT INTO released DEFAULT VALUES").await;
-    until("its end", async || finds_a_row("SELECT 1 FROM outpost_entities WHERE module = 'sink'").await).await;
+    until("the commit to complete", async || finds_a_row("SELECT 1 FROM outpost_entities WHERE module = 'sink'").await)
+        .await;
     proxy.cut();
     post.cluster.wait_idle().await;
     assert_eq!(post.sunk("ada").await, 1);
 }
 
-/// A subscriber without entities, which counts each note and refuses it.
+/// A subscriber without entities that counts and then rejects each note.
 struct Lockout(outpost::DurableMap<i64>);
 
 #[tonic::async_trait]
@@ -469,7 +470,12 @@ async fn error_that_a_map_has_committed_ends_the_delivery() {
 async fn call_that_keeps_losing_the_node_of_its_receiver_becomes_a_dead_letter() {
     let engine = Engine::sqlite();
     let mut post = Post::start(engine.nodes(2).voters(1)).await;
-    post.cluster.apply("[module.source]\npin = { node = 'n1', reason = 'a test' }\n[module.journal]\nkind = 'exclusive'\npin = { node = 'n2', reason = 'a test' }").await;
+    post.cluster
+        .apply(
+            "[module.source]\npin = { node = 'n1', reason = 'a test' }\n[module.journal]\nkind = 'exclusive'\npin = { \
+         node = 'n2', reason = 'a test' }",
+        )
+        .await;
     post.desk.latch.shut(true);
     post.publish("ada", 1).await;
     for attempts in 1..=3 {
@@ -477,7 +483,8 @@ async fn call_that_keeps_losing_the_node_of_its_receiver_becomes_a_dead_letter()
         post.cluster.kill("n2");
         post.cluster.restart("n2").await;
     }
-    let list = listed(&post.cluster, "source", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
+    let list =
+        wait_for_deliveries(&post.cluster, "source", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
     assert_eq!(list.deliveries[0].attempts, 3);
     assert!(list.deliveries[0].error.contains("crashes"), "{list:?}");
 }

@@ -1,6 +1,7 @@
-//! INV-12 in real processes: clients repeat each call under its id until it is answered, while nodes and the database fail.
+//! INV-12 in real processes: clients retry each call with the same ID until it succeeds, while nodes and the database
+//! fail.
 //!
-//! Each call adds 1 to its key, or reads the key. So the answers of a key fix the only order that could be linearizable.
+//! Each call either increments or reads a key, so the responses for a key determine the only possible linearization.
 
 use std::sync::{Mutex, atomic::AtomicUsize};
 
@@ -20,12 +21,12 @@ use super::*;
 const KEYS: usize = 12;
 const CLIENTS: usize = 16;
 
-/// A call that was answered in the end.
+/// A call that eventually succeeded.
 #[derive(Debug, Clone, Copy)]
 struct Responded {
     key: usize,
     adds: bool,
-    /// The number before the call.
+    /// The counter's value before the call.
     value: i64,
     sent: Instant,
     responded: Instant,
@@ -62,12 +63,12 @@ impl History {
         self.calls.lock().unwrap().push(Responded { key, adds, value, sent, responded: Instant::now() });
     }
 
-    /// Waits until each key has taken some more changes.
+    /// Waits until every key has been updated several more times.
     async fn goes_on(&self) {
         let before = self.calls.lock().unwrap().len();
         let has_changed =
             |key| self.calls.lock().unwrap()[before..].iter().filter(|it| it.key == key && it.adds).count() > 5;
-        until("changes of each key", async || (0..KEYS).all(has_changed).then_some(()).ok_or_else(String::new)).await;
+        until("updates to each key", async || (0..KEYS).all(has_changed).then_some(()).ok_or_else(String::new)).await;
     }
 
     fn check(&self) {
@@ -78,8 +79,8 @@ impl History {
             let mut value = 0;
             let mut last_sent = calls[0].sent;
             for call in calls {
-                assert_eq!(call.value, value, "key {key} has lost or doubled a change: {call:?}");
-                assert!(call.responded >= last_sent, "key {key} has gone back in time: {call:?}");
+                assert_eq!(call.value, value, "key {key} lost or duplicated an update: {call:?}");
+                assert!(call.responded >= last_sent, "key {key} violates real-time order: {call:?}");
                 value += i64::from(call.adds);
                 last_sent = last_sent.max(call.sent);
             }
@@ -88,7 +89,7 @@ impl History {
 }
 
 /// Runs clients against three nodes while `faults` runs, and checks their history.
-#[expect(clippy::print_stdout, reason = "the figures are for people")]
+#[expect(clippy::print_stdout, reason = "the test prints its results")]
 async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) {
     let settings = [&format!("store.url={url}"), "cluster.lease_duration=2s", "store.timeout=1s"];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &settings);
@@ -105,7 +106,7 @@ async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) 
         history.goes_on().await;
         done.cancel();
     });
-    // The last reads come from the store.
+    // Restart all nodes so that the final reads come from the store.
     for index in 0..3 {
         fleet.kill(index).await;
     }
@@ -114,7 +115,7 @@ async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) 
     history.check();
     let view = fleet.settled(0, 3, START).await;
     assert_eq!(view.modules[0].state_loss, None);
-    println!("{} calls, {} repeats", history.calls.lock().unwrap().len(), history.repeats.load(SeqCst));
+    println!("{} calls, {} retries", history.calls.lock().unwrap().len(), history.repeats.load(SeqCst));
 }
 
 async fn kill_and_split(fleet: &mut Fleet, history: &History) {
@@ -189,14 +190,14 @@ async fn postgres_holds_through_a_thousand_connections_cut_around_the_commit() {
         cuts_left.subscribe().wait_for(|left| *left == 0).await.unwrap();
     });
     tokio::select! {
-        () = accept => panic!("the relay has ended"),
+        () = accept => panic!("the relay exited"),
         () = check => {}
     }
 }
 
-/// Passes one connection on, until it cuts that connection at a commit.
+/// Proxies a connection, and drops it at a randomly chosen commit.
 async fn relay(mut node: TcpStream, port: u16, cuts_left: Arc<watch::Sender<usize>>) -> std::io::Result<()> {
-    /// The size of the message that ends a statement, and lets the server commit.
+    /// Size of the `Sync` message, which ends a statement and lets the server commit.
     const SYNC: usize = 5;
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     node.set_nodelay(true)?;
@@ -222,19 +223,19 @@ async fn relay(mut node: TcpStream, port: u16, cuts_left: Arc<watch::Sender<usiz
     match rand::random_range(0..4) {
         // The request is lost.
         0 => return Ok(()),
-        // The answer is lost.
+        // The response is lost.
         1 => {
             server.write_all(commit).await?;
             return server.readable().await;
         }
-        // The request comes late, after the node has made others.
+        // The request arrives late, after the node has sent newer ones.
         2 => {
             drop(node);
             sleep(Duration::from_millis(rand::random_range(0..100))).await;
             server.write_all(commit).await?;
             return server.readable().await;
         }
-        // The server has run the batch, holds its locks, and never hears of the node again.
+        // The server executes the batch and holds its locks, but never receives the `Sync`.
         _ => server.write_all(&commit[..commit.len() - SYNC]).await?,
     }
     sleep(Duration::from_millis(5)).await;

@@ -1,4 +1,4 @@
-//! The ways to a PostgreSQL server: TLS, a password, a pooler, and standbys.
+//! Tests PostgreSQL connections with TLS, passwords, a connection pooler and standbys.
 
 use outpost_tests::{authority::Authority, proxy::Proxy};
 
@@ -42,13 +42,14 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
     assert!(explained.nodes[0].reason.contains("`sslrootcert=FILE`"), "{explained:?}");
     assert!(explained.nodes[1].reason.contains("password authentication failed"), "{explained:?}");
     authority.write("password", "sesame\n");
-    at_rest(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
+    wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
     many_changes(&cluster.handle("n1")).await;
     let sessions = server.sql("SELECT pid FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE ssl").await;
     assert!((2..=4).contains(&sessions.len()), "{sessions:?}");
 }
 
-/// One statement fits into `store.timeout`. A handshake and a statement do not, and neither do several statements in a row.
+/// `store.timeout` is long enough for one statement, but not for a handshake plus a statement, or for several
+/// statements.
 #[tokio::test]
 async fn shards_start_on_a_distant_server() {
     let Some(server) = Postgres::start().await else { return };
@@ -87,7 +88,7 @@ async fn commit_without_its_synchronous_standby_is_not_acknowledged() {
     counters.add(add("ada", 1)).await.unwrap();
     server.sql("ALTER SYSTEM SET synchronous_standby_names = 'standby'").await;
     server.sql("SELECT pg_reload_conf()").await;
-    // A commit waits for a standby once the checkpointer has read the setting.
+    // Commits only wait for a standby once the checkpointer has reloaded the setting.
     server.sql("CHECKPOINT").await;
     let cancel_each_wait = async {
         loop {
@@ -95,10 +96,10 @@ async fn commit_without_its_synchronous_standby_is_not_acknowledged() {
         }
     };
     tokio::select! {
-        added = counters.add(add("ada", 1)) => assert_eq!(told(&added.unwrap_err()), "unknown commit-unconfirmed"),
+        added = counters.add(add("ada", 1)) => assert_eq!(outcome_and_reason(&added.unwrap_err()), "unknown commit-unconfirmed"),
         () = cancel_each_wait => {}
     }
-    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed load-failed");
+    assert_eq!(outcome_and_reason(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed load-failed");
 }
 
 /// INV-11.
@@ -138,7 +139,7 @@ async fn rows_that_another_session_has_locked_delay_only_their_own_calls() {
             let refused = scrape(cluster.node("n1")).await.sum("outpost_store_errors_total", &[]);
             if refused > 0.0 { Ok(()) } else { Err(String::new()) }
         };
-        until("a batch to meet a lock", has_met_a_lock).await;
+        until("a batch to hit a lock", has_met_a_lock).await;
         many_changes(&counters).await;
         session.rollback().await.unwrap();
     };

@@ -1,8 +1,8 @@
-//! Values in the store: what can be saved, and how SQL sees it.
+//! Tests which values can be stored and how they appear in SQL.
 
 use std::sync::Mutex;
 
-use outpost::{BoxError, DurableMap, SerdeState, State, testing::Nothing};
+use outpost::{BoxError, DurableMap, SerdeState, State, testing::NoServices};
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -17,18 +17,18 @@ struct Money {
     large: u128,
 }
 
-/// The parameter that the last instance of a module has got.
+/// The factory parameter of the most recently created instance.
 type Last<T> = Arc<Mutex<Option<T>>>;
 
 fn keeping<T: outpost::Parameter + 'static>(last: &Last<T>) -> Module {
     let last = Arc::clone(last);
     Module::new("wallets", move |state: T| {
         *last.lock().unwrap() = Some(state);
-        async { Ok::<_, BoxError>(Nothing) }
+        async { Ok::<_, BoxError>(NoServices) }
     })
 }
 
-/// Returns the query that docs/store.md has for an engine.
+/// Returns the example query for an engine from docs/store.md.
 fn documented_query(engine: &Engine) -> &'static str {
     let heading = if matches!(engine, Engine::Sqlite(_)) { "-- SQLite\n" } else { "-- PostgreSQL\n" };
     include_str!("../../../../docs/store.md").split(heading).nth(1).unwrap().split("```").next().unwrap()
@@ -38,7 +38,7 @@ async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     let last = Last::<DurableMap<Money>>::default();
     let shared = Arc::clone(&last);
     let mut cluster = engine.nodes(1).start(move || app(keeping(&shared))).await;
-    at_rest(&cluster, "wallets", |_| true).await;
+    wait_serving(&cluster, "wallets", |_| true).await;
     let wallets = last.lock().unwrap().take().unwrap();
     let odd =
         Money { free: 500, note: "\0\\u0000'".to_owned(), rates: vec![1e16, f64::MAX, 0.1 + 0.2], large: u128::MAX };
@@ -48,7 +48,7 @@ async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     let unsavable = wallets.update("ada", |it| it.rates.push(f64::NAN)).await.unwrap_err();
     assert!(unsavable.message().contains("in field `rates[3]`"), "{unsavable}");
     let too_large = wallets.update("ada", |it| it.note = "x".repeat(2 << 20)).await.unwrap_err();
-    assert!(too_large.message().contains("the limit is 2097152"), "{too_large}");
+    assert!(too_large.message().contains("exceeds the limit of 2097152"), "{too_large}");
     let regret = |it: &mut Money| {
         it.free = 0;
         Err::<(), _>(Status::aborted("no"))
@@ -61,7 +61,7 @@ async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     wallets.remove("bob").await.unwrap();
     cluster.kill("n1");
     cluster.restart("n1").await;
-    at_rest(&cluster, "wallets", |_| true).await;
+    wait_serving(&cluster, "wallets", |_| true).await;
     let wallets = last.lock().unwrap().take().unwrap();
     assert_eq!(wallets.read("ada", Money::clone).await.unwrap(), odd);
     assert_eq!(wallets.read("bob", Money::clone).await.unwrap(), Money::default());
@@ -72,12 +72,12 @@ async fn large_checkpoint_is_read_at_the_next_start(engine: Engine) {
     let shared = Arc::clone(&last);
     let class = StateClass::Checkpointed { every: Duration::from_millis(10) };
     let mut cluster = engine.nodes(1).start(move || app(keeping(&shared).state(class))).await;
-    at_rest(&cluster, "wallets", |_| true).await;
+    wait_serving(&cluster, "wallets", |_| true).await;
     let text = "x".repeat(1_200_000);
     last.lock().unwrap().take().unwrap().write().clone_from(&text);
     cluster.stop("n1").await;
     assert_eq!(engine.sql("SELECT max(parts) FROM outpost_checkpoints").await, ["2"]);
     cluster.restart("n1").await;
-    at_rest(&cluster, "wallets", |_| true).await;
+    wait_serving(&cluster, "wallets", |_| true).await;
     assert!(*last.lock().unwrap().take().unwrap().read() == text);
 }

@@ -1,4 +1,4 @@
-//! Defines the steps of a call, from the gate to the caller.
+//! The steps of a call, from admission until the caller receives the response.
 
 use super::{Class, Next, Protocol, believes, changed, index, over};
 use crate::{
@@ -37,7 +37,7 @@ impl Protocol {
                             if new.store.fence > instance.own {
                                 new.broken = Some(Broken::WriteBelowFence);
                             }
-                            // The instance writes its whole content, which may be out of date.
+                            // The instance overwrites the store with its entire state, which may be stale.
                             new.store.content = content;
                         }
                         if call.applied {

@@ -1,4 +1,4 @@
-//! Makes the protocol a model that the checker can search, and describes its states for people.
+//! Implements `Model` for the protocol and formats its states for counterexamples.
 
 use std::fmt::Write as _;
 
@@ -34,7 +34,7 @@ impl Model for Protocol {
         world.broken
     }
 
-    fn is_well(&self, world: &World) -> bool {
+    fn is_healthy(&self, world: &World) -> bool {
         self.is_served(world)
     }
 
@@ -52,7 +52,7 @@ fn describe(world: &World) -> Vec<String> {
             (_, Lease::None) => "no lease",
             (_, Lease::Granted { .. }) => "lease granted",
             (_, Lease::Held { .. }) => "lease",
-            (_, Lease::Suspended) => "lease ended, clock stopped",
+            (_, Lease::Suspended) => "lease expired, clock stopped",
         });
         if let Some(instance) = host.instance {
             let phase = match instance.phase {
@@ -63,16 +63,16 @@ fn describe(world: &World) -> Vec<String> {
                 Phase::Activating => "activating",
                 Phase::Opening => "opening",
                 Phase::Serving if instance.term => "serving",
-                Phase::Serving => "serving for a lease that has ended",
+                Phase::Serving => "serving under an expired lease",
                 Phase::Sealing => "sealing",
                 Phase::Sealed => "sealed",
-                Phase::Given => "given away",
+                Phase::Released => "released",
             };
             let _ = write!(line, ", {phase}, epoch {}, content {}", instance.epoch, content(instance.content));
         }
         if host.up && host.view.version != world.log.version {
             match host.view.owner.or(host.view.moving.map(|moving| moving.to)) {
-                Some(_) => drop(write!(line, ", knows an older record: {}", Line(&host.view))),
+                Some(_) => drop(write!(line, ", stale view: {}", Line(&host.view))),
                 None => line.push_str(", knows that it is not the owner"),
             }
         }
@@ -81,25 +81,25 @@ fn describe(world: &World) -> Vec<String> {
     for (number, call) in world.calls.iter().enumerate() {
         let number = number + 1;
         match call.stage {
-            Stage::New => lines.push(format!("call {number} not begun")),
+            Stage::New => lines.push(format!("call {number} not started")),
             Stage::Inside { host, applied, term } => {
-                let applied = if applied { "has had its effect" } else { "has had no effect" };
-                let lease = if term { "" } else { ", the lease has ended since" };
+                let applied = if applied { "applied" } else { "not yet applied" };
+                let lease = if term { "" } else { ", lease expired since admission" };
                 lines.push(format!("call {number} inside {} at epoch {}, {applied}{lease}", name(host), call.epoch));
             }
-            Stage::Reply => lines.push(format!("call {number} is answered; fence {}", call.fence)),
-            Stage::Responded => lines.push(format!("call {number} its caller has the answer")),
+            Stage::Reply => lines.push(format!("call {number} response in flight; fence {}", call.fence)),
+            Stage::Responded => lines.push(format!("call {number} acknowledged")),
             Stage::Over => {}
         }
     }
-    let under_way = world.proposals.iter().flatten().map(|proposal| match proposal {
-        Proposal::OfHost { change, .. } => format!("under way: {change:?}"),
+    let pending = world.proposals.iter().flatten().map(|proposal| match proposal {
+        Proposal::OfHost { change, .. } => format!("pending: {change:?}"),
         Proposal::Assign { to, hold, .. } => {
-            let held = if *hold { "others get no lease" } else { "others may get a lease" };
-            format!("under way: Assign to {}; {held}", name(to.host))
+            let held = if *hold { "leases withheld" } else { "leases not withheld" };
+            format!("pending: Assign to {}; {held}", name(to.host))
         }
     });
-    lines.extend(under_way);
+    lines.extend(pending);
     if world.store.fence > 0 {
         lines.push(format!("store fence {}, content {}", world.store.fence, content(world.store.content)));
     }

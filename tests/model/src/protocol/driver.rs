@@ -1,6 +1,7 @@
-//! Defines what a host's driver does: it gives events to the node's own core, and carries out the core's commands.
+//! Models a host's driver, which feeds events to the production core and executes its commands.
 //!
-//! The model can't switch a rule of the core off. So it misleads the core instead, or does what the core would refuse.
+//! The core's rules cannot be disabled directly. Instead, the model gives the core false input or performs the action
+//! that the core would have refused.
 
 use super::{Class, Next, Protocol, believes, changed, end_instance, index};
 use crate::{
@@ -8,36 +9,36 @@ use crate::{
     rule::Rule,
     step::Step,
     world::{
-        Broken, Change, Epoch, HostId, Incarnation, Instance, Message, Phase, Proposal, Record, Says, Stage, Term,
-        World, put,
+        Broken, Change, Epoch, HostId, Incarnation, Instance, Message, MessageKind, Phase, Proposal, Record, Stage,
+        Term, World, put,
     },
 };
 
 impl Protocol {
-    /// Lets a host hear of its first lease, and serve what it owns.
+    /// Gives a host its first lease and starts serving the module if the host owns it.
     pub(super) fn boot(&self, world: &mut World, id: HostId) {
         self.tell(world, id, Input::NewLease);
         while let Some(input) = self.job(world, id) {
             self.tell(world, id, input);
         }
         if let Some(instance) = &mut world.hosts[index(id)].instance {
-            assert!(matches!(instance.phase, Phase::Opening | Phase::Serving), "the first owner does not serve");
+            assert!(matches!(instance.phase, Phase::Opening | Phase::Serving), "the initial owner should be serving");
             instance.phase = Phase::Serving;
         }
     }
 
-    /// Lets a core hear of a new lease or a new assignment at once, unless drivers may be late.
+    /// Immediately notifies a core of a new lease or assignment, unless `late_drivers` is set.
     pub(super) fn react(&self, before: &World, world: &mut World, id: HostId) {
         let host = &mut world.hosts[index(id)];
         if !host.up {
             host.core = self.fresh_core();
             host.term = Term::None;
         } else if self.late_drivers || host.instance.is_some_and(|instance| instance.phase == Phase::Opening) {
-            // The core hears of it in a step of its own.
+            // The core is notified in a separate step.
         } else if believes(host.lease) && host.term != Term::Current {
             self.tell(world, id, Input::NewLease);
         } else if host.view != before.hosts[index(id)].view {
-            self.tell(world, id, Input::Look);
+            self.tell(world, id, Input::Reconcile);
         }
     }
 
@@ -52,7 +53,7 @@ impl Protocol {
                 self.tell(new, id, input);
             });
         };
-        happens(Input::Look);
+        happens(Input::Reconcile);
         happens(Input::LookLate);
         match (host.term, believes(host.lease)) {
             (Term::None | Term::Past, true) => happens(Input::NewLease),
@@ -64,7 +65,7 @@ impl Protocol {
         if let Some(input) = job {
             happens(input);
         }
-        // Before the handover, a loss only ends the move, as the leader may at any time.
+        // Before the handover, a lost connection merely aborts the move, which the leader can already do at any time.
         if instance.is_filling() && (host.view.from.is_some() || !self.reduce) {
             happens(Input::Lost);
         }
@@ -72,7 +73,7 @@ impl Protocol {
             happens(Input::Failed);
         }
         let me = world.incarnation(id);
-        let source = host.view.from.map(|from| from.who).or(host.view.owner);
+        let source = host.view.from.map(|from| from.process).or(host.view.owner);
         if let Some(move_id) = host.view.movement().filter(|_| source == Some(me)) {
             happens(Input::NotReceived(move_id));
         }
@@ -80,11 +81,11 @@ impl Protocol {
         self.take_back_wrongly(world, id, &instance, next);
     }
 
-    /// Adds the steps in which an event changes something. The driver reads the log when it takes an event, so the core may
-    /// see a new assignment and the event at once.
+    /// Adds the steps for an event, unless it has no effect. The driver reads the log whenever it handles an event, so
+    /// the core may see the event together with a new assignment.
     fn event(&self, world: &World, id: HostId, input: Input, next: &mut Next, change: &dyn Fn(&mut World)) {
-        // A look that comes with a new assignment is the step `Learn`.
-        let may_learn = input != Input::Look && world.hosts[index(id)].view.version != world.log.version;
+        // Reconciling with a new assignment is already covered by `Step::Learn`.
+        let may_learn = input != Input::Reconcile && world.hosts[index(id)].view.version != world.log.version;
         let (step, new) = changed(world, Step::Event { host: id, input, learns: false }, change);
         if new == *world {
             return;
@@ -98,7 +99,7 @@ impl Protocol {
         }
     }
 
-    /// Returns the event with which the job of a host's instance succeeds, if it has a job.
+    /// Returns the event that signals completion of the instance's current job, if it has one.
     fn job(&self, world: &World, id: HostId) -> Option<Input> {
         match world.hosts[index(id)].instance?.phase {
             Phase::Starting => Some(Input::Started { hooks: self.class == Class::Durable || self.has_slow_jobs() }),
@@ -112,7 +113,8 @@ impl Protocol {
         self.budget.failures > 0
     }
 
-    /// Gives an event to a host's core, and carries out the commands. Returns whether the core has released the module.
+    /// Passes an event to a host's core and executes the resulting commands. Returns `true` if the core released the
+    /// module.
     pub(super) fn tell(&self, world: &mut World, id: HostId, input: Input) -> bool {
         self.happen(world, id, input);
         let view = self.view_for_core(world, id);
@@ -133,12 +135,12 @@ impl Protocol {
 
     fn view_for_core(&self, world: &World, id: HostId) -> Record {
         let me = world.incarnation(id);
-        let mut view = world.hosts[index(id)].view.renamed(|who| match who {
-            _ if who.host != id => OTHER,
-            _ if who == me || !self.has(Rule::OwnerIsIncarnation) => ME,
+        let mut view = world.hosts[index(id)].view.renamed(|process| match process {
+            _ if process.host != id => OTHER,
+            _ if process == me || !self.has(Rule::OwnerIsIncarnation) => ME,
             _ => Incarnation { generation: 0, ..ME },
         });
-        // A core does not read the fence, and so one answer serves for all fences.
+        // The core never reads the fence, so clearing it improves the cache hit rate.
         view.fence = 0;
         if !self.has(Rule::EpochDecides) {
             view.since = 0;
@@ -146,7 +148,7 @@ impl Protocol {
         view
     }
 
-    /// Makes the change in a host that an event reports.
+    /// Applies the state change that an event reports to the host.
     fn happen(&self, world: &mut World, id: HostId, input: Input) {
         let host = &mut world.hosts[index(id)];
         match (input, &mut host.instance) {
@@ -160,7 +162,7 @@ impl Protocol {
                 let started = slot.filter(|instance| instance.phase != Phase::Starting);
                 *slot = started.map(|instance| Instance { phase: Phase::Ready, of: 0, ..instance });
             }
-            (Input::Given(move_id), Some(instance)) => {
+            (Input::Released(move_id), Some(instance)) => {
                 *instance = Instance { phase: Phase::Ready, of: 0, installed: false, ..*instance };
                 let epoch = host.view.epoch;
                 if host.view.from.is_some_and(|from| from.of == move_id) {
@@ -188,13 +190,13 @@ impl Protocol {
         match (order, &mut host.instance) {
             (Order::Propose { expect, change }, _) => put(&mut world.proposals, Proposal::OfHost { expect, change }),
             (Order::Retire, _) => end_instance(world, id, self.carried()),
-            // A factory may read what its module wrote elsewhere.
+            // The factory may read data that the module wrote on another host.
             (Order::Start, slot) => *slot = Some(Instance { content: world.store.content, ..Instance::STARTING }),
             (_, None) => {}
             (Order::Fill(of), Some(instance)) => *instance = Instance { phase: Phase::Copying, of, ..*instance },
             (Order::Activate(_), Some(instance)) => instance.phase = Phase::Activating,
             (Order::Open { own, in_term, .. }, Some(instance)) => {
-                // A gate that opens late makes a difference only if the term is read late.
+                // A delay in opening the gate only matters if the term is also read late.
                 instance.phase = if self.has(Rule::OpenInDecidedTerm) { Phase::Serving } else { Phase::Opening };
                 instance.term = in_term == Some(true) && host.term == Term::Current;
                 instance.own = own;
@@ -207,19 +209,19 @@ impl Protocol {
             }
             (Order::Close, Some(instance)) => instance.phase = Phase::Ready,
             (Order::Seal(of), Some(instance)) => *instance = Instance { phase: Phase::Sealing, of, ..*instance },
-            // A release closes no gate.
-            (Order::Release, Some(instance)) if instance.phase == Phase::Sealed => instance.phase = Phase::Given,
+            // Releasing the module does not close the gate.
+            (Order::Release, Some(instance)) if instance.phase == Phase::Sealed => instance.phase = Phase::Released,
             (Order::Release, Some(_)) => {}
         }
     }
 
-    /// Lets the two sides of a move send the state, confirm it, and release the module.
+    /// Adds the steps in which the source sends the state, the target confirms it, and the source releases the module.
     fn transfer(&self, world: &World, id: HostId, instance: &Instance, next: &mut Next) {
         let me = world.incarnation(id);
         let view = world.hosts[index(id)].view;
         let is_busy = world.calls.iter().any(|call| matches!(call.stage, Stage::Inside { host, .. } if host == id));
         let is_drained = !is_busy || !self.has(Rule::DrainBeforeSeal) || !self.carried();
-        // A target that has started anew connects again, and gets the state once more.
+        // A target that restarts its instance reconnects and receives the state again.
         let asks_again = |to: Incarnation| {
             world.hosts[index(to.host)]
                 .instance
@@ -227,7 +229,7 @@ impl Protocol {
         };
         let sends = |to: &Incarnation| match instance.phase {
             Phase::Sealing => is_drained,
-            Phase::Sealed | Phase::Given => self.has_slow_jobs() && asks_again(*to),
+            Phase::Sealed | Phase::Released => self.has_slow_jobs() && asks_again(*to),
             _ => false,
         };
         if let Some(to) = view.owner.filter(|to| instance.of != 0 && sends(to)) {
@@ -235,53 +237,53 @@ impl Protocol {
                 let phase = instance.phase.max(Phase::Sealed);
                 new.hosts[index(id)].instance = Some(Instance { phase, ..*instance });
                 let message =
-                    Message { from: me, to, of: instance.of, content: instance.content, says: Says::FinalPart };
+                    Message { from: me, to, of: instance.of, content: instance.content, kind: MessageKind::FinalPart };
                 put(&mut new.messages, message);
             }));
         }
         for (slot, message) in world.messages.iter().enumerate() {
-            // Each message comes over a connection that belongs to one move.
+            // Each connection belongs to a single move, so messages from other moves are not delivered.
             let Some(message) = message.filter(|message| message.to == me && message.of == instance.of) else {
                 continue;
             };
-            let response = |says| Message { from: me, to: message.from, content: 0, says, ..message };
-            match message.says {
-                Says::FinalPart => next.push(changed(world, Step::Install(id, message.content), &|new| {
+            let response = |kind| Message { from: me, to: message.from, content: 0, kind, ..message };
+            match message.kind {
+                MessageKind::FinalPart => next.push(changed(world, Step::Install(id, message.content), &|new| {
                     new.messages[slot] = None;
                     new.hosts[index(id)].instance =
                         Some(Instance { content: message.content, installed: true, ..*instance });
-                    put(&mut new.messages, response(Says::Installed));
+                    put(&mut new.messages, response(MessageKind::Installed));
                     if !self.has(Rule::WordBeforeOpening) {
-                        self.tell(new, id, Input::Given(message.of));
+                        self.tell(new, id, Input::Released(message.of));
                     }
                 })),
-                Says::Installed => self.event(world, id, Input::Installed(message.of), next, &|new| {
+                MessageKind::Installed => self.event(world, id, Input::Installed(message.of), next, &|new| {
                     new.messages[slot] = None;
                     if self.tell(new, id, Input::Installed(message.of)) || !self.has(Rule::NoWordAfterTakeBack) {
-                        put(&mut new.messages, response(Says::Word));
+                        put(&mut new.messages, response(MessageKind::Release));
                     }
                 }),
-                Says::Word => self.event(world, id, Input::Given(message.of), next, &|new| {
+                MessageKind::Release => self.event(world, id, Input::Released(message.of), next, &|new| {
                     new.messages[slot] = None;
-                    self.tell(new, id, Input::Given(message.of));
+                    self.tell(new, id, Input::Released(message.of));
                 }),
             }
         }
     }
 
-    /// Proposes a `TakeBack` that the core would not, if the rule against it is off.
+    /// Proposes a `TakeBack` that the core would never propose, if the rule forbidding it is disabled.
     fn take_back_wrongly(&self, world: &World, id: HostId, instance: &Instance, next: &mut Next) {
         let view = world.hosts[index(id)].view;
         let is_owner = view.owner == Some(world.incarnation(id));
         let rule = match instance.phase {
-            Phase::Given => Rule::WordIsKept,
+            Phase::Released => Rule::WordIsKept,
             Phase::Serving if is_owner => Rule::BackIfNeverOpened,
             _ => return,
         };
         if view.from.is_some() && !self.has(rule) {
             next.push(changed(world, Step::ProposeTakeBack(id), &|new| {
                 put(&mut new.proposals, Proposal::OfHost { expect: view.version, change: Change::TakeBack });
-                // A target that gives the module back serves no more.
+                // A target that gives the module back stops serving it.
                 if is_owner {
                     new.hosts[index(id)].instance = Some(Instance { phase: Phase::Ready, ..*instance });
                 }
@@ -290,7 +292,7 @@ impl Protocol {
     }
 }
 
-/// Lets an instance go on at an epoch. Its host has had the module all along, so calls inside go on too.
+/// Moves an instance to a new epoch. In-flight calls carry over, because the host has held the module throughout.
 fn take_epoch(world: &mut World, id: HostId, epoch: Epoch) {
     let host = &mut world.hosts[index(id)];
     let Some(instance) = host.instance.as_mut().filter(|instance| instance.epoch != epoch) else { return };

@@ -1,4 +1,4 @@
-//! Defines the steps of the leader and of the log: moves, take-overs, and decisions about proposals.
+//! The steps of the leader and the log: starting moves and failovers, and committing proposals.
 
 use super::{Class, Next, Protocol, changed, index};
 use crate::{
@@ -13,21 +13,21 @@ impl Protocol {
         let log = &world.log;
         let Some(owner) = log.owner else { return };
         let mut go = |step, change: &dyn Fn(&mut World)| next.push(changed(world, step, change));
-        // After the handover, an abort only asks the source to keep the module, as it may at any time.
-        if log.moving.is_some() || log.from.is_some_and(|from| !from.unwanted && !self.reduce) {
+        // After the handover, an abort only asks the source to keep the module, which it can already do at any time.
+        if log.moving.is_some() || log.from.is_some_and(|from| !from.abort_requested && !self.reduce) {
             go(Step::AbortMove, &|new| commit(new, Change::AbortMove));
         }
         for to in may_begin(world, owner) {
-            go(Step::BeginMove { to }, &|new| {
-                commit(new, Change::BeginMove(world.incarnation(to)));
+            go(Step::StartMove { to }, &|new| {
+                commit(new, Change::StartMove(world.incarnation(to)));
                 if new.budget.moves != Budget::UNLIMITED {
                     new.budget.moves -= 1;
                 }
             });
         }
-        let under_way = world.proposals.iter().flatten();
-        let taking_over = under_way.clone().any(|proposal| matches!(proposal, Proposal::Assign { leads: true, .. }));
-        let gone = |who: &Incarnation| who.generation < world.hosts[index(who.host)].generation;
+        let pending = world.proposals.iter().flatten();
+        let taking_over = pending.clone().any(|proposal| matches!(proposal, Proposal::Assign { leads: true, .. }));
+        let gone = |process: &Incarnation| process.generation < world.hosts[index(process.host)].generation;
         for id in (0..HOSTS as HostId).filter(|to| world.hosts[index(*to)].up) {
             let to = world.incarnation(id);
             let others: Vec<Incarnation> = self.others(log, to).collect();
@@ -36,7 +36,8 @@ impl Protocol {
             }
             if others.iter().all(gone) {
                 go(Step::AssignOfGone { to: id }, &|new| self.assign(new, to));
-            } else if !taking_over && others.iter().all(|who| gone(who) || self.is_silent(world, who.host)) {
+            } else if !taking_over && others.iter().all(|process| gone(process) || self.is_silent(world, process.host))
+            {
                 go(Step::Failover { to: id }, &|new| {
                     let hold = self.has(Rule::HoldWhileTakingOver);
                     put(&mut new.proposals, Proposal::Assign { expect: log.version, to, leads: true, hold });
@@ -44,7 +45,7 @@ impl Protocol {
             }
         }
         if !self.has(Rule::HoldUntilDecided)
-            && under_way.clone().any(|proposal| matches!(proposal, Proposal::Assign { hold: true, .. }))
+            && pending.clone().any(|proposal| matches!(proposal, Proposal::Assign { hold: true, .. }))
         {
             go(Step::AbortFailover, &|new| {
                 for proposal in new.proposals.iter_mut().flatten() {
@@ -70,8 +71,8 @@ impl Protocol {
         }
     }
 
-    /// Returns whether the leader may believe that the owner serves no more. If the lease has ended, the leader may
-    /// have waited long enough. The wait is no step of its own.
+    /// Returns `true` if the leader may assume that the owner has stopped serving. Waiting is not a separate step, so
+    /// this holds as soon as the lease has expired.
     pub(super) fn is_silent(&self, world: &World, owner: HostId) -> bool {
         let host = &world.hosts[index(owner)];
         let waited = match host.lease {
@@ -84,14 +85,14 @@ impl Protocol {
 
     /// Returns the hosts, other than `to`, that may serve the module.
     fn others(&self, log: &Record, to: Incarnation) -> impl Iterator<Item = Incarnation> {
-        let source = log.from.map(|from| from.who).filter(|_| self.has(Rule::BothAreSilent));
-        log.owner.into_iter().chain(source).filter(move |who| *who != to)
+        let source = log.from.map(|from| from.process).filter(|_| self.has(Rule::BothAreSilent));
+        log.owner.into_iter().chain(source).filter(move |process| *process != to)
     }
 
     pub(super) fn is_held(&self, world: &World, id: HostId) -> bool {
         world.proposals.iter().flatten().any(|proposal| match proposal {
             Proposal::Assign { to, hold: true, leads: true, .. } => {
-                self.others(&world.log, *to).any(|who| who.host == id)
+                self.others(&world.log, *to).any(|process| process.host == id)
             }
             _ => false,
         })
@@ -100,13 +101,13 @@ impl Protocol {
     /// Applies an `Assign`.
     pub(super) fn assign(&self, world: &mut World, to: Incarnation) {
         let log = world.log;
-        let source = log.from.filter(|from| from.who == to);
+        let source = log.from.filter(|from| from.process == to);
         let had = match source {
             Some(source) => Some(source.since),
             None => (log.owner == Some(to)).then_some(log.since),
         };
         if self.class == Class::Ephemeral {
-            // A new owner that still has the module's state continues with it. Then no answered call may be lost.
+            // A new owner that still holds the module's state continues with it, so no acknowledged call may be lost.
             let instance = world.hosts[index(to.host)].instance.filter(|_| world.runs(to));
             let kept = instance.filter(|instance| had.is_some_and(|since| instance.epoch >= since));
             for (number, call) in world.calls.iter_mut().enumerate() {
@@ -118,7 +119,7 @@ impl Protocol {
             }
         }
         commit(world, Change::Assign(to));
-        // The model can't switch a rule of the log off, so it undoes the rule's effect.
+        // The log's rules cannot be disabled directly, so we undo their effects instead.
         match had {
             Some(_) if !self.has(Rule::SinceIsKept) => world.log.since = world.log.epoch,
             None if !self.has(Rule::SinceIsNew) => world.log.since = log.since,
@@ -129,7 +130,7 @@ impl Protocol {
         }
     }
 
-    /// Decides the proposals that are under way.
+    /// Adds a commit step for each pending proposal that can be applied.
     pub(super) fn commits(&self, world: &World, next: &mut Next) {
         let log = &world.log;
         for (slot, proposal) in world.proposals.iter().enumerate() {
@@ -159,7 +160,7 @@ impl Protocol {
     }
 }
 
-/// Returns the assignment after a change, as the node's own state machine makes it. `None` if that refuses the change.
+/// Applies a change using the production state machine, returning `None` if the change is rejected.
 fn applied(world: &World, change: Change) -> Option<Record> {
     real::apply(world.log, world.hosts.map(|host| host.generation), change)
 }
@@ -168,7 +169,7 @@ fn commit(world: &mut World, change: Change) {
     world.log = applied(world, change).unwrap_or(world.log);
 }
 
-/// Returns the hosts that a move may begin to.
+/// Returns the hosts that can be the target of a new move.
 fn may_begin(world: &World, owner: Incarnation) -> impl Iterator<Item = HostId> {
     let may = world.budget.moves > 0 && world.log.active && world.log.movement().is_none();
     let up = world.hosts.map(|host| host.up);

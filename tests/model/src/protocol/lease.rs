@@ -1,4 +1,4 @@
-//! Defines the steps of a host's lease, of its view of the log, and of its process.
+//! The steps that affect a host's lease, its view of the log, and its process.
 
 use super::{Next, Protocol, changed, end_instance, index};
 use crate::{
@@ -93,7 +93,7 @@ impl Protocol {
     }
 }
 
-/// Ends the lease of a host. The next lease has another term.
+/// Expires a host's lease. The next lease will have a new term.
 fn lose_lease(world: &mut World, id: HostId) {
     let host = &mut world.hosts[index(id)];
     host.lease = Lease::None;

@@ -1,10 +1,12 @@
-//! Removes differences between states that have no effect any more. This makes fewer states.
+//! Shrinks the state space by erasing details that can no longer affect behavior.
 
 use super::{Class, Protocol, believes, index, over};
 use crate::{
     real::Input,
     rule::Rule,
-    world::{HOSTS, HostId, Incarnation, Instance, Lease, Message, Phase, Proposal, Record, Says, Stage, Term, World},
+    world::{
+        HOSTS, HostId, Incarnation, Instance, Lease, Message, MessageKind, Phase, Proposal, Record, Stage, Term, World,
+    },
 };
 
 impl Protocol {
@@ -15,7 +17,7 @@ impl Protocol {
         }
         let in_force: [Incarnation; HOSTS] = std::array::from_fn(|host| world.incarnation(host as HostId));
         for proposal in &mut world.proposals {
-            // The log can only refuse such a proposal. The time of the refusal makes no difference.
+            // The log is bound to reject these proposals, and it makes no difference when it does.
             let vain = match proposal {
                 Some(Proposal::Assign { leads: false, .. }) if self.has(Rule::FailoverInTerm) => true,
                 Some(Proposal::Assign { to, .. }) if in_force[index(to.host)] != *to => true,
@@ -48,7 +50,7 @@ impl Protocol {
                 call.excused = false;
             }
             call.applied &= !self.has(Rule::RetryOnlyUnbegun);
-            // From now on, the epoch is only compared with fences. No fence lies between the two numbers.
+            // From here on the epoch is only compared with fences, and no fence lies between these two values.
             if call.stage == Stage::Reply || !self.carried() {
                 call.epoch = call.fence;
             }
@@ -87,7 +89,7 @@ impl Protocol {
         }
         if self.reduces() && self.is_left_behind(world, id) {
             world.hosts[index(id)].view = Record::default();
-            self.tell(world, id, Input::Look);
+            self.tell(world, id, Input::Reconcile);
         }
         let host = &world.hosts[index(id)];
         if self.reduce && host.term == Term::Past && host.instance.is_none() {
@@ -103,25 +105,25 @@ impl Protocol {
         }
         if let Some(instance) = &mut host.instance {
             instance.term &= matches!(instance.phase, Phase::Opening | Phase::Serving);
-            // A source offers its state only while its assignment has the move.
+            // A source only offers its state while its assignment still contains the move.
             if !instance.is_filling() && host.view.from.is_none_or(|from| from.of != instance.of) {
                 instance.of = 0;
             }
         }
         if self.class != Class::Durable {
-            // Only a store asks for the epoch that the module knows.
+            // The module's own epoch only matters to a store.
             host.core.epochs[0] = 0;
             host.instance = host.instance.map(|instance| Instance { own: 0, ..instance });
         }
-        // The core will never again hear of any other move, and all such moves are alike.
+        // The core will never receive events for any other move, so all such IDs are equivalent.
         let current = [world.log.movement(), host.view.movement(), host.instance.map(|instance| instance.of)];
         for move_id in host.core.moves.iter_mut().filter(|move_id| !current.contains(&Some(**move_id))) {
             *move_id = 0;
         }
     }
 
-    /// Returns whether the log has gone on without a source or a target, whose instance will not serve again. The reduction
-    /// lets such a host hear of that at once.
+    /// Returns `true` if the log has moved past a source or target whose instance will never serve again. The reduction
+    /// notifies such a host immediately.
     fn is_left_behind(&self, world: &World, id: HostId) -> bool {
         let me = world.incarnation(id);
         let host = &world.hosts[index(id)];
@@ -130,7 +132,7 @@ impl Protocol {
             return false;
         }
         let to_me = |record: &Record| record.moving.filter(|moving| moving.to == me);
-        let from_me = |record: &Record| record.from.is_some_and(|from| from.who == me);
+        let from_me = |record: &Record| record.from.is_some_and(|from| from.process == me);
         if to_me(&host.view).is_some() {
             return to_me(log) != to_me(&host.view) && !world.messages.iter().flatten().any(|message| message.to == me);
         }
@@ -140,13 +142,13 @@ impl Protocol {
         from_me(&host.view) && !from_me(log) && to_me(log).is_none() && !is_busy && !is_open
     }
 
-    /// Drops the parts of an assignment that a host will not use. Its core has seen them once.
+    /// Clears the parts of a host's view that its core has already seen and will not use again.
     fn trim_view(&self, world: &mut World, id: HostId) {
         let host = &mut world.hosts[index(id)];
         let view = &mut host.view;
         let is_stale = view.version != world.log.version || !host.up;
-        let is_me = |who: Option<Incarnation>| host.up && who.is_some_and(|who| who.host == id);
-        if is_me(view.owner) || is_me(view.from.map(|from| from.who)) {
+        let is_me = |process: Option<Incarnation>| host.up && process.is_some_and(|process| process.host == id);
+        if is_me(view.owner) || is_me(view.from.map(|from| from.process)) {
             if !is_me(view.owner) || host.instance.is_some_and(|instance| instance.epoch == view.epoch) {
                 view.fence = 0;
             }
@@ -162,17 +164,17 @@ impl Protocol {
             let version = if is_stale && moving.is_none() { 0 } else { view.version };
             *view = Record { version, moving, ..Record::default() };
         }
-        // The log refuses what is proposed for any old version.
+        // The log rejects proposals for any old version, so all old versions are equivalent.
         if is_stale && self.has(Rule::CasOnVersion) {
             view.version = 0;
         }
     }
 }
 
-/// Returns whether nobody will ever read the message.
+/// Returns `true` if the message can never be delivered.
 fn is_lost(world: &World, message: &Message) -> bool {
     let Some(receiver) = world.hosts[index(message.to.host)].instance else { return true };
-    // The release comes over the connection that the state came by.
-    let is_connected = receiver.of == message.of && (message.says != Says::Word || receiver.installed);
+    // The release is sent over the same connection as the state.
+    let is_connected = receiver.of == message.of && (message.kind != MessageKind::Release || receiver.installed);
     !world.runs(message.from) || !world.runs(message.to) || !is_connected
 }

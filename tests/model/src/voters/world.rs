@@ -1,13 +1,13 @@
-//! Defines a state of the voters: the data of each member, the leaders, and the committed log.
+//! The state of the voter model, consisting of each member's data, the leaders and the committed log.
 
 use crate::world::Broken;
 
-/// The number of members: three voters, and one that can become a voter.
+/// Number of members, made up of three voters and one learner that can be promoted.
 pub const MEMBERS: usize = 4;
-/// The room in a log: two changes of two entries each.
+/// Log capacity, which is enough for two voter changes of two entries each.
 const ENTRIES: usize = 4;
 
-/// The number of a member.
+/// The index of a member.
 pub type MemberId = usize;
 /// The rank of a Raft term among all terms in the state.
 pub type Term = u8;
@@ -28,13 +28,13 @@ impl Set {
         self.0 & (1 << member) != 0
     }
 
-    /// Returns the set with one more member.
+    /// Returns the set with `member` added.
     #[must_use]
     pub fn with(self, member: MemberId) -> Self {
         Self(self.0 | (1 << member))
     }
 
-    /// Returns the set without one member.
+    /// Returns the set with `member` removed.
     #[must_use]
     pub fn without(self, member: MemberId) -> Self {
         Self(self.0 & !(1 << member))
@@ -52,30 +52,30 @@ impl Set {
         self.0 == 0
     }
 
-    /// Returns the members that are in both sets.
+    /// Returns the intersection of the two sets.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
-    /// Returns the members one by one.
+    /// Returns an iterator over the members.
     pub fn each(self) -> impl Iterator<Item = MemberId> {
         (0..MEMBERS).filter(move |member| self.has(*member))
     }
 }
 
-/// The voters.
+/// A voter configuration, which may be joint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Voters {
-    /// The voters before the change that is under way. Empty if there is no change.
+    /// Voters before the change in progress, or empty if there is none.
     pub old: Set,
-    /// The present voters, or those after the change that is under way.
+    /// Current voters, or the target voters if a change is in progress.
     pub new: Set,
 }
 
 impl Voters {
-    /// Returns whether these members are a majority. During a change, they must be a majority of the old and of the new
-    /// voters.
+    /// Returns `true` if the given members form a quorum. During a change, this requires a majority of both the old and
+    /// the new voters.
     #[must_use]
     pub fn agree(self, these: Set) -> bool {
         let majority = |of: Set| of.and(these).len() * 2 > of.len();
@@ -92,16 +92,16 @@ impl Voters {
 /// A log entry that changes the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Entry {
-    /// The term in which the entry was written; 0 if there is no entry.
+    /// Term in which the entry was written, or 0 for an empty slot.
     pub term: Term,
-    /// The voters from this entry on, even before it is committed.
+    /// Voter configuration, which takes effect even before the entry is committed.
     pub voters: Voters,
 }
 
-/// A log, reduced to its changes of the voters and its last term.
+/// A log, reduced to its voter changes and its last term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Log {
-    /// The term of the last entry. That entry may change no voters, since each leader begins with an empty entry.
+    /// Term of the last entry. This need not be a voter change, because every leader starts with an empty entry.
     pub last: Term,
     /// The entries that change the voters, in order.
     pub entries: [Entry; ENTRIES],
@@ -120,7 +120,7 @@ impl Log {
         self.len() == 0
     }
 
-    /// Returns the voters that this log names.
+    /// Returns the latest voter configuration in this log.
     #[must_use]
     pub fn voters(&self) -> Voters {
         let last = self.entries.iter().rev().find(|entry| entry.term > 0);
@@ -148,59 +148,59 @@ impl Log {
     }
 }
 
-/// The first voters of the cluster.
+/// The initial voters.
 pub const FIRST: Set = Set(0b0111);
 
 /// A member of the Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Member {
-    /// Whether the member is gone for good, and its data with it.
+    /// Whether the member and its data are permanently lost.
     pub lost: bool,
-    /// Whether the member has stopped in an orderly way. It will be back with its data.
+    /// Whether the member has shut down gracefully and will restart with its data.
     pub stopped: bool,
-    /// The newest term that the member has promised its vote in.
+    /// Latest term in which the member has voted.
     pub term: Term,
     /// The member's log.
     pub log: Log,
-    /// Whether the member believes that it leads.
+    /// Whether the member believes it is the leader.
     pub leads: bool,
-    /// Whether the member leads, and knows that its whole log is committed.
+    /// Whether the member is the leader and knows that its entire log is committed.
     pub settled: bool,
-    /// Whether a host has asked this leader for a lease: after a later leader was elected, or in the timed request.
+    /// Whether this leader has a pending lease request, which is either the timed request or one made after it was
+    /// replaced.
     pub asked: bool,
     /// The members that have confirmed this leader.
     pub confirmed: Set,
-    /// The voters at this leader's election. Kept only while the rule `voters-in-force` is off.
+    /// Voters at the time this leader was elected. Only tracked while `voters-in-force` is disabled.
     pub elected_by: Voters,
     /// Whether the member's last contact with a leader is later than the timed request.
     pub contact: bool,
 }
 
-/// The number of events that may still happen.
+/// The remaining number of each kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Budget {
-    /// Elections.
+    /// Remaining elections.
     pub elections: u8,
-    /// Changes of the voters.
+    /// Remaining voter changes.
     pub changes: u8,
-    /// Members that are lost with their data.
+    /// Remaining permanent losses of a member.
     pub losses: u8,
-    /// Orderly stops. In a configuration with stops, a member may be lost at any time, except during a change of the
-    /// voters.
+    /// Remaining graceful shutdowns. If any are allowed, a member can be lost at any time except during a voter change.
     pub stops: u8,
-    /// Whether a host asks the newest leader for a lease once, and the model follows the time of that request. Without
-    /// it, hosts ask only leaders that were replaced.
+    /// Whether to model the timing of one lease request to the newest leader. Otherwise, requests are only sent to
+    /// leaders that have been replaced.
     pub timed_request: bool,
 }
 
-/// The request for a lease whose time the model follows.
+/// The lease request whose timing is modeled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TimedRequest {
-    /// Whether the host has asked.
+    /// Whether the request has been sent.
     pub is_made: bool,
-    /// Whether the host has got the lease.
+    /// Whether the lease has been granted.
     pub is_granted: bool,
-    /// Whether a later leader counts leases from a time before the request.
+    /// Whether a later leader measures leases from a time before the request.
     pub is_missed: bool,
 }
 
@@ -209,20 +209,20 @@ pub struct TimedRequest {
 pub struct World {
     /// The members.
     pub members: [Member; MEMBERS],
-    /// The log that a majority has had. No member knows it as such.
+    /// The committed log. This is ghost state that no member can observe directly.
     pub committed: Log,
     /// The term of the newest leader.
     pub newest: Term,
     /// The timed request.
     pub request: TimedRequest,
-    /// The events that may still happen.
+    /// Remaining events.
     pub budget: Budget,
-    /// The invariant that the last step broke.
+    /// Invariant violated by the last step, if any.
     pub broken: Option<Broken>,
 }
 
 impl World {
-    /// Returns a state with three voters, of which the first leads.
+    /// Returns the initial state, with three voters and the first one as leader.
     #[must_use]
     pub fn initial(budget: Budget) -> Self {
         let log = Log { last: 1, entries: Default::default() };
@@ -232,7 +232,7 @@ impl World {
         Self { members, committed: log, newest: 1, request: TimedRequest::default(), budget, broken: None }
     }
 
-    /// Returns the members that run.
+    /// Returns the members that are running.
     #[must_use]
     pub fn there(&self) -> Set {
         Set::ALL
@@ -241,7 +241,7 @@ impl World {
             .fold(Set::NONE, Set::with)
     }
 
-    /// Returns the members that have the whole log, from the leader that wrote its last entry.
+    /// Returns the members that have replicated all of `log` from the leader that wrote its last entry.
     #[must_use]
     pub fn who_has(&self, log: &Log) -> Set {
         let has = |member: &MemberId| {
@@ -281,9 +281,9 @@ impl World {
         visit(&mut self.newest);
     }
 
-    /// Returns the smallest of the states that differ only by the names of members.
+    /// Returns the smallest state that can be obtained by permuting the members.
     pub(super) fn renamed(&self) -> Self {
-        // Only the first three members change places. The fourth differs from them by its empty log.
+        // Only the first three members are permuted, because the fourth is distinguished by its empty log.
         let mut best: Option<Self> = None;
         let mut order: [MemberId; MEMBERS] = std::array::from_fn(|member| member);
         permutations(&mut order, 0, 3, &mut |order| {

@@ -1,4 +1,5 @@
-//! Finds out which states are equal. The names of hosts and calls and the size of numbers make no difference.
+//! Symmetry reduction. States are equivalent if they differ only in the order of hosts and calls, or in gaps between
+//! numbers.
 
 use std::hash::BuildHasher as _;
 
@@ -15,7 +16,7 @@ impl World {
         let mut epochs = 0_u64;
         self.each_version(&mut |version| versions |= 1 << *version);
         self.each_epoch(&mut |epoch| epochs |= 1 << *epoch);
-        // Zero stands for no number, and keeps its place.
+        // Zero means "none", so it always maps to itself.
         let rank = |used: u64, number: u8| ((used | 1) & ((1 << number) - 1)).count_ones() as u8;
         let has_gaps = |used: u64| !((used | 1) + 1).is_power_of_two();
         if has_gaps(versions) {
@@ -94,12 +95,12 @@ impl World {
         visit(&mut self.caller.seen);
     }
 
-    /// Returns the state that stands for all states that differ only by the order of hosts and calls.
+    /// Returns the canonical representative of all states that differ only in the order of hosts and calls.
     #[must_use]
     pub fn canonical(&self) -> Self {
         const ORDERS: [[HostId; HOSTS]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
-        // Hosts are sorted by keys that name no other host. Where keys are equal, the smallest of the possible states
-        // is taken.
+        // Sort the hosts by a key that does not refer to other hosts, and break ties by choosing the smallest resulting
+        // state.
         let keys: [u64; HOSTS] = std::array::from_fn(|host| self.key(host as HostId));
         let call = |number: usize| {
             let Call { stage, epoch, fence, excused, retried, applied } = self.calls[number];
@@ -130,12 +131,12 @@ impl World {
         best.unwrap_or_else(|| self.clone())
     }
 
-    /// Returns a number for a host that does not depend on the numbers of the other hosts.
+    /// Returns a sort key for a host that is independent of how the other hosts are numbered.
     fn key(&self, id: HostId) -> u64 {
         let is = |incarnation: Option<Incarnation>| incarnation.is_some_and(|incarnation| incarnation.host == id);
         let roles = |record: &Record| {
             let to = record.moving.map(|moving| moving.to);
-            let from = record.from.map(|from| from.who);
+            let from = record.from.map(|from| from.process);
             [is(record.owner), is(to), is(from)]
         };
         let host = &self.hosts[usize::from(id)];
@@ -152,7 +153,8 @@ impl World {
         FixedState::default().hash_one((own, roles(&self.log), roles(&host.view), others))
     }
 
-    /// Returns the state with host `h` as `order[h]`. If `swap`, the two calls change places.
+    /// Returns the state with each host `h` renumbered to `order[h]`, and with the two calls exchanged if `swap` is
+    /// set.
     fn renumbered(&self, order: [HostId; HOSTS], swap: bool) -> Self {
         let content = |content: Content| if swap { (content & 1) << 1 | content >> 1 } else { content };
         let incarnation = |old: Incarnation| Incarnation { host: order[usize::from(old.host)], ..old };

@@ -1,6 +1,7 @@
 {{- $operator := include "outpost.hasOperator" . }}
 {{- if and .Values.cli.image.repository (or $operator .Values.ingress.plaintext) }}
-# `helm test`: fails if the cluster has a problem. Without an operator, it only checks that the ingress lists its methods.
+# Run by `helm test`. Fails if the cluster reports a problem. If no operator is configured, this only checks that the
+# ingress responds to a request to list its methods.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -12,7 +13,7 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
-  {{- include "outpost.cliPod" . | nindent 2 }}
+  {{- include "outpost.cliPodSpec" . | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: status

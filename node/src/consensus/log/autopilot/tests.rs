@@ -6,388 +6,436 @@ fn set(ids: &[RaftId]) -> BTreeSet<RaftId> {
     ids.iter().copied().collect()
 }
 
-fn good(raft_id: RaftId) -> NodeFacts {
-    NodeFacts { name: format!("n{raft_id}"), persistent: true, alive: true, spare: true, ..NodeFacts::default() }
+fn healthy_node(raft_id: RaftId) -> AutopilotNode {
+    AutopilotNode {
+        name: format!("n{raft_id}"),
+        persistent: true,
+        alive: true,
+        spare: true,
+        ..AutopilotNode::default()
+    }
 }
 
-fn facts(voters: &[RaftId], nodes: impl IntoIterator<Item = RaftId>) -> VoterFacts {
+fn view(voters: &[RaftId], nodes: impl IntoIterator<Item = RaftId>) -> AutopilotView {
     let nodes = nodes.into_iter().map(|raft_id| {
         let votes = voters.contains(&raft_id);
-        (raft_id, NodeFacts { close: votes, told: votes, ..good(raft_id) })
+        (raft_id, AutopilotNode { caught_up: votes, has_membership: votes, ..healthy_node(raft_id) })
     });
-    VoterFacts { me: voters[0], set: 0, max: 5, configs: vec![set(voters)], learners: set(&[]), nodes: nodes.collect() }
-}
-
-/// Carries out a step, as Raft would.
-fn carry_out(facts: &mut VoterFacts, step: Step) {
-    match step {
-        Step::Finish(voters) => facts.configs = vec![voters],
-        Step::Learn(raft_id) => {
-            facts.learners.insert(raft_id);
-            if let Some(facet) = facts.nodes.get_mut(&raft_id) {
-                facet.close = true;
-                facet.told = true;
-            }
-        }
-        Step::Vote(voters) => {
-            let old = facts.configs[0].clone();
-            facts.learners.retain(|raft_id| !voters.contains(raft_id));
-            facts.learners.extend(old.difference(&voters));
-            if !voters.contains(&facts.me) {
-                facts.me = *voters.first().unwrap();
-            }
-            facts.configs = vec![voters];
-        }
-        Step::HandOver(raft_id) => facts.me = raft_id,
-        Step::Drop(raft_id) => drop(facts.learners.remove(&raft_id)),
-        Step::Wait(_) => {}
+    AutopilotView {
+        me: voters[0],
+        set: 0,
+        max: 5,
+        configs: vec![set(voters)],
+        learners: set(&[]),
+        nodes: nodes.collect(),
     }
 }
 
-/// Takes steps until there is nothing to do.
-fn settle(facts: &mut VoterFacts) -> Vec<Step> {
+/// Simulates the effect that `step` would have in Raft.
+fn apply_step(view: &mut AutopilotView, step: AutopilotStep) {
+    match step {
+        AutopilotStep::Finish(voters) => view.configs = vec![voters],
+        AutopilotStep::AddLearner(raft_id) => {
+            view.learners.insert(raft_id);
+            if let Some(status) = view.nodes.get_mut(&raft_id) {
+                status.caught_up = true;
+                status.has_membership = true;
+            }
+        }
+        AutopilotStep::SetVoters(voters) => {
+            let old = view.configs[0].clone();
+            view.learners.retain(|raft_id| !voters.contains(raft_id));
+            view.learners.extend(old.difference(&voters));
+            if !voters.contains(&view.me) {
+                view.me = *voters.first().unwrap();
+            }
+            view.configs = vec![voters];
+        }
+        AutopilotStep::TransferLeadership(raft_id) => view.me = raft_id,
+        AutopilotStep::RemoveLearner(raft_id) => drop(view.learners.remove(&raft_id)),
+        AutopilotStep::Wait(_) => {}
+    }
+}
+
+/// Applies steps until the autopilot is idle or waiting, and returns the steps taken.
+fn settle(view: &mut AutopilotView) -> Vec<AutopilotStep> {
     let mut steps = Vec::new();
     for _ in 0..40 {
-        match next(facts) {
-            None | Some(Step::Wait(_)) => return steps,
+        match next(view) {
+            None | Some(AutopilotStep::Wait(_)) => return steps,
             Some(step) => {
                 steps.push(step.clone());
-                carry_out(facts, step);
+                apply_step(view, step);
             }
         }
     }
-    panic!("it never settles: {steps:?} {facts:?}");
+    panic!("autopilot did not converge: {steps:?} {view:?}");
 }
 
 #[test]
 fn two_nodes_stay_at_one_voter() {
-    assert_eq!(next(&facts(&[1], 1..=2)), None);
+    assert_eq!(next(&view(&[1], 1..=2)), None);
 }
 
 #[test]
 fn one_voter_grows_to_three_in_one_change() {
-    let mut facts = facts(&[1], 1..=3);
-    assert_eq!(next(&facts), Some(Step::Learn(2)));
-    facts.learners.insert(2);
-    assert_eq!(next(&facts), Some(Step::Learn(3)), "both are added before either is waited for");
-    facts.learners.insert(3);
-    assert!(matches!(next(&facts), Some(Step::Wait(_))));
-    facts.nodes.get_mut(&2).unwrap().close = true;
-    facts.nodes.get_mut(&3).unwrap().close = true;
-    assert_eq!(next(&facts), Some(Step::Vote(set(&[1, 2, 3]))));
+    let mut view = view(&[1], 1..=3);
+    assert_eq!(next(&view), Some(AutopilotStep::AddLearner(2)));
+    view.learners.insert(2);
+    assert_eq!(
+        next(&view),
+        Some(AutopilotStep::AddLearner(3)),
+        "both learners should be added before waiting for either"
+    );
+    view.learners.insert(3);
+    assert!(matches!(next(&view), Some(AutopilotStep::Wait(_))));
+    view.nodes.get_mut(&2).unwrap().caught_up = true;
+    view.nodes.get_mut(&3).unwrap().caught_up = true;
+    assert_eq!(next(&view), Some(AutopilotStep::SetVoters(set(&[1, 2, 3]))));
 }
 
 #[test]
 fn seven_nodes_have_five_voters_unless_there_is_a_limit() {
-    let mut many = facts(&[1, 2, 3], 1..=7);
+    let mut many = view(&[1, 2, 3], 1..=7);
     settle(&mut many);
     assert_eq!(many.configs, [set(&[1, 2, 3, 4, 5])]);
-    let mut few = VoterFacts { max: 3, ..facts(&[1, 2, 3], 1..=7) };
+    let mut few = AutopilotView { max: 3, ..view(&[1, 2, 3], 1..=7) };
     assert_eq!(settle(&mut few), []);
 }
 
 #[test]
-fn voter_set_does_not_shrink_by_itself() {
-    let mut facts = facts(&[1, 2, 3, 4, 5], 1..=7);
+fn voter_set_does_not_shrink_automatically() {
+    let mut view = view(&[1, 2, 3, 4, 5], 1..=7);
     for gone in 4..=7 {
-        facts.nodes.get_mut(&gone).unwrap().alive = false;
-        facts.nodes.get_mut(&gone).unwrap().spare = false;
+        view.nodes.get_mut(&gone).unwrap().alive = false;
+        view.nodes.get_mut(&gone).unwrap().spare = false;
     }
-    facts.nodes.get_mut(&5).unwrap().dead = true;
-    assert_eq!(next(&facts), None);
+    view.nodes.get_mut(&5).unwrap().dead = true;
+    assert_eq!(next(&view), None);
 }
 
 #[test]
-fn operator_may_shrink_the_voter_set() {
-    let mut facts = VoterFacts { set: 1, ..facts(&[1, 2, 3], 1..=3) };
-    facts.me = 2;
-    settle(&mut facts);
-    assert_eq!((facts.configs, facts.learners), (vec![set(&[2])], set(&[])), "the leader stays");
+fn operator_can_shrink_the_voter_set() {
+    let mut view = AutopilotView { set: 1, ..view(&[1, 2, 3], 1..=3) };
+    view.me = 2;
+    settle(&mut view);
+    assert_eq!((view.configs, view.learners), (vec![set(&[2])], set(&[])), "the leader should remain a voter");
 }
 
 #[test]
 fn a_dead_voter_is_swapped_for_a_spare() {
-    let mut facts = facts(&[1, 2, 3], 1..=4);
-    let dead = facts.nodes.get_mut(&2).unwrap();
+    let mut view = view(&[1, 2, 3], 1..=4);
+    let dead = view.nodes.get_mut(&2).unwrap();
     dead.alive = false;
     dead.spare = false;
-    dead.close = false;
-    assert_eq!(next(&facts), None, "it may come back");
-    facts.nodes.get_mut(&2).unwrap().dead = true;
-    assert_eq!(settle(&mut facts), [Step::Learn(4), Step::Vote(set(&[1, 3, 4])), Step::Drop(2)]);
+    dead.caught_up = false;
+    assert_eq!(next(&view), None, "a voter should not be replaced until it is considered dead");
+    view.nodes.get_mut(&2).unwrap().dead = true;
+    assert_eq!(
+        settle(&mut view),
+        [AutopilotStep::AddLearner(4), AutopilotStep::SetVoters(set(&[1, 3, 4])), AutopilotStep::RemoveLearner(2)]
+    );
 }
 
 #[test]
 fn voters_stay_unchanged_without_healthy_majority() {
-    let mut facts = facts(&[1, 2, 3], 1..=4);
+    let mut view = view(&[1, 2, 3], 1..=4);
     for dead in [2, 3] {
-        let dead = facts.nodes.get_mut(&dead).unwrap();
+        let dead = view.nodes.get_mut(&dead).unwrap();
         dead.alive = false;
         dead.spare = false;
-        dead.close = false;
+        dead.caught_up = false;
         dead.dead = true;
     }
-    facts.learners.insert(4);
-    facts.nodes.get_mut(&4).unwrap().close = true;
-    assert!(matches!(next(&facts), Some(Step::Wait(_))), "{:?}", next(&facts));
+    view.learners.insert(4);
+    view.nodes.get_mut(&4).unwrap().caught_up = true;
+    assert!(matches!(next(&view), Some(AutopilotStep::Wait(_))), "{:?}", next(&view));
 }
 
 #[test]
 fn wiped_voter_is_replaced_by_its_new_raft_id() {
-    let mut facts = facts(&[1, 2, 3], 1..=3);
-    *facts.nodes.get_mut(&3).unwrap() = NodeFacts { name: "n3".to_owned(), retired: true, ..NodeFacts::default() };
-    assert_eq!(next(&facts), None);
-    // It has only just become ready.
-    facts.nodes.insert(33, NodeFacts { name: "n3".to_owned(), spare: false, ready: true, ..good(33) });
-    assert_eq!(settle(&mut facts), [Step::Learn(33), Step::Vote(set(&[1, 2, 33])), Step::Drop(3)]);
+    let mut view = view(&[1, 2, 3], 1..=3);
+    *view.nodes.get_mut(&3).unwrap() =
+        AutopilotNode { name: "n3".to_owned(), retired: true, ..AutopilotNode::default() };
+    assert_eq!(next(&view), None);
+    // The new member has only just become ready, so it is not a spare yet.
+    view.nodes.insert(33, AutopilotNode { name: "n3".to_owned(), spare: false, ready: true, ..healthy_node(33) });
+    assert_eq!(
+        settle(&mut view),
+        [AutopilotStep::AddLearner(33), AutopilotStep::SetVoters(set(&[1, 2, 33])), AutopilotStep::RemoveLearner(3)]
+    );
 }
 
 #[test]
-fn begun_membership_change_is_finished_first() {
-    let mut facts = facts(&[1, 2, 3], 1..=5);
-    facts.configs = vec![set(&[1]), set(&[1, 2, 3])];
-    assert_eq!(next(&facts), Some(Step::Finish(set(&[1, 2, 3]))));
+fn membership_change_in_progress_is_finished_first() {
+    let mut view = view(&[1, 2, 3], 1..=5);
+    view.configs = vec![set(&[1]), set(&[1, 2, 3])];
+    assert_eq!(next(&view), Some(AutopilotStep::Finish(set(&[1, 2, 3]))));
 }
 
-/// Makes a node one that is about to end, or is drained.
-fn goes(facts: &mut VoterFacts, raft_id: RaftId, ends: bool) {
-    let facet = facts.nodes.get_mut(&raft_id).unwrap();
-    facet.going = true;
-    facet.ends = ends;
-    facet.spare = false;
+/// Marks a node as departing, either because it is shutting down (`shutting_down`) or because it is being drained.
+fn departs(view: &mut AutopilotView, raft_id: RaftId, shutting_down: bool) {
+    let status = view.nodes.get_mut(&raft_id).unwrap();
+    status.departing = true;
+    status.shutting_down = shutting_down;
+    status.spare = false;
 }
 
 #[test]
 fn draining_leader_hands_over_and_is_replaced() {
-    let mut facts = facts(&[1, 2, 3], 1..=4);
-    goes(&mut facts, 1, false);
-    let steps = settle(&mut facts);
-    assert_eq!(steps, [Step::Learn(4), Step::HandOver(2), Step::Vote(set(&[2, 3, 4])), Step::Drop(1)]);
+    let mut view = view(&[1, 2, 3], 1..=4);
+    departs(&mut view, 1, false);
+    let steps = settle(&mut view);
+    assert_eq!(
+        steps,
+        [
+            AutopilotStep::AddLearner(4),
+            AutopilotStep::TransferLeadership(2),
+            AutopilotStep::SetVoters(set(&[2, 3, 4])),
+            AutopilotStep::RemoveLearner(1)
+        ]
+    );
 }
 
-/// A voter that stops will be back. Until then, its log counts if another one is lost.
+/// A voter that shuts down is expected to return, and its log still counts if another voter is lost in the meantime.
 #[test]
 fn stopping_voter_keeps_vote_if_others_are_a_majority() {
     for spares in [3, 4] {
-        let mut facts = facts(&[1, 2, 3], 1..=spares);
-        goes(&mut facts, 1, true);
-        assert_eq!(settle(&mut facts), [Step::HandOver(2)], "it leads no more, and votes on");
-        // The next voter stops before the first is back: too few would be left.
-        goes(&mut facts, 3, true);
-        settle(&mut facts);
-        assert_eq!(facts.configs, [set(&[2])], "the one that stays goes on alone");
+        let mut view = view(&[1, 2, 3], 1..=spares);
+        departs(&mut view, 1, true);
+        assert_eq!(
+            settle(&mut view),
+            [AutopilotStep::TransferLeadership(2)],
+            "the leader should step down but remain a voter"
+        );
+        // A second voter shuts down before the first has returned, which would leave too few voters.
+        departs(&mut view, 3, true);
+        settle(&mut view);
+        assert_eq!(view.configs, [set(&[2])], "the remaining node should become the sole voter");
     }
 }
 
 #[test]
 fn absent_voter_is_replaced_along_with_a_stopping_one() {
-    let mut facts = facts(&[1, 2, 3], 1..=5);
-    let away = facts.nodes.get_mut(&3).unwrap();
+    let mut view = view(&[1, 2, 3], 1..=5);
+    let away = view.nodes.get_mut(&3).unwrap();
     away.alive = false;
     away.spare = false;
-    assert_eq!(next(&facts), None, "it may be back");
-    goes(&mut facts, 2, true);
-    settle(&mut facts);
-    assert_eq!(facts.configs, [set(&[1, 4, 5])]);
+    assert_eq!(next(&view), None, "a voter that is temporarily down should not be replaced");
+    departs(&mut view, 2, true);
+    settle(&mut view);
+    assert_eq!(view.configs, [set(&[1, 4, 5])]);
 }
 
-/// Two of three nodes and disks must be enough, in whatever order one is stopped and another one is lost.
+/// Two out of three nodes must be enough for a quorum, regardless of which node is stopped and which one fails.
 #[test]
 fn planned_stop_plus_one_failure_leaves_a_majority() {
     let pairs =
         (1..=3).flat_map(|stops| (1..=3).map(move |fails| (stops, fails))).filter(|(stops, fails)| stops != fails);
     for (stops, fails) in pairs {
-        let mut facts = facts(&[1, 2, 3], 1..=3);
-        goes(&mut facts, stops, true);
-        settle(&mut facts);
+        let mut view = view(&[1, 2, 3], 1..=3);
+        departs(&mut view, stops, true);
+        settle(&mut view);
         for away in [stops, fails] {
-            let facet = facts.nodes.get_mut(&away).unwrap();
-            *facet = NodeFacts { name: facet.name.clone(), persistent: true, ..NodeFacts::default() };
-            if facts.me != stops && facts.me != fails {
-                settle(&mut facts);
+            let status = view.nodes.get_mut(&away).unwrap();
+            *status = AutopilotNode { name: status.name.clone(), persistent: true, ..AutopilotNode::default() };
+            if view.me != stops && view.me != fails {
+                settle(&mut view);
             }
         }
-        *facts.nodes.get_mut(&stops).unwrap() = good(stops);
-        let voters = &facts.configs[0];
-        let there = voters.iter().filter(|raft_id| facts.nodes[raft_id].alive).count();
-        assert!(there > voters.len() / 2, "{stops} was stopped, {fails} is lost, and {there} of {voters:?} are there");
+        *view.nodes.get_mut(&stops).unwrap() = healthy_node(stops);
+        let voters = &view.configs[0];
+        let there = voters.iter().filter(|raft_id| view.nodes[raft_id].alive).count();
+        assert!(
+            there > voters.len() / 2,
+            "only {there} of {voters:?} are alive after {stops} restarted and {fails} failed"
+        );
     }
 }
 
 #[test]
-fn drained_voter_without_spare_votes_while_majority_stays() {
-    let mut facts = facts(&[1, 2, 3], 1..=3);
-    goes(&mut facts, 3, false);
-    assert_eq!(next(&facts), None);
-    goes(&mut facts, 2, false);
-    assert_eq!(next(&facts), Some(Step::Vote(set(&[1]))));
-    goes(&mut facts, 1, false);
-    assert_eq!(next(&facts), None, "nobody stays");
+fn drained_voter_without_spare_is_kept_while_majority_remains() {
+    let mut view = view(&[1, 2, 3], 1..=3);
+    departs(&mut view, 3, false);
+    assert_eq!(next(&view), None);
+    departs(&mut view, 2, false);
+    assert_eq!(next(&view), Some(AutopilotStep::SetVoters(set(&[1]))));
+    departs(&mut view, 1, false);
+    assert_eq!(next(&view), None, "the last voter should be kept");
 }
 
 #[test]
-fn drained_voter_is_replaced_once_spare_is_long_ready() {
-    let mut facts = facts(&[1, 2, 3], 1..=4);
-    goes(&mut facts, 3, false);
-    let late = facts.nodes.get_mut(&4).unwrap();
+fn drained_voter_is_replaced_once_spare_is_stable() {
+    let mut view = view(&[1, 2, 3], 1..=4);
+    departs(&mut view, 3, false);
+    let late = view.nodes.get_mut(&4).unwrap();
     late.spare = false;
     late.ready = true;
-    assert_eq!(next(&facts), None, "it votes on until then");
-    facts.nodes.get_mut(&4).unwrap().spare = true;
-    settle(&mut facts);
-    assert_eq!(facts.configs, [set(&[1, 2, 4])]);
+    assert_eq!(next(&view), None, "the voter should be kept until the spare is stable");
+    view.nodes.get_mut(&4).unwrap().spare = true;
+    settle(&mut view);
+    assert_eq!(view.configs, [set(&[1, 2, 4])]);
 }
 
 #[test]
 fn new_leader_keeps_voters_until_it_knows_who_lags() {
-    let mut facts = facts(&[1, 2, 3], 1..=3);
-    facts.nodes.get_mut(&2).unwrap().close = false;
-    goes(&mut facts, 3, true);
-    assert_eq!(next(&facts), None);
+    let mut view = view(&[1, 2, 3], 1..=3);
+    view.nodes.get_mut(&2).unwrap().caught_up = false;
+    departs(&mut view, 3, true);
+    assert_eq!(next(&view), None);
 }
 
 #[test]
 fn newly_ready_node_votes_if_majority_is_at_risk() {
-    let mut facts = facts(&[1], 1..=2);
-    goes(&mut facts, 1, true);
-    let late = facts.nodes.get_mut(&2).unwrap();
+    let mut view = view(&[1], 1..=2);
+    departs(&mut view, 1, true);
+    let late = view.nodes.get_mut(&2).unwrap();
     late.spare = false;
     late.ready = true;
-    assert_eq!(settle(&mut facts), [Step::Learn(2), Step::Vote(set(&[2])), Step::Drop(1)]);
+    assert_eq!(
+        settle(&mut view),
+        [AutopilotStep::AddLearner(2), AutopilotStep::SetVoters(set(&[2])), AutopilotStep::RemoveLearner(1)]
+    );
 }
 
 #[test]
 fn the_only_voter_is_swapped_when_it_drains() {
-    let mut facts = facts(&[1], 1..=2);
-    let going = facts.nodes.get_mut(&1).unwrap();
-    going.going = true;
-    going.spare = false;
-    assert_eq!(settle(&mut facts), [Step::Learn(2), Step::Vote(set(&[2])), Step::Drop(1)]);
+    let mut view = view(&[1], 1..=2);
+    let departing = view.nodes.get_mut(&1).unwrap();
+    departing.departing = true;
+    departing.spare = false;
+    assert_eq!(
+        settle(&mut view),
+        [AutopilotStep::AddLearner(2), AutopilotStep::SetVoters(set(&[2])), AutopilotStep::RemoveLearner(1)]
+    );
 }
 
 #[test]
 fn founder_without_disk_votes_only_as_sole_voter() {
-    let mut facts = facts(&[1], 1..=3);
-    let founder = facts.nodes.get_mut(&1).unwrap();
+    let mut view = view(&[1], 1..=3);
+    let founder = view.nodes.get_mut(&1).unwrap();
     founder.persistent = false;
     founder.spare = false;
-    assert_eq!(next(&facts), None);
-    facts.nodes.insert(4, good(4));
-    settle(&mut facts);
-    assert_eq!(facts.configs, [set(&[2, 3, 4])]);
+    assert_eq!(next(&view), None);
+    view.nodes.insert(4, healthy_node(4));
+    settle(&mut view);
+    assert_eq!(view.configs, [set(&[2, 3, 4])]);
 }
 
 #[test]
-fn spares_in_other_zones_come_first() {
-    let mut facts = facts(&[1], 1..=4);
+fn spares_in_other_zones_are_preferred() {
+    let mut view = view(&[1], 1..=4);
     for (raft_id, zone) in [(1, "x"), (2, "x"), (3, "y"), (4, "z")] {
-        facts.nodes.get_mut(&raft_id).unwrap().zone = Some(zone.to_owned());
+        view.nodes.get_mut(&raft_id).unwrap().zone = Some(zone.to_owned());
     }
-    settle(&mut facts);
-    assert_eq!(facts.configs, [set(&[1, 3, 4])]);
+    settle(&mut view);
+    assert_eq!(view.configs, [set(&[1, 3, 4])]);
 }
 
 #[test]
-fn voters_are_spread_over_zones_again_when_a_zone_is_back() {
-    let mut facts = facts(&[1, 2, 4], 1..=4);
+fn voters_are_rebalanced_when_a_zone_recovers() {
+    let mut view = view(&[1, 2, 4], 1..=4);
     for (raft_id, zone) in [(1, "x"), (2, "y"), (3, "z"), (4, "x")] {
-        facts.nodes.get_mut(&raft_id).unwrap().zone = Some(zone.to_owned());
+        view.nodes.get_mut(&raft_id).unwrap().zone = Some(zone.to_owned());
     }
-    assert_eq!(settle(&mut facts), [Step::Learn(3), Step::Vote(set(&[1, 2, 3])), Step::Drop(4)]);
-    facts.nodes.get_mut(&3).unwrap().zone = Some("y".to_owned());
-    assert_eq!(settle(&mut facts), [], "there is no third zone to go to");
+    assert_eq!(
+        settle(&mut view),
+        [AutopilotStep::AddLearner(3), AutopilotStep::SetVoters(set(&[1, 2, 3])), AutopilotStep::RemoveLearner(4)]
+    );
+    view.nodes.get_mut(&3).unwrap().zone = Some("y".to_owned());
+    assert_eq!(settle(&mut view), [], "two zones leave nothing to rebalance");
 }
 
 prop_compose! {
-    fn any_facet()(alive: bool, persistent: bool, going: bool, ends: bool, zone in prop::option::of("[xyz]"), dead: bool, retired in prop::bool::weighted(0.2),
-        close: bool, settled: bool, ready: bool) -> NodeFacts
+    fn any_node()(alive: bool, persistent: bool, departing: bool, shutting_down: bool, zone in prop::option::of("[xyz]"), dead: bool, retired in prop::bool::weighted(0.2),
+        caught_up: bool, settled: bool, ready: bool) -> AutopilotNode
     {
-        NodeFacts {
+        AutopilotNode {
             alive: alive && !retired,
             persistent,
-            going: going && alive && !retired,
-            ends: ends && going && alive && !retired,
+            departing: departing && alive && !retired,
+            shutting_down: shutting_down && departing && alive && !retired,
             zone,
             dead: dead && !alive,
             retired,
-            close,
-            told: close,
-            ready: ready && alive && persistent && !going && !retired,
-            spare: settled && ready && alive && persistent && !going && !retired,
-            ..NodeFacts::default()
+            caught_up,
+            has_membership: caught_up,
+            ready: ready && alive && persistent && !departing && !retired,
+            spare: settled && ready && alive && persistent && !departing && !retired,
+            ..AutopilotNode::default()
         }
     }
 }
 
 prop_compose! {
-    fn any_facts()(size in prop::sample::select(vec![1usize, 3, 5]),
-        facets in prop::collection::vec(any_facet(), 5..12),
+    fn any_view()(size in prop::sample::select(vec![1usize, 3, 5]),
+        statuses in prop::collection::vec(any_node(), 5..12),
         learners in prop::collection::btree_set(5u64..12, 0..3), set in prop::sample::select(vec![0u32, 0, 0, 1, 3, 5]),
-        max in prop::sample::select(vec![1u32, 3, 5])) -> VoterFacts
+        max in prop::sample::select(vec![1u32, 3, 5])) -> AutopilotView
     {
-        let mut nodes: BTreeMap<RaftId, NodeFacts> = (0..).zip(facets).collect();
-        // The leader is alive, and knows its own log.
+        let mut nodes: BTreeMap<RaftId, AutopilotNode> = (0..).zip(statuses).collect();
+        // The leader is always alive and caught up with its own log.
         let me = nodes.get_mut(&0).unwrap();
         me.alive = true;
-        me.close = true;
+        me.caught_up = true;
         me.dead = false;
         me.retired = false;
-        for (raft_id, facet) in &mut nodes {
-            facet.name = format!("n{raft_id}");
+        for (raft_id, status) in &mut nodes {
+            status.name = format!("n{raft_id}");
         }
-        VoterFacts { me: 0, set, max, configs: vec![(0..size as u64).collect()], learners, nodes }
+        AutopilotView { me: 0, set, max, configs: vec![(0..size as u64).collect()], learners, nodes }
     }
 }
 
 proptest! {
     #[test]
-    fn every_voter_change_keeps_a_healthy_majority(mut facts in any_facts()) {
+    fn every_voter_change_keeps_a_healthy_majority(mut view in any_view()) {
         for _ in 0..40 {
-            let Some(step) = next(&facts) else { break };
-            let current = facts.configs[0].clone();
+            let Some(step) = next(&view) else { break };
+            let current = view.configs[0].clone();
             let healthy = |set: &BTreeSet<RaftId>| {
-                set.iter().filter(|id| facts.nodes.get(id).is_some_and(|facet| facet.alive && !facet.retired)).count()
+                set.iter().filter(|id| view.nodes.get(id).is_some_and(|status| status.alive && !status.retired)).count()
             };
             match &step {
-                Step::Vote(voters) => {
-                    prop_assert!(voters.len() % 2 == 1, "an even number: {voters:?}");
+                AutopilotStep::SetVoters(voters) => {
+                    prop_assert!(voters.len() % 2 == 1, "the number of voters should be odd: {voters:?}");
                     prop_assert!(healthy(&current) > current.len() / 2);
                     prop_assert!(healthy(voters) > voters.len() / 2);
-                    prop_assert!(voters.contains(&facts.me) || current.len() == 1, "the leader removes itself");
+                    prop_assert!(voters.contains(&view.me) || current.len() == 1, "the leader should not remove itself");
                     for joins in voters.difference(&current) {
-                        prop_assert!(facts.learners.contains(joins) && facts.nodes[joins].close);
-                        prop_assert!(facts.nodes[joins].persistent && !facts.nodes[joins].retired);
+                        prop_assert!(view.learners.contains(joins) && view.nodes[joins].caught_up);
+                        prop_assert!(view.nodes[joins].persistent && !view.nodes[joins].retired);
                     }
-                    if facts.set == 0 && voters.len() < current.len() {
-                        prop_assert!(current.iter().any(|id| facts.nodes[id].going), "it shrinks by itself");
+                    if view.set == 0 && voters.len() < current.len() {
+                        prop_assert!(current.iter().any(|id| view.nodes[id].departing), "the voter set should only shrink when a voter departs");
                     }
                 }
-                Step::HandOver(heir) => prop_assert!(current.contains(heir) && facts.nodes[heir].alive),
-                Step::Drop(learner) => prop_assert!(!current.contains(learner)),
-                Step::Finish(_) | Step::Learn(_) => {}
-                Step::Wait(_) => break,
+                AutopilotStep::TransferLeadership(successor) => prop_assert!(current.contains(successor) && view.nodes[successor].alive),
+                AutopilotStep::RemoveLearner(learner) => prop_assert!(!current.contains(learner)),
+                AutopilotStep::Finish(_) | AutopilotStep::AddLearner(_) => {}
+                AutopilotStep::Wait(_) => break,
             }
-            carry_out(&mut facts, step);
+            apply_step(&mut view, step);
         }
-        let settled = matches!(next(&facts), None | Some(Step::Wait(_)));
-        prop_assert!(settled, "it never settles: {facts:?}");
+        let settled = matches!(next(&view), None | Some(AutopilotStep::Wait(_)));
+        prop_assert!(settled, "autopilot did not converge: {view:?}");
     }
 }
 
-/// Asks a node to end whose modules have yet to move.
-fn ask_to_end(facts: &mut VoterFacts, raft_id: RaftId) {
-    let facet = facts.nodes.get_mut(&raft_id).unwrap();
-    facet.ends = true;
-    facet.spare = false;
+/// Marks a node as shutting down while its modules have yet to move.
+fn start_shutdown(view: &mut AutopilotView, raft_id: RaftId) {
+    let status = view.nodes.get_mut(&raft_id).unwrap();
+    status.shutting_down = true;
+    status.spare = false;
 }
 
 #[test]
-fn votes_of_a_majority_that_ends_do_not_wait_for_its_moves() {
-    let mut facts = facts(&[1, 2, 3], 1..=3);
-    ask_to_end(&mut facts, 1);
-    facts.hurry();
-    assert_eq!(next(&facts), None, "two voters stay, so the modules go before the lead does");
-    ask_to_end(&mut facts, 2);
-    facts.hurry();
-    assert_eq!(settle(&mut facts)[..2], [Step::HandOver(3), Step::Vote(set(&[3]))]);
+fn stopping_majority_is_demoted_without_waiting_for_moves() {
+    let mut view = view(&[1, 2, 3], 1..=3);
+    start_shutdown(&mut view, 1);
+    view.expedite_departures();
+    assert_eq!(next(&view), None, "modules should move before leadership while a quorum remains");
+    start_shutdown(&mut view, 2);
+    view.expedite_departures();
+    assert_eq!(settle(&mut view)[..2], [AutopilotStep::TransferLeadership(3), AutopilotStep::SetVoters(set(&[3]))]);
 }

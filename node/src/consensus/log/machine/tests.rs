@@ -12,16 +12,16 @@ use crate::consensus::log::{
     types::Vote,
 };
 
-fn machine(store: &Store) -> Machine {
-    Machine::load(store.clone(), watch::Sender::default(), Arc::default()).unwrap()
+fn machine(store: &RaftLogStore) -> PlacementStateMachine {
+    PlacementStateMachine::load(store.clone(), watch::Sender::default(), Arc::default()).unwrap()
 }
 
 struct DiskStoreBuilder;
 
-impl StoreBuilder<Types, Store, Machine, TempDir> for DiskStoreBuilder {
-    async fn build(&self) -> Result<(TempDir, Store, Machine), StorageError<Types>> {
+impl StoreBuilder<RaftTypes, RaftLogStore, PlacementStateMachine, TempDir> for DiskStoreBuilder {
+    async fn build(&self) -> Result<(TempDir, RaftLogStore, PlacementStateMachine), StorageError<RaftTypes>> {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(Some(dir.path()), &owner()).unwrap();
+        let store = RaftLogStore::open(Some(dir.path()), &owner()).unwrap();
         let machine = machine(&store);
         Ok((dir, store, machine))
     }
@@ -29,9 +29,9 @@ impl StoreBuilder<Types, Store, Machine, TempDir> for DiskStoreBuilder {
 
 struct MemoryStoreBuilder;
 
-impl StoreBuilder<Types, Store, Machine, ()> for MemoryStoreBuilder {
-    async fn build(&self) -> Result<((), Store, Machine), StorageError<Types>> {
-        let store = Store::open(None, &owner()).unwrap();
+impl StoreBuilder<RaftTypes, RaftLogStore, PlacementStateMachine, ()> for MemoryStoreBuilder {
+    async fn build(&self) -> Result<((), RaftLogStore, PlacementStateMachine), StorageError<RaftTypes>> {
+        let store = RaftLogStore::open(None, &owner()).unwrap();
         let machine = machine(&store);
         Ok(((), store, machine))
     }
@@ -53,7 +53,7 @@ async fn memory_store_passes_openraft_suite() {
 async fn log_vote_and_snapshot_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     {
-        let mut store = Store::open(Some(dir.path()), &owner()).unwrap();
+        let mut store = RaftLogStore::open(Some(dir.path()), &owner()).unwrap();
         store.bind("cluster").await.unwrap();
         store.save_vote(&Vote::new(3, 7)).await.unwrap();
         store.blocking_append([entry(1, None), entry(2, None)]).await.unwrap();
@@ -61,7 +61,7 @@ async fn log_vote_and_snapshot_survive_a_restart() {
         machine.apply(stream::iter([Ok((entry(1, None), None))])).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     }
-    let mut store = Store::open(Some(dir.path()), &owner()).unwrap();
+    let mut store = RaftLogStore::open(Some(dir.path()), &owner()).unwrap();
     assert_eq!(store.cluster().unwrap().as_deref(), Some("cluster"));
     assert_eq!(store.read_vote().await.unwrap(), Some(Vote::new(3, 7)));
     assert_eq!(store.try_get_log_entries(..).await.unwrap().len(), 2);
@@ -71,20 +71,20 @@ async fn log_vote_and_snapshot_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_proposal_for_another_term_changes_nothing() {
-    let store = Store::open(None, &owner()).unwrap();
+async fn proposal_bound_to_another_term_is_ignored() {
+    let store = RaftLogStore::open(None, &owner()).unwrap();
     let mut machine = machine(&store);
     let responses = [entry(1, Some(2)), entry(2, Some(3))].map(|entry| machine.apply_entry(&entry).unwrap());
     assert_eq!(responses, [ApplyResult::OtherTerm, ApplyResult::Applied(Ok(2))]);
     let recent = machine.recent.after(0).unwrap();
-    assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
+    assert!(recent[0].proposal.is_empty(), "the ignored proposal should not be sent to watchers");
     assert!(!recent[1].proposal.is_empty());
 }
 
 #[test]
-fn a_snapshot_with_another_digest_is_refused() {
-    let mut snapshot = Image::default().encode().unwrap();
-    assert!(Image::decode(&snapshot).is_ok());
+fn snapshot_with_wrong_checksum_is_rejected() {
+    let mut snapshot = SnapshotContents::default().encode().unwrap();
+    assert!(SnapshotContents::decode(&snapshot).is_ok());
     *snapshot.last_mut().unwrap() = b' ';
-    assert_eq!(Image::decode(&snapshot).unwrap_err().to_string(), "the snapshot's digest does not match");
+    assert_eq!(SnapshotContents::decode(&snapshot).unwrap_err().to_string(), "snapshot checksum mismatch");
 }

@@ -3,53 +3,53 @@ use outpost_placement::{Command, Proposal};
 use outpost_proto::id::Timestamp;
 
 use super::*;
-use crate::consensus::log::types::Request;
+use crate::consensus::log::types::LogWrite;
 
-pub(in crate::consensus::log) fn owner() -> Owner {
-    Owner { raft_id: 7, marker: "seven".to_owned() }
+pub(in crate::consensus::log) fn owner() -> LogOwner {
+    LogOwner { raft_id: 7, marker: "seven".to_owned() }
 }
 
-pub(in crate::consensus::log) fn entry(index: u64, term: Option<u64>) -> Entry {
-    let command = Command::Found { cluster: "c".to_owned() };
-    let request = Request { proposal: Some(Proposal::new(Timestamp(1), "test".to_owned(), command)), term };
-    Entry { log_id: log_id::<Types>(3, 7, index), payload: EntryPayload::Normal(request) }
-}
-
-#[tokio::test]
-async fn founding_promise_is_given_only_once() {
-    let store = Store::open(None, &owner()).unwrap();
-    let word = |set: &str| Promise { set: set.to_owned(), cluster: "c".to_owned() };
-    assert_eq!(store.elect(word("a")).await.unwrap(), word("a"));
-    assert_eq!(store.elect(word("b")).await.unwrap(), word("a"));
-    assert_eq!(store.elected().await.unwrap(), Some(word("a")));
-}
-
-#[test]
-fn another_nodes_directory_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    drop(Store::open(Some(dir.path()), &owner()).unwrap());
-    let other = Owner { raft_id: 8, ..owner() };
-    assert!(matches!(Store::open(Some(dir.path()), &other), Err(StoreError::Foreign { .. })));
-}
-
-#[test]
-fn a_log_in_use_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let _first = Store::open(Some(dir.path()), &owner()).unwrap();
-    assert!(matches!(Store::open(Some(dir.path()), &owner()), Err(StoreError::InUse { .. })));
+pub(in crate::consensus::log) fn entry(index: u64, term: Option<u64>) -> RaftLogEntry {
+    let command = Command::CreateCluster { cluster: "c".to_owned() };
+    let request = LogWrite { proposal: Some(Proposal::new(Timestamp(1), "test".to_owned(), command)), term };
+    RaftLogEntry { log_id: log_id::<RaftTypes>(3, 7, index), payload: EntryPayload::Normal(request) }
 }
 
 #[tokio::test]
-async fn damaged_log_file_is_reported() {
+async fn bootstrap_promise_is_made_only_once() {
+    let store = RaftLogStore::open(None, &owner()).unwrap();
+    let promise = |set: &str| BootstrapPromise { set: set.to_owned(), cluster: "c".to_owned() };
+    assert_eq!(store.elect(promise("a")).await.unwrap(), promise("a"));
+    assert_eq!(store.elect(promise("b")).await.unwrap(), promise("a"));
+    assert_eq!(store.elected().await.unwrap(), Some(promise("a")));
+}
+
+#[test]
+fn log_owned_by_another_node_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(RaftLogStore::open(Some(dir.path()), &owner()).unwrap());
+    let other = LogOwner { raft_id: 8, ..owner() };
+    assert!(matches!(RaftLogStore::open(Some(dir.path()), &other), Err(LogStoreError::WrongOwner { .. })));
+}
+
+#[test]
+fn log_in_use_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    let _first = RaftLogStore::open(Some(dir.path()), &owner()).unwrap();
+    assert!(matches!(RaftLogStore::open(Some(dir.path()), &owner()), Err(LogStoreError::InUse { .. })));
+}
+
+#[tokio::test]
+async fn corrupt_log_file_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     {
-        let mut store = Store::open(Some(dir.path()), &owner()).unwrap();
+        let mut store = RaftLogStore::open(Some(dir.path()), &owner()).unwrap();
         store.blocking_append((0..200).map(|index| entry(index, None))).await.unwrap();
     }
     let path = dir.path().join(FILE);
     let good = std::fs::read(&path).unwrap();
     let mut damages: Vec<(&str, Vec<u8>)> =
-        vec![("not a database", b"nothing like it".to_vec()), ("cut", good[..good.len() / 2].to_vec())];
+        vec![("not a database", b"nothing like it".to_vec()), ("truncated", good[..good.len() / 2].to_vec())];
     let mut flipped = good.clone();
     let text = b"\"proposal\"";
     let at = good.windows(text.len()).position(|window| window == text).unwrap();
@@ -57,7 +57,7 @@ async fn damaged_log_file_is_reported() {
     damages.push(("flipped", flipped));
     for (what, bytes) in damages {
         std::fs::write(&path, bytes).unwrap();
-        let error = Store::open(Some(dir.path()), &owner()).map(|_| ()).unwrap_err();
-        assert!(matches!(error, StoreError::Damaged { .. }), "{what}: {error}");
+        let error = RaftLogStore::open(Some(dir.path()), &owner()).map(|_| ()).unwrap_err();
+        assert!(matches!(error, LogStoreError::Corrupt { .. }), "{what}: {error}");
     }
 }

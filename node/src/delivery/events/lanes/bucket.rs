@@ -1,4 +1,4 @@
-//! Tracks the entries that the keys of one hash have sent to one module. Pure.
+//! Tracks a bucket of outbox entries that have the same receiving module and key hash. This module performs no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,81 +8,86 @@ use std::{
 
 use outpost_proto::id::Timestamp;
 
-use super::Tick;
+use super::ShardTime;
 use crate::{
     delivery::attempts,
-    store::{entry::Entry, outbox::EntryPage},
+    store::{entry::OutboxEntry, outbox::EntryPage},
 };
 
-/// The bytes of new entries that an inbox takes. Each change of a bucket looks at all of them.
-const MAX_INBOX: usize = 16 << 10;
-/// The delay before a failed read is retried.
-const READ_RETRY: Duration = Duration::from_secs(1);
-/// The delay before a new dead letter is read again. The commit of its last attempt may still arrive, and delete it.
-const RECHECK: Duration = Duration::from_secs(30);
+/// Maximum size of an inbox, in bytes. This is kept small because every bucket update iterates over the whole inbox.
+const MAX_INBOX_BYTES: usize = 16 << 10;
+/// Delay before retrying a failed page read.
+const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay before checking whether a new dead letter still exists.
+///
+/// The receiver's commit for the last attempt may still be in flight, and will delete the entry if it succeeds.
+const RECHECK_DELAY: Duration = Duration::from_secs(30);
 
-type Stream = Vec<u8>;
+type OutboxStreamId = Vec<u8>;
 
 #[derive(Debug, Default)]
 pub(super) struct Bucket {
-    /// The entries that are delivered from memory.
-    inbox: Vec<Arc<Entry>>,
-    /// The time since which the inbox has waited for its turn.
-    since: Tick,
-    /// The streams that have a batch, each with the time of its first entry.
-    running: BTreeMap<Stream, Timestamp>,
-    /// The streams that need a scan after their batch, since the store has more of them.
-    unfinished: BTreeSet<Stream>,
-    scan: Option<Scan>,
-    next_scan: Option<Tick>,
-    /// The time of one more scan, which the latest dead letter has asked for.
-    recheck: Option<Tick>,
-    /// The time of the oldest entry that waits for the next scan.
+    /// Entries buffered in memory and waiting to be delivered.
+    inbox: Vec<Arc<OutboxEntry>>,
+    /// Time at which the inbox started waiting, which determines its position in the lane's queue.
+    since: ShardTime,
+    /// Streams with a batch in flight, mapped to the send time of the first entry in the batch.
+    running: BTreeMap<OutboxStreamId, Timestamp>,
+    /// Streams that have more entries in the store and must be rescanned when their batch completes.
+    unfinished: BTreeSet<OutboxStreamId>,
+    scan: Option<BucketScan>,
+    next_scan: Option<ShardTime>,
+    /// When to rescan the store to check that the most recent dead letter still exists.
+    recheck: Option<ShardTime>,
+    /// Send time of the oldest entry that is waiting for the next scan.
     oldest_stored: Option<Timestamp>,
     pub(super) dead_letters: u64,
-    /// Whether the last batch has failed.
-    pub(super) is_troubled: bool,
-    /// The numbers of the entries whose save is in progress.
+    /// Whether the most recent batch failed and is waiting to be retried.
+    pub(super) has_failed: bool,
+    /// Sequence numbers of the entries whose commit is still in flight.
     pub(super) unsaved: Vec<i64>,
 }
 
-/// A pass over the streams in the store.
+/// State of a paginated scan over the bucket's stored entries.
 #[derive(Debug, Default)]
-struct Scan {
-    /// The last stream of the previous page.
-    after: Stream,
-    /// `None` while a page is being read.
-    next_page: Option<Tick>,
+struct BucketScan {
+    /// Last stream returned by the previous page.
+    after: OutboxStreamId,
+    /// Time at which to read the next page, or `None` while a read is in flight.
+    next_page: Option<ShardTime>,
     dead_letters: u64,
-    /// The value that [`Bucket::oldest_stored`] had when the scan began.
+    /// Value of [`Bucket::oldest_stored`] when the scan started.
     oldest: Option<Timestamp>,
 }
 
-/// The start of a page, and the state of its bucket when the read began.
+/// The start position of a page read, along with a snapshot of the bucket's state when the read was issued.
 #[derive(Debug)]
-pub(in crate::delivery::events) struct Cursor {
-    pub(in crate::delivery::events) after: Stream,
-    /// The streams whose entries may be out of date in the page.
-    running: BTreeSet<Stream>,
+pub(in crate::delivery::events) struct BucketCursor {
+    pub(in crate::delivery::events) after: OutboxStreamId,
+    /// Streams that had a batch in flight when the read was issued. The page may contain stale entries for these
+    /// streams.
+    running: BTreeSet<OutboxStreamId>,
     next_number: i64,
     unsaved: Vec<i64>,
 }
 
-/// The state of a stream after its batch has ended.
+/// The state of a stream after one of its batches completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::delivery::events) enum Rest {
-    Nothing,
-    /// An entry is retried after this delay.
+pub(in crate::delivery::events) enum StreamStatus {
+    /// Every entry in the batch was delivered.
+    Drained,
+    /// The stream is blocked on an entry that will be retried after the given delay.
     Retry(Duration),
+    /// The stream is blocked by a dead letter.
     DeadLetter,
 }
 
-pub(super) fn least<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+pub(super) fn min_option<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
     one.into_iter().chain(other).min()
 }
 
 impl Bucket {
-    /// Returns whether the store may have entries that are neither in the inbox nor running.
+    /// Returns `true` if the store may contain entries that are neither buffered nor in flight.
     fn is_behind(&self) -> bool {
         self.next_scan.is_some() || self.scan.is_some() || self.dead_letters > 0 || !self.unfinished.is_empty()
     }
@@ -95,13 +100,13 @@ impl Bucket {
         self.inbox.iter().map(|entry| entry.size()).sum()
     }
 
-    /// Returns the first entry in the inbox whose stream has no batch.
-    fn first_ready(&self) -> Option<&Arc<Entry>> {
+    /// Returns the first buffered entry whose stream has no batch in flight.
+    fn first_ready(&self) -> Option<&Arc<OutboxEntry>> {
         self.inbox.iter().find(|entry| !self.running.contains_key(&entry.id.stream))
     }
 
-    /// Returns the time of the bucket's next work.
-    pub(super) fn due(&self) -> Option<Tick> {
+    /// Returns the time at which the bucket next has work to do.
+    pub(super) fn due(&self) -> Option<ShardTime> {
         if self.first_ready().is_some() {
             return Some(self.since);
         }
@@ -111,41 +116,43 @@ impl Bucket {
         }
     }
 
-    /// Returns the time of the oldest entry that is not behind a dead letter.
+    /// Returns the send time of the oldest entry that is not blocked by a dead letter.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
         let in_memory = self.inbox.iter().map(|entry| entry.sent_at).chain(self.running.values().copied());
         in_memory.chain(self.oldest_stored).chain(self.scan.as_ref().and_then(|scan| scan.oldest)).min()
     }
 
-    pub(super) fn scan_at(&mut self, at: Tick, oldest: Option<Timestamp>) {
-        self.next_scan = least(self.next_scan, Some(at));
-        self.oldest_stored = least(self.oldest_stored, oldest);
+    pub(super) fn scan_at(&mut self, at: ShardTime, oldest: Option<Timestamp>) {
+        self.next_scan = min_option(self.next_scan, Some(at));
+        self.oldest_stored = min_option(self.oldest_stored, oldest);
     }
 
-    /// Leaves all entries to the store, since somebody else may have changed them.
-    pub(super) fn forget(&mut self, now: Tick) {
+    /// Discards the buffered entries and schedules a rescan, in case the stored entries have been modified.
+    pub(super) fn invalidate(&mut self, now: ShardTime) {
         self.inbox = Vec::new();
-        // A stream whose batch will now never start must not wait for its end.
+        // Clearing the inbox drops batches that haven't started yet, so stop waiting for them to complete.
         self.unfinished.clear();
         self.dead_letters = 0;
         self.scan_at(now, None);
     }
 
-    /// Takes an entry whose save has ended.
-    pub(super) fn add(&mut self, entry: Arc<Entry>, may_keep: bool, now: Tick) {
+    /// Adds an entry whose commit has finished, buffering it in memory if possible.
+    pub(super) fn add(&mut self, entry: Arc<OutboxEntry>, can_buffer: bool, now: ShardTime) {
         self.unsaved.retain(|number| *number != entry.id.number);
-        if may_keep && !self.is_behind() && self.bytes() < MAX_INBOX {
+        // If the bucket is behind, the store may hold earlier entries of this stream that the new one must not
+        // overtake.
+        if can_buffer && !self.is_behind() && self.bytes() < MAX_INBOX_BYTES {
             if self.inbox.is_empty() {
                 self.since = now;
             }
             self.inbox.push(entry);
         } else {
-            self.leave_to_store(&entry, now);
+            self.defer_to_store(&entry, now);
         }
     }
 
-    /// Asks for a scan as soon as it could deliver an entry.
-    fn leave_to_store(&mut self, entry: &Entry, now: Tick) {
+    /// Schedules a scan for the earliest point at which `entry` could be delivered.
+    fn defer_to_store(&mut self, entry: &OutboxEntry, now: ShardTime) {
         if self.running.contains_key(&entry.id.stream) {
             self.unfinished.insert(entry.id.stream.clone());
         } else {
@@ -153,8 +160,8 @@ impl Bucket {
         }
     }
 
-    /// Takes the entries of the next stream from the inbox, if one is ready.
-    pub(super) fn begin_batch(&mut self, now: Tick) -> Option<Vec<Arc<Entry>>> {
+    /// Removes and returns the buffered entries of the next ready stream, if there is one.
+    pub(super) fn begin_batch(&mut self, now: ShardTime) -> Option<Vec<Arc<OutboxEntry>>> {
         let first = Arc::clone(self.first_ready()?);
         let entries = self.inbox.extract_if(.., |entry| entry.id.stream == first.id.stream).collect();
         self.running.insert(first.id.stream.clone(), first.sent_at);
@@ -164,73 +171,80 @@ impl Bucket {
         Some(entries)
     }
 
-    pub(super) fn end_batch(&mut self, stream: &[u8], rest: Rest, now: Tick) {
+    pub(super) fn end_batch(&mut self, stream: &[u8], status: StreamStatus, now: ShardTime) {
         let oldest = self.running.remove(stream);
         let is_unfinished = self.unfinished.remove(stream);
-        self.is_troubled = matches!(rest, Rest::Retry(_));
-        if rest != Rest::Nothing {
+        self.has_failed = matches!(status, StreamStatus::Retry(_));
+        if status != StreamStatus::Drained {
+            // Later entries must not overtake the blocked one. A scan will reload them.
             self.inbox.retain(|entry| entry.id.stream != stream);
         }
-        match rest {
-            Rest::Nothing if is_unfinished => self.scan_at(now, oldest),
-            Rest::Nothing => {}
-            Rest::Retry(delay) => self.scan_at(now + delay, oldest),
-            Rest::DeadLetter => {
-                // A scan that is in progress may or may not count it. The next one has the right number.
+        match status {
+            StreamStatus::Drained if is_unfinished => self.scan_at(now, oldest),
+            StreamStatus::Drained => {}
+            StreamStatus::Retry(delay) => self.scan_at(now + delay, oldest),
+            StreamStatus::DeadLetter => {
+                // A scan in progress may or may not see this dead letter. The next scan will correct the count.
                 self.dead_letters += 1;
-                self.recheck = Some(now + RECHECK);
+                self.recheck = Some(now + RECHECK_DELAY);
                 self.scan_at(now, None);
             }
         }
     }
 
-    /// Starts or continues a scan that was `due`.
-    pub(super) fn begin_read(&mut self, due: Tick, next_number: i64) -> Cursor {
-        // These entries all wait for a batch of their stream, and the scan finds them again.
+    /// Starts or resumes the scan that was scheduled for `due`, and returns the cursor for its next page.
+    pub(super) fn begin_read(&mut self, due: ShardTime, next_number: i64) -> BucketCursor {
+        // Any entries still buffered are blocked behind an in-flight batch. They can be dropped, since the scan will
+        // find them again.
         self.inbox = Vec::new();
-        // The page goes before buckets that have waited for less time. Otherwise each bucket would hold a page.
+        // Keep our place in the queue so that the page is delivered before other buckets start reading. Otherwise,
+        // every bucket could end up holding a page in memory.
         self.since = due;
         if self.scan.is_none() {
             self.next_scan = None;
         }
-        let scan = self.scan.get_or_insert_with(|| Scan { oldest: self.oldest_stored.take(), ..Scan::default() });
+        let scan =
+            self.scan.get_or_insert_with(|| BucketScan { oldest: self.oldest_stored.take(), ..BucketScan::default() });
         scan.next_page = None;
         let running = self.running.keys().cloned().collect();
-        Cursor { after: scan.after.clone(), running, next_number, unsaved: self.unsaved.clone() }
+        BucketCursor { after: scan.after.clone(), running, next_number, unsaved: self.unsaved.clone() }
     }
 
-    pub(super) fn read_failed(&mut self, now: Tick) {
+    pub(super) fn read_failed(&mut self, now: ShardTime) {
         if let Some(scan) = &mut self.scan {
-            scan.next_page = Some(now + READ_RETRY);
+            scan.next_page = Some(now + READ_RETRY_DELAY);
         }
     }
 
-    /// Moves the streams of a page that are due into the inbox.
-    pub(super) fn take_page(&mut self, cursor: &Cursor, page: EntryPage, now: Tick, time: Timestamp) {
+    /// Processes a page read from the store, moving the streams that are ready for delivery into the inbox.
+    pub(super) fn apply_page(&mut self, cursor: &BucketCursor, page: EntryPage, now: ShardTime, time: Timestamp) {
         let Some(mut scan) = self.scan.take() else { return };
-        let cut_stream = if page.is_cut { page.entries.last().map(|last| last.id.stream.clone()) } else { None };
-        // An entry whose save had not ended is added when it does.
-        let mut entries: Vec<Arc<Entry>> = page.entries.into_iter().map(Arc::new).collect();
+        let truncated_stream =
+            if page.is_truncated { page.entries.last().map(|last| last.id.stream.clone()) } else { None };
+        // Skip entries that hadn't finished committing when the read started. They are handled by `add`.
+        let mut entries: Vec<Arc<OutboxEntry>> = page.entries.into_iter().map(Arc::new).collect();
         entries.retain(|entry| entry.id.number < cursor.next_number && !cursor.unsaved.contains(&entry.id.number));
 
         for stream in entries.chunk_by(|one, other| one.id.stream == other.id.stream) {
+            // Streams are delivered in order, so the first entry determines whether the whole stream can proceed.
             let first = &stream[0];
             let delay = attempts::time_to_retry(&first.attempts(), time);
             if cursor.running.contains(&first.id.stream) {
-                self.leave_to_store(first, now);
+                // A batch was in flight during the read and may have delivered these entries already.
+                self.defer_to_store(first, now);
             } else if first.is_dead_letter {
                 scan.dead_letters += 1;
             } else if !delay.is_zero() {
                 self.scan_at(now + delay, Some(first.sent_at));
             } else {
                 self.inbox.extend_from_slice(stream);
-                if cut_stream.as_ref() == Some(&first.id.stream) {
+                if truncated_stream.as_ref() == Some(&first.id.stream) {
                     self.unfinished.insert(first.id.stream.clone());
                 }
             }
         }
-        if let Some(after) = cut_stream {
-            self.scan = Some(Scan { after, next_page: Some(now), ..scan });
+        if let Some(after) = truncated_stream {
+            self.scan = Some(BucketScan { after, next_page: Some(now), ..scan });
             return;
         }
         self.dead_letters = scan.dead_letters;

@@ -1,4 +1,6 @@
-//! Reads and writes the envelopes of responses, which gRPC and Connect's streams share: a byte of flags, four bytes of length, a message.
+//! Reads and writes the message envelopes used by both gRPC and Connect streams.
+//!
+//! An envelope consists of a flags byte, a four-byte length, and the message.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -10,10 +12,10 @@ use crate::context::{
     message::{PREFIX, append, framed_size},
 };
 
-/// The flag of the last envelope of a Connect stream.
+/// Flag that marks the final envelope of a Connect stream.
 pub(super) const END: u8 = 2;
 
-/// Returns an envelope around what `write` appends, which has about `size` bytes.
+/// Builds an envelope around the bytes that `write` appends. `size` is a capacity hint.
 pub(super) fn around<E>(flags: u8, size: usize, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<Bytes, E> {
     let mut out = Vec::with_capacity(PREFIX + size);
     out.resize(PREFIX, flags);
@@ -23,11 +25,11 @@ pub(super) fn around<E>(flags: u8, size: usize, write: impl FnOnce(&mut Vec<u8>)
     Ok(out.into())
 }
 
-/// The envelopes of a body.
+/// Splits a response body into envelopes.
 pub(super) struct Envelopes {
     body: Body,
     read: Bytes,
-    /// The trailers, once the body has ended.
+    /// The response trailers, which are populated once the body has ended.
     pub(super) trailers: HeaderMap,
 }
 
@@ -36,7 +38,7 @@ impl Envelopes {
         Self { body, read: Bytes::new(), trailers: HeaderMap::new() }
     }
 
-    /// Returns the flags and the message of the next envelope.
+    /// Returns the flags and message of the next envelope, or `None` at the end of the body.
     pub(super) async fn next(&mut self) -> Result<Option<(u8, Bytes)>, Status> {
         loop {
             if let Some(size) = framed_size(&self.read).filter(|size| *size <= self.read.len()) {
@@ -47,13 +49,15 @@ impl Envelopes {
                 Some(Ok(data)) => append(&mut self.read, data),
                 Some(Err(trailers)) => {
                     self.trailers = trailers.into_trailers().unwrap_or_default();
-                    // A call that is cut off within a message says why.
+                    // If the call failed mid-message, report its status instead of a truncation error.
                     if self.trailers.get(Status::GRPC_STATUS).is_some_and(|code| code != "0") {
                         return Ok(None);
                     }
                 }
                 None if self.read.is_empty() => return Ok(None),
-                None => return Err(CallError::InvalidResponse("it ends within a message".to_owned()).into()),
+                None => {
+                    return Err(CallError::InvalidResponse("body ended in the middle of a message".to_owned()).into());
+                }
             }
         }
     }

@@ -1,8 +1,8 @@
-//! Writes errors: as the Connect protocol has them, or as the clients of `google.api.http` rules read them.
+//! Serializes errors for Connect clients and for clients of `google.api.http` rules.
 
 use data_encoding::{BASE64, BASE64_NOPAD};
 use http::StatusCode;
-use outpost_json::{Api, CODE_NAMES};
+use outpost_json::{CODE_NAMES, JsonApi};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
@@ -13,28 +13,32 @@ fn details(status: &Status) -> Vec<prost_types::Any> {
     tonic_types::Status::decode(status.details()).unwrap_or_default().details
 }
 
-/// Returns the JSON of a `google.rpc.Status`. A detail of an unknown type keeps its bytes.
-pub(super) fn rpc_status(api: &Api, status: &Status) -> Value {
+/// Serializes a status as `google.rpc.Status` JSON. Details of an unknown type are included as base64.
+pub(super) fn rpc_status(api: &JsonApi, status: &Status) -> Value {
     let details: Vec<Value> = details(status).iter().map(|detail| rpc_detail(api, detail)).collect();
     json!({"code": status.code() as i32, "message": status.message(), "details": details})
 }
 
-fn rpc_detail(api: &Api, any: &prost_types::Any) -> Value {
+fn rpc_detail(api: &JsonApi, any: &prost_types::Any) -> Value {
     api.detail(any).unwrap_or_else(|| json!({"@type": any.type_url, "value": BASE64.encode(&any.value)}))
 }
 
-/// Returns the body of a rule's error. Clients of grpc-gateway and Envoy read a `google.rpc.Status`. Google's own
-/// libraries read the member `error` (<https://google.aip.dev/193>). Each ignores the other's part.
-pub(super) fn of_rule(api: &Api, status: &Status, http: StatusCode) -> Value {
+/// Builds the error body for a request that matched an HTTP rule.
+///
+/// Clients of grpc-gateway and Envoy expect a top-level `google.rpc.Status`, while Google's client libraries expect it
+/// under an `error` key (<https://google.aip.dev/193>). The body contains both, since each client ignores the other
+/// format.
+pub(super) fn of_rule(api: &JsonApi, status: &Status, http: StatusCode) -> Value {
     let mut body = rpc_status(api, status);
     let mut error = body.clone();
     error["code"] = http.as_u16().into();
+    // Connect spells this code `canceled`, while Google APIs use `CANCELLED`.
     error["status"] = CODE_NAMES[status.code() as usize].replace("canceled", "cancelled").to_uppercase().into();
     body["error"] = error;
     body
 }
 
-/// Returns an error of the Connect protocol.
+/// Builds the error body for a Connect request.
 pub(super) fn of_connect(status: &Status) -> Value {
     let mut error = json!({"code": CODE_NAMES[status.code() as usize], "message": status.message()});
     let details = details(status);
@@ -48,20 +52,25 @@ fn connect_detail(any: &prost_types::Any) -> Value {
     json!({"type": any.type_url.rsplit('/').next(), "value": BASE64_NOPAD.encode(&any.value)})
 }
 
-/// Returns the answer to a request that is no call of any method. With an `api`, the request has the path of a rule.
-pub(super) fn no_call(api: Option<&Api>, http: StatusCode, message: String) -> Response {
+/// Builds the response to a request that cannot be mapped to a call. Uses the HTTP rule error format if `api` is
+/// provided, and the Connect format otherwise.
+pub(super) fn unroutable(api: Option<&JsonApi>, http: StatusCode, message: String) -> Response {
     let code = if api.is_some() && http == StatusCode::NOT_FOUND { Code::NotFound } else { Code::Unimplemented };
     let status = Status::new(code, message);
     json_response(http, &api.map_or_else(|| of_connect(&status), |api| of_rule(api, &status, http)))
 }
 
-/// Returns the response to a Connect GET that has a body.
+/// Builds the response to a Connect `GET` request that has a body.
 pub(super) fn get_with_body() -> Response {
-    no_call(None, StatusCode::UNSUPPORTED_MEDIA_TYPE, "a GET has no body; send a POST".to_owned())
+    unroutable(
+        None,
+        StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        "GET requests must not have a body; use POST instead".to_owned(),
+    )
 }
 
-/// Returns the answer to a page that may not call.
-pub(in crate::server::ingress) fn foreign_page(refusal: &Status) -> Response {
+/// Builds the response to a rejected cross-origin request.
+pub(in crate::server::ingress) fn cross_origin_denied(refusal: &Status) -> Response {
     json_response(StatusCode::FORBIDDEN, &of_connect(refusal))
 }
 

@@ -1,4 +1,4 @@
-//! Turns a gRPC response into one of the Connect protocol, or into lines of JSON.
+//! Converts gRPC responses into Connect, JSON or newline-delimited JSON responses.
 
 use std::{collections::BTreeMap, convert::Infallible, io::Read as _, mem};
 
@@ -12,7 +12,7 @@ use serde_json::json;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    Codec,
+    TranscodingCodec,
     envelope::{self, END, Envelopes},
     error,
 };
@@ -22,13 +22,13 @@ use crate::context::{
     message::{PREFIX, Response},
 };
 
-/// The size from which a response is worth compressing.
-const COMPRESS_FROM: usize = 1 << 10;
+/// Minimum response size worth compressing, in bytes.
+const MIN_COMPRESS_SIZE: usize = 1 << 10;
 
-/// The type of a `google.api.HttpBody` that names none.
+/// Default content type for a `google.api.HttpBody` that does not specify one.
 pub(super) const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
-/// Returns the metadata and the messages of a response. The headers of a response without a body are its trailers.
+/// Splits a response into its metadata and messages. For a trailers-only response, the headers are treated as trailers.
 fn open(response: Response) -> (HeaderMap, Envelopes) {
     let (mut parts, body) = response.into_parts();
     let mut messages = Envelopes::new(body);
@@ -38,56 +38,58 @@ fn open(response: Response) -> (HeaderMap, Envelopes) {
     (metadata(parts.headers), messages)
 }
 
-/// Removes the fields of gRPC itself.
+/// Removes the gRPC protocol headers, leaving only application metadata.
 fn metadata(mut fields: HeaderMap) -> HeaderMap {
-    while let Some(name) = fields.keys().find(|name| is_of_grpc(name)).cloned() {
+    while let Some(name) = fields.keys().find(|name| is_grpc_header(name)).cloned() {
         fields.remove(name);
     }
     fields
 }
 
-fn is_of_grpc(name: &HeaderName) -> bool {
+fn is_grpc_header(name: &HeaderName) -> bool {
     name.as_str().starts_with("grpc-")
         || matches!(name.as_str(), "content-type" | "content-length" | "content-encoding" | "date")
 }
 
-/// Returns the next message, or `None` at a good end. The metadata of an error are the trailers.
+/// Returns the next message, or `None` if the call completed successfully. On failure, the trailers are in the status
+/// metadata.
 async fn next(messages: &mut Envelopes) -> Result<Option<Bytes>, Status> {
     let problem = match messages.next().await? {
         Some((0, message)) => return Ok(Some(message)),
-        Some(_) => "it is compressed, which nobody asked for",
+        Some(_) => "message is compressed, but compression was not requested",
         None if messages.trailers.get(Status::GRPC_STATUS).is_some_and(|code| code == "0") => return Ok(None),
         None => match Status::from_header_map(&messages.trailers).filter(|status| status.code() != Code::Ok) {
             Some(status) => return Err(status),
-            None => "it has no status",
+            None => "missing `grpc-status` trailer",
         },
     };
     Err(CallError::InvalidResponse(problem.to_owned()).into())
 }
 
-/// Translates any response of gRPC. `streams` says that its method answers with a stream.
-pub(super) async fn translate(codec: Codec, streams: bool, gzip: bool, response: Response) -> Response {
-    // A plain HTTP client learns of an early error by the status.
+/// Converts a gRPC response using `codec`. `streams` indicates that the method is server-streaming.
+pub(super) async fn translate(codec: TranscodingCodec, streams: bool, gzip: bool, response: Response) -> Response {
+    // If a call fails before sending any message, plain HTTP clients expect the error in the HTTP status.
     let fails = response.headers().get(Status::GRPC_STATUS).is_some_and(|code| code != "0");
     match &codec {
-        Codec::Rule(..) if fails => unary(&codec, gzip, response).await,
-        Codec::Rule(_, rule) if streams && rule.gives_bytes => download(codec, response).await,
+        TranscodingCodec::Rule(..) if fails => unary(&codec, gzip, response).await,
+        TranscodingCodec::Rule(_, rule) if streams && rule.has_raw_response => download(codec, response).await,
         _ if streams => stream(codec, response),
         _ => unary(&codec, gzip, response).await,
     }
 }
 
-/// Translates an answer that is known to be one message, which has its prefix.
-pub(super) fn message(codec: &Codec, gzip: bool, fields: HeaderMap, message: &[u8]) -> Response {
+/// Converts a response that is known to consist of a single length-prefixed message.
+pub(super) fn message(codec: &TranscodingCodec, gzip: bool, fields: HeaderMap, message: &[u8]) -> Response {
     success(codec, gzip, metadata(fields), &message[PREFIX..], HeaderMap::new())
 }
 
-async fn unary(codec: &Codec, gzip: bool, response: Response) -> Response {
+async fn unary(codec: &TranscodingCodec, gzip: bool, response: Response) -> Response {
     let (headers, mut messages) = open(response);
     let read = async {
+        // Read past the message, because the status only arrives with the trailers.
         match next(&mut messages).await? {
             Some(message) if next(&mut messages).await?.is_none() => Ok::<_, Status>(message),
-            _ => Err(CallError::InvalidResponse("it is not exactly one message".to_owned()).into()),
+            _ => Err(CallError::InvalidResponse("expected exactly one message".to_owned()).into()),
         }
     };
     match read.await {
@@ -96,9 +98,15 @@ async fn unary(codec: &Codec, gzip: bool, response: Response) -> Response {
     }
 }
 
-/// Returns the only message of a call, as the client reads it.
-fn success(codec: &Codec, gzip: bool, mut headers: HeaderMap, message: &[u8], trailers: HeaderMap) -> Response {
-    // JSON has the names of the fields too.
+/// Builds the HTTP response for a successful unary call.
+fn success(
+    codec: &TranscodingCodec,
+    gzip: bool,
+    mut headers: HeaderMap,
+    message: &[u8],
+    trailers: HeaderMap,
+) -> Response {
+    // JSON is larger than protobuf because it includes field names.
     let mut body = Vec::with_capacity(3 * message.len() + 64);
     let media_type = match codec.write(message, &mut body) {
         Ok(media_type) => media_type,
@@ -106,28 +114,28 @@ fn success(codec: &Codec, gzip: bool, mut headers: HeaderMap, message: &[u8], tr
     };
     add_trailers(&mut headers, trailers);
     let mut packed = Vec::new();
-    // A body of another type may be compressed already.
+    // Don't compress an `HttpBody` with a custom content type, since it may already be compressed.
     if gzip
         && media_type.is_none()
-        && body.len() >= COMPRESS_FROM
+        && body.len() >= MIN_COMPRESS_SIZE
         && GzEncoder::new(&*body, Compression::fast()).read_to_end(&mut packed).is_ok()
     {
         body = packed;
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    let usual = if let Codec::Proto = codec { "application/proto" } else { "application/json" };
+    let usual = if let TranscodingCodec::Proto = codec { "application/proto" } else { "application/json" };
     respond(headers, media_type.unwrap_or_else(|| HeaderValue::from_static(usual)), Body::new(Full::from(body)))
 }
 
-/// Returns an error that has an HTTP status of its own.
-fn failure(codec: &Codec, mut headers: HeaderMap, status: &Status) -> Response {
+/// Builds an error response with the HTTP status that corresponds to the gRPC code.
+fn failure(codec: &TranscodingCodec, mut headers: HeaderMap, status: &Status) -> Response {
     let http = http_status(status.code());
     let body = match codec {
-        Codec::Rule(api, _) => error::of_rule(api, status, http),
-        Codec::Proto | Codec::Json(..) => error::of_connect(status),
+        TranscodingCodec::Rule(api, _) => error::of_rule(api, status, http),
+        TranscodingCodec::Proto | TranscodingCodec::Json(..) => error::of_connect(status),
     };
     let trailers = status.metadata().clone().into_headers();
-    // HTTP's own clients act on these two.
+    // Generic HTTP clients act on these headers, so also send them without the `trailer-` prefix.
     for name in [header::RETRY_AFTER, header::WWW_AUTHENTICATE] {
         headers.extend(trailers.get(&name).map(|value| (name.clone(), value.clone())));
     }
@@ -146,10 +154,15 @@ fn add_trailers(headers: &mut HeaderMap, trailers: HeaderMap) {
     }
 }
 
-/// Returns a stream of `google.api.HttpBody` as one body, with the type of the first message. A later error breaks the
-/// body off, since it has no place for one.
-async fn download(codec: Codec, response: Response) -> Response {
-    async fn part(codec: &Codec, messages: &mut Envelopes) -> Result<Option<(Frame<Bytes>, HeaderValue)>, Status> {
+/// Concatenates a stream of `google.api.HttpBody` messages into a single body with the content type of the first
+/// message.
+///
+/// An error after the first message aborts the body, because there is no other way to report it.
+async fn download(codec: TranscodingCodec, response: Response) -> Response {
+    async fn part(
+        codec: &TranscodingCodec,
+        messages: &mut Envelopes,
+    ) -> Result<Option<(Frame<Bytes>, HeaderValue)>, Status> {
         let Some(message) = next(messages).await? else { return Ok(None) };
         let mut data = Vec::new();
         let media_type = codec.write(&message, &mut data)?;
@@ -167,13 +180,13 @@ async fn download(codec: Codec, response: Response) -> Response {
     respond(headers, media_type, Body::new(StreamBody::new(stream::iter([Ok(first)]).chain(rest))))
 }
 
-/// Returns a stream. It has HTTP status 200, and any error at its end.
-fn stream(codec: Codec, response: Response) -> Response {
+/// Builds a streaming response. The HTTP status is always 200, and any error is reported at the end of the stream.
+fn stream(codec: TranscodingCodec, response: Response) -> Response {
     let (headers, messages) = open(response);
     let media_type = match codec {
-        Codec::Proto => "application/connect+proto",
-        Codec::Json(..) => "application/connect+json",
-        Codec::Rule(..) => "application/x-ndjson",
+        TranscodingCodec::Proto => "application/connect+proto",
+        TranscodingCodec::Json(..) => "application/connect+json",
+        TranscodingCodec::Rule(..) => "application/x-ndjson",
     };
     let frames = stream::try_unfold(Some((codec, messages)), async |state| {
         let Some((codec, mut messages)) = state else { return Ok::<_, Infallible>(None) };
@@ -187,8 +200,8 @@ fn stream(codec: Codec, response: Response) -> Response {
     respond(headers, HeaderValue::from_static(media_type), Body::new(StreamBody::new(frames)))
 }
 
-fn item(codec: &Codec, message: &[u8]) -> Result<Bytes, CallError> {
-    let Codec::Rule(..) = codec else {
+fn item(codec: &TranscodingCodec, message: &[u8]) -> Result<Bytes, CallError> {
+    let TranscodingCodec::Rule(..) = codec else {
         return envelope::around(0, 2 * message.len(), |out| codec.write(message, out).map(drop));
     };
     let mut line = br#"{"result":"#.to_vec();
@@ -197,10 +210,10 @@ fn item(codec: &Codec, message: &[u8]) -> Result<Bytes, CallError> {
     Ok(line.into())
 }
 
-fn end(codec: &Codec, error: Option<&Status>, trailers: HeaderMap) -> Bytes {
+fn end(codec: &TranscodingCodec, error: Option<&Status>, trailers: HeaderMap) -> Bytes {
     let mut end = match (codec, error) {
         (_, None) => json!({}),
-        (Codec::Rule(api, _), Some(status)) => json!({"error": error::rpc_status(api, status)}),
+        (TranscodingCodec::Rule(api, _), Some(status)) => json!({"error": error::rpc_status(api, status)}),
         (_, Some(status)) => json!({"error": error::of_connect(status)}),
     };
     let trailers = metadata(trailers);
@@ -212,9 +225,10 @@ fn end(codec: &Codec, error: Option<&Status>, trailers: HeaderMap) -> Bytes {
         end["metadata"] = json!(lists);
     }
     match (codec, error) {
-        (Codec::Rule(..), None) => Bytes::new(),
-        (Codec::Rule(..), Some(_)) => format!("{end}\n").into(),
-        _ => envelope::around(END, 2, |out| serde_json::to_writer(out, &end)).expect("memory takes each value"),
+        (TranscodingCodec::Rule(..), None) => Bytes::new(),
+        (TranscodingCodec::Rule(..), Some(_)) => format!("{end}\n").into(),
+        _ => envelope::around(END, 2, |out| serde_json::to_writer(out, &end))
+            .expect("serializing a `Value` to a `Vec` cannot fail"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Counts the WebSockets and event streams of a node, and ends them one after the other when it stops.
+//! Limits the number of open WebSockets and event streams, and closes them gradually during shutdown.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -17,89 +17,95 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use crate::{call::ending::LAST_WORDS, context::error::CallError, server::ingress::calls::network};
+use crate::{call::cancellation::CANCEL_GRACE_PERIOD, context::error::CallError, server::ingress::calls::network};
 
-/// The average time between the ends of two sockets, if the stop has that much.
+/// Average interval between closing sockets during shutdown. The interval is shortened if there is not enough time.
 const PACE: Duration = Duration::from_millis(1);
 
+/// Tracks the WebSockets and event streams that are open on this node.
 #[derive(Debug)]
-pub(crate) struct Sockets {
+pub(crate) struct SocketTracker {
     max: usize,
-    seats: Arc<Occupancy>,
+    occupancy: Arc<Occupancy>,
     tasks: Mutex<JoinSet<()>>,
 }
 
 #[derive(Debug, Default)]
 struct Occupancy {
     taken: TaskTracker,
-    /// The number of seats of each client that has one.
-    of_clients: Mutex<HashMap<u128, usize>>,
+    /// Number of permits held by each client.
+    per_client: Mutex<HashMap<u128, usize>>,
     leaving: CancellationToken,
-    /// The time over which the ends are spread.
+    /// Time window over which socket closures are spread during shutdown.
     spread: OnceLock<Duration>,
 }
 
-/// The place of one socket.
+/// A permit for one open WebSocket or event stream, which is released on drop.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct SocketPermit {
     _taken: TaskTrackerToken,
     client: u128,
-    seats: Arc<Occupancy>,
+    occupancy: Arc<Occupancy>,
 }
 
-impl Sockets {
+impl SocketTracker {
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, seats: Arc::default(), tasks: Mutex::default() })
+        Arc::new(Self { max, occupancy: Arc::default(), tasks: Mutex::default() })
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.seats.taken.len()
+        self.occupancy.taken.len()
     }
 
-    /// Gives a client a seat. One client gets seven eighths of them at most, so that it can't keep all others out.
-    pub(super) fn seat(&self, address: IpAddr) -> Result<Seat, CallError> {
+    /// Acquires a permit for the client at `address`. A single client can hold at most 7/8 of the permits, so that it
+    /// cannot lock out all other clients.
+    pub(super) fn permit(&self, address: IpAddr) -> Result<SocketPermit, CallError> {
         let client = network(address);
-        let mut of_clients = self.seats.of_clients.lock();
-        let own = of_clients.get(&client).copied().unwrap_or_default();
+        // Hold the lock until the permit has been created, so that concurrent requests can't exceed either limit.
+        let mut per_client = self.occupancy.per_client.lock();
+        let own = per_client.get(&client).copied().unwrap_or_default();
         if self.count() >= self.max || own >= self.max - self.max / 8 {
             return Err(CallError::TooManySockets { max: self.max });
         }
-        of_clients.insert(client, own + 1);
-        Ok(Seat { _taken: self.seats.taken.token(), client, seats: Arc::clone(&self.seats) })
+        per_client.insert(client, own + 1);
+        Ok(SocketPermit { _taken: self.occupancy.taken.token(), client, occupancy: Arc::clone(&self.occupancy) })
     }
 
-    /// Runs the task of a socket. It ends with the node at the latest.
+    /// Spawns the task for a socket. The task is aborted if it is still running when the node shuts down.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock();
+        // Reap finished tasks so that the set doesn't grow without bound.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(task);
     }
 
-    /// Ends all sockets, each at a random moment within `limit`, so that their clients do not return all at once. A socket
-    /// that opens later lasts as long at most.
-    pub(crate) async fn end_in_turn(&self, limit: Duration) {
+    /// Closes all sockets, each at a random time within `limit`, so that clients don't all reconnect at once.
+    ///
+    /// Sockets that are opened after this call are also closed within `limit`.
+    pub(crate) async fn close_gradually(&self, limit: Duration) {
         let count = u32::try_from(self.count()).unwrap_or(u32::MAX);
-        let spread = *self.seats.spread.get_or_init(|| limit.min(PACE * count));
-        self.seats.leaving.cancel();
-        self.seats.taken.close();
-        // The stop cuts off what is left.
-        let _ = timeout(spread + LAST_WORDS, self.seats.taken.wait()).await;
+        // Set the window before signaling, because sockets read it as soon as they wake up.
+        let spread = *self.occupancy.spread.get_or_init(|| limit.min(PACE * count));
+        self.occupancy.leaving.cancel();
+        self.occupancy.taken.close();
+        // Any sockets that remain after the timeout are aborted later in the shutdown.
+        let _ = timeout(spread + CANCEL_GRACE_PERIOD, self.occupancy.taken.wait()).await;
     }
 }
 
-impl Seat {
-    /// Waits until it is this socket's turn to end.
-    pub(super) async fn turn(&self) {
-        self.seats.leaving.cancelled().await;
-        let spread = self.seats.spread.get().copied().unwrap_or_default();
-        // The timer is boxed, so that an idle socket does not carry its size.
+impl SocketPermit {
+    /// Waits until this socket should be closed for shutdown.
+    pub(super) async fn close_signal(&self) {
+        self.occupancy.leaving.cancelled().await;
+        let spread = self.occupancy.spread.get().copied().unwrap_or_default();
+        // Box the timer to keep the future small while the socket is idle.
         Box::pin(sleep(spread.mul_f64(rand::random()))).await;
     }
 }
 
-impl Drop for Seat {
+impl Drop for SocketPermit {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut own) = self.seats.of_clients.lock().entry(self.client) {
+        if let Entry::Occupied(mut own) = self.occupancy.per_client.lock().entry(self.client) {
             *own.get_mut() -= 1;
             if *own.get() == 0 {
                 own.remove();

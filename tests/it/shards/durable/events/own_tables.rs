@@ -1,11 +1,11 @@
-//! Events of a module with tables of its own, which publishes in its own transactions.
+//! Tests publishing events from a module's own database transactions.
 
 use outpost::{BoxError, Topic};
 use tokio_postgres::{Client, NoTls};
 
 use super::*;
 
-/// Starts a module that hands its topic to the test.
+/// Starts a publisher module and returns its topic.
 async fn books(setup: Setup) -> (Post, Topic<Note>) {
     let topics = watch::Sender::new(None);
     let mut taken = topics.subscribe();
@@ -15,7 +15,7 @@ async fn books(setup: Setup) -> (Post, Topic<Note>) {
             topics.send_replace(Some(notes));
             std::future::ready(Ok::<_, BoxError>(()))
         };
-        // The publisher has several hosts, and its events still have one owner.
+        // The publisher has several hosts, but its outbox still has a single owner.
         app(Module::worker("books", new).on_every_node())
             .add(post::source())
             .add(post::sink(desk))
@@ -48,7 +48,7 @@ async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing() {
     let mut slow = connect(&server.url(), &mut connections).await;
     let mut quick = connect(&server.url(), &mut connections).await;
 
-    // This event takes its number first, and commits last.
+    // This event is numbered first but commits last.
     let late = slow.transaction().await.unwrap();
     let publication = topic.statement("it's ada", &note("ada", 1)).unwrap();
     late.batch_execute(publication.sql()).await.unwrap();
@@ -58,7 +58,7 @@ async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing() {
     quick.batch_execute(topic.statement("bob", &note("bob", 1)).unwrap().sql()).await.unwrap();
     sinks(&post, "bob", 1).await;
     post.cluster.move_module("books-outbox", "n2").await;
-    // The courier looks too early, as if the publisher had crashed right after its commit.
+    // Wake the dispatcher before the commit, which is equivalent to the publisher crashing right after it.
     drop(publication);
     post.cluster.wait_idle().await;
     late.commit().await.unwrap();

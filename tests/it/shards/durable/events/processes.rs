@@ -25,7 +25,7 @@ async fn publish(key: usize, nodes: &[Channel], done: &CancellationToken) -> i64
         let is_last = done.is_cancelled();
         let batch = Batch { is_one_way: key.is_multiple_of(4), ..notes(&key.to_string(), rand::random_range(1..4)) };
         if let Ok(Ok(last)) = timeout(START, SourceClient::new(any(nodes)).publish(batch)).await {
-            assert!(last.get_ref().number > highest, "key {key} has lost a change");
+            assert!(last.get_ref().number > highest, "key {key} lost an update");
             highest = last.get_ref().number;
             if is_last {
                 return highest;
@@ -35,7 +35,7 @@ async fn publish(key: usize, nodes: &[Channel], done: &CancellationToken) -> i64
     }
 }
 
-/// Splits a shard now and then, moves some, and kills a node.
+/// Occasionally splits a shard, then moves several shards and kills a node.
 async fn disturb(fleet: &mut Fleet, round: usize) {
     let victim = round % 3;
     let observer = (victim + 1) % 3;
@@ -55,7 +55,7 @@ async fn disturb(fleet: &mut Fleet, round: usize) {
         let has_moved = |view: &Cluster| {
             view.placed().any(|it| it.name == shard.name && it.hosts.iter().any(|it| it.node == *host))
         };
-        // A busy machine costs leases, and the cluster then gives a move up.
+        // On a loaded machine a lease can expire and abort the move, so we retry.
         until("a move", async || {
             let started = fleet.start_move(observer, &shard.name, to).await;
             let moved = processes::seen(fleet.node(observer).admin, Duration::from_secs(3), has_moved).await;
@@ -68,7 +68,7 @@ async fn disturb(fleet: &mut Fleet, round: usize) {
     fleet.settled(victim, 3, START).await;
 }
 
-#[expect(clippy::print_stdout, reason = "the figures are for people")]
+#[expect(clippy::print_stdout, reason = "the test prints its results")]
 async fn check(engine: Engine, crashes: usize) {
     let settings =
         [&format!("store.url={}", engine.url()), "cluster.lease_duration=2s", "cluster.max_rebalance_moves=0"];
@@ -87,7 +87,7 @@ async fn check(engine: Engine, crashes: usize) {
     });
     let mut retried = 0;
     until("an empty outbox", async || {
-        // Kills come so often here that a call may be under way at two of them.
+        // Crashes are so frequent here that a delivery can be interrupted twice and dead-lettered.
         let retry = ChangeDeliveriesRequest { module: "source".to_owned(), ..ChangeDeliveriesRequest::default() };
         retried += fleet.admin(0).change_deliveries(retry).await.map_err(|it| it.to_string())?.get_ref().count;
         let left = engine.sql("SELECT count(*) FROM outpost_outbox").await.remove(0);
@@ -96,7 +96,7 @@ async fn check(engine: Engine, crashes: usize) {
     .await;
     for (key, last) in published.iter().enumerate() {
         let sunk = SinkClient::new(any(&nodes)).get(notes(&key.to_string(), 0)).await.unwrap();
-        assert_eq!(sunk.get_ref().number, *last, "key {key} has lost or doubled a note, or has one out of order");
+        assert_eq!(sunk.get_ref().number, *last, "a note for key {key} was lost, duplicated or reordered");
     }
     let notes: i64 = published.iter().sum();
     println!("{notes} notes, {} moves, {crashes} crashes, {retried} dead letters", crashes * MOVES_PER_CRASH);

@@ -1,0 +1,2 @@
+# error: at '/auth/mode': value must be one of 'enforce', 'audit'
+auth: {mode: "off"}

@@ -1,0 +1,2 @@
+# error: ingress.tls.clientCRL requires ingress.tls.clientCA
+ingress: {tls: {clientCRL: {secretName: a}}}

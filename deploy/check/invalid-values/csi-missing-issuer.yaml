@@ -1,0 +1,2 @@
+# error: trust.csi.issuer.name is required
+trust: {mode: csi}

@@ -1,0 +1,2 @@
+# error: trust.csi.trustDomain is required
+trust: {mode: csi, csi: {issuer: {name: outpost}}}

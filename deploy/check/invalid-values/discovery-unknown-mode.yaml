@@ -1,0 +1,2 @@
+# error: /cluster/discovery
+cluster: {discovery: slices}

@@ -1,0 +1,2 @@
+# error: image.repository is required
+image: {repository: ""}

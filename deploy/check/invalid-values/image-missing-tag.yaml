@@ -1,0 +1,2 @@
+# error: either image.tag or image.digest is required
+image: {tag: ""}

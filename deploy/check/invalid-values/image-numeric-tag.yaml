@@ -1,0 +1,2 @@
+# error: at '/image/tag': got number, want string
+image: {tag: 1.10}

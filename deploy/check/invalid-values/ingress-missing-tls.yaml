@@ -1,0 +1,2 @@
+# error: TLS is not configured for client connections
+ingress: {tls: {secretName: ""}}

@@ -1,0 +1,2 @@
+# error: ingress.plaintext and ingress.tls.secretName are mutually exclusive
+ingress: {plaintext: true}

@@ -1,0 +1,2 @@
+# error: auth.jwt.issuer is required
+auth: {jwt: {algorithms: [ES256]}}

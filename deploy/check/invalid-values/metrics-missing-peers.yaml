@@ -1,0 +1,2 @@
+# error: networkPolicy.metricsFrom is required
+metrics: {enabled: true}

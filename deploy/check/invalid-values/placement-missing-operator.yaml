@@ -1,0 +1,2 @@
+# error: placement.enabled requires an operator identity
+placement: {enabled: true}

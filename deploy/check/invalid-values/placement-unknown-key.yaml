@@ -1,0 +1,2 @@
+# error: additional properties 'modules' not allowed
+placement: {document: {modules: {}}}

@@ -1,0 +1,2 @@
+# error: invalid propertyName 'Refund'
+auth: {policy: {orders: {methods: {Refund: {clients: []}}}}}

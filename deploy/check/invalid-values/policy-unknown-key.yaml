@@ -1,0 +1,2 @@
+# error: additional properties 'client' not allowed
+auth: {policy: {orders: {client: []}}}

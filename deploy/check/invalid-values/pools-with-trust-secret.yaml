@@ -1,0 +1,2 @@
+# error: pools cannot be used with trust.mode=secret
+pools: {embeddings: {}}

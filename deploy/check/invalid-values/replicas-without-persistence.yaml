@@ -1,0 +1,2 @@
+# error: persistence.mode=none only supports a single replica
+persistence: {mode: none}

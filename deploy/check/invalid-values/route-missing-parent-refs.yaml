@@ -1,0 +1,2 @@
+# error: route.parentRefs is required
+route: {kind: HTTPRoute}

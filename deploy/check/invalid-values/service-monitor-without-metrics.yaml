@@ -1,0 +1,2 @@
+# error: require metrics.enabled to be true
+metrics: {serviceMonitor: {enabled: true}}

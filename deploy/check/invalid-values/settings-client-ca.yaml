@@ -1,0 +1,2 @@
+# error: ingress.tls.clientCA instead
+settings: {ingress: {tls: {client_ca: /a}}}

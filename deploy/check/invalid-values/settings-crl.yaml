@@ -1,0 +1,2 @@
+# error: use trust.crl instead
+settings: {trust: {crl: /a}}

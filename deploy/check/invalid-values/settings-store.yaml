@@ -1,0 +1,2 @@
+# error: settings.store.url is managed by the chart
+settings: {store: {url: "postgres://shop@db/shop"}}

@@ -1,0 +1,2 @@
+# error: use ingress.tls.secretName
+settings: {ingress: {tls: {certificate: /a}}}

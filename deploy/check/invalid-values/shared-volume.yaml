@@ -1,0 +1,2 @@
+# error: value must be one of 'ReadWriteOnce', 'ReadWriteOncePod'
+persistence: {accessModes: [ReadWriteMany]}

@@ -1,0 +1,2 @@
+# error: additional properties 'storageclass' not allowed
+persistence: {storageclass: fast}

@@ -1,0 +1,2 @@
+# error: additional properties 'replicaCount' not allowed
+replicaCount: 3

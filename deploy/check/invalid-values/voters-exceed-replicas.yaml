@@ -1,0 +1,2 @@
+# error: cluster.initialVoters (3) exceeds replicas (2)
+replicas: 2

@@ -1,2 +1,0 @@
-# refused: at '/auth/mode': value must be one of 'enforce', 'audit'
-auth: {mode: "off"}

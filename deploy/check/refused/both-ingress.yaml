@@ -1,2 +1,0 @@
-# refused: choose one
-ingress: {plaintext: true}

@@ -1,2 +1,0 @@
-# refused: set ingress.tls.clientCA.secretName, a Secret
-ingress: {tls: {clientCA: {required: true}}}

@@ -1,2 +1,0 @@
-# refused: trust.csi.trustDomain is missing
-trust: {mode: csi, csi: {issuer: {name: outpost}}}

@@ -1,2 +1,0 @@
-# refused: trust.csi.issuer.name is missing
-trust: {mode: csi}

@@ -1,2 +1,0 @@
-# refused: /cluster/discovery
-cluster: {discovery: slices}

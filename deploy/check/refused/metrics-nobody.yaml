@@ -1,2 +1,0 @@
-# refused: metrics.enabled needs networkPolicy.metricsFrom
-metrics: {enabled: true}

@@ -1,2 +1,0 @@
-# refused: are of use only with metrics.enabled
-metrics: {serviceMonitor: {enabled: true}}

@@ -1,2 +1,0 @@
-# refused: never vote beside others
-persistence: {mode: none}

@@ -1,2 +1,0 @@
-# refused: image.repository is missing
-image: {repository: ""}

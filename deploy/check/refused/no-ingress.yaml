@@ -1,2 +1,0 @@
-# refused: clients need TLS
-ingress: {tls: {secretName: ""}}

@@ -1,2 +1,0 @@
-# refused: image.tag or image.digest is missing
-image: {tag: ""}

@@ -1,2 +1,0 @@
-# refused: value must be one of 'read', 'operate', 'admin'
-operators: {alice: {scope: root}}

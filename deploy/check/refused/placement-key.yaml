@@ -1,2 +1,0 @@
-# refused: additional properties 'modules' not allowed
-placement: {document: {modules: {}}}

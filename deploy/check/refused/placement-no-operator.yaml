@@ -1,2 +1,0 @@
-# refused: placement.enabled needs an operator
-placement: {enabled: true}

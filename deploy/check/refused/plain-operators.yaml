@@ -1,2 +1,0 @@
-# refused: operators needs trust.mode secret or csi
-{trust: {mode: none}, operators: {alice: {scope: read}}}

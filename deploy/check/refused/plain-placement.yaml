@@ -1,2 +1,0 @@
-# refused: placement.enabled needs trust.mode secret or csi
-{trust: {mode: none}, placement: {enabled: true}}

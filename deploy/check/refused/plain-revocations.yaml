@@ -1,2 +1,0 @@
-# refused: trust.crl needs trust.mode secret or csi
-trust: {mode: none, crl: {secretName: a}}

@@ -1,2 +1,0 @@
-# refused: at '/auth/policy/orders/clients/0': 'everyone' does not match pattern
-auth: {policy: {orders: {clients: [everyone]}}}

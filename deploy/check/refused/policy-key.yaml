@@ -1,2 +1,0 @@
-# refused: additional properties 'client' not allowed
-auth: {policy: {orders: {client: []}}}

@@ -1,2 +1,0 @@
-# refused: invalid propertyName 'Refund'
-auth: {policy: {orders: {methods: {Refund: {clients: []}}}}}

@@ -1,2 +1,0 @@
-# refused: pools needs trust.mode csi
-pools: {embeddings: {}}

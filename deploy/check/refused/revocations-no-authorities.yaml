@@ -1,2 +1,0 @@
-# refused: ingress.tls.clientCRL needs ingress.tls.clientCA
-ingress: {tls: {clientCRL: {secretName: a}}}

@@ -1,2 +1,0 @@
-# refused: route.parentRefs is missing
-route: {kind: HTTPRoute}

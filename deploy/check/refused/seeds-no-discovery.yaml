@@ -1,2 +1,0 @@
-# refused: set cluster.discovery to endpointslices
-cluster: {seeds: ["kubernetes://other-nodes.shop:7002"]}

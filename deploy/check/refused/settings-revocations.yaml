@@ -1,2 +1,0 @@
-# refused: set trust.crl of the chart
-settings: {trust: {crl: /a}}

@@ -1,2 +1,0 @@
-# refused: set ingress.tls.secretName
-settings: {ingress: {tls: {certificate: /a}}}

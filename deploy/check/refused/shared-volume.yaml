@@ -1,2 +1,0 @@
-# refused: value must be one of 'ReadWriteOnce', 'ReadWriteOncePod'
-persistence: {accessModes: [ReadWriteMany]}

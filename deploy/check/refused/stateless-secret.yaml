@@ -1,2 +1,0 @@
-# refused: stateless.enabled needs trust.mode csi
-stateless: {enabled: true}

@@ -1,2 +1,0 @@
-# refused: at '/image/tag': got number, want string
-image: {tag: 1.10}

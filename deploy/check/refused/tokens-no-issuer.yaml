@@ -1,2 +1,0 @@
-# refused: auth.jwt.issuer is missing
-auth: {jwt: {audiences: [shop], keys: {configMapName: k}}}

@@ -1,2 +1,0 @@
-# refused: auth.jwt.issuer is missing
-auth: {jwt: {algorithms: [ES256]}}

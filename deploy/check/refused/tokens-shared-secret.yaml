@@ -1,2 +1,0 @@
-# refused: at '/auth/jwt/algorithms/0': value must be one of 'ES256'
-auth: {jwt: {algorithms: [HS256]}}

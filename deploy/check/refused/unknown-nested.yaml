@@ -1,2 +1,0 @@
-# refused: additional properties 'storageclass' not allowed
-persistence: {storageclass: fast}

@@ -1,2 +1,0 @@
-# refused: additional properties 'replicaCount' not allowed
-replicaCount: 3

@@ -1,2 +1,0 @@
-# refused: at '/cluster/initialVoters': value must be one of 1, 3, 5
-cluster: {initialVoters: 2}

@@ -1,0 +1,45 @@
+//! Attaches the application's `tracing` spans to the trace of the enclosing call.
+
+use opentelemetry::{
+    Context,
+    global::{BoxedSpan, BoxedTracer},
+    trace::{SpanBuilder, noop::NoopTracer},
+};
+use tracing::{Level, Subscriber, subscriber::Interest};
+use tracing_subscriber::{Layer, filter::dynamic_filter_fn, registry::LookupSpan};
+
+use super::Trace;
+use crate::context::CallContext;
+
+impl Trace {
+    /// Returns a `tracing` layer that records spans at `INFO` level and above within sampled calls.
+    ///
+    /// [`App::main`](crate::App::main) installs this layer automatically. If you set up your own subscriber, add the
+    /// layer to it.
+    #[must_use]
+    pub fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
+        // More verbose levels would include h2's spans, even those from the exporter's own connection.
+        let filter = dynamic_filter_fn(|site, _| *site.level() <= Level::INFO && CallContext::is_recorded())
+            .with_callsite_filter(
+                |site| if *site.level() <= Level::INFO { Interest::sometimes() } else { Interest::never() },
+            )
+            .with_max_level_hint(Level::INFO);
+        tracing_opentelemetry::layer().with_tracer(CallContextTracer).with_threads(false).with_filter(filter)
+    }
+}
+
+/// A tracer that looks up the parent span in the current call context.
+///
+/// This avoids having to attach an OpenTelemetry context on every poll.
+struct CallContextTracer;
+
+impl opentelemetry::trace::Tracer for CallContextTracer {
+    type Span = BoxedSpan;
+
+    fn build_with_context(&self, span: SpanBuilder, active: &Context) -> BoxedSpan {
+        match &Trace::current() {
+            Some(trace @ Trace { tracer: Some(tracer), .. }) => tracer.start(span, &trace.context(active)),
+            _ => BoxedTracer::new(Box::new(NoopTracer::new())).build_with_context(span, active),
+        }
+    }
+}
