@@ -17,9 +17,9 @@ pub(crate) struct Address {
 /// Error returned when parsing an invalid [`Address`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ParseAddressError {
-    #[error("invalid address `{0}`: expected HOST:PORT, such as 127.0.0.1:7000 or [::1]:7000")]
+    #[error("invalid address `{0}`: expected HOST:PORT, such as 127.0.0.1:7001 or [::1]:7001")]
     NotHostAndPort(String),
-    #[error("missing port in address `{0}`: expected HOST:PORT, such as {0}:7000")]
+    #[error("missing port in address `{0}`: expected HOST:PORT, such as {0}:7001")]
     NoPort(String),
     #[error("unsupported scheme `{0}`: expected http://, https:// or no scheme")]
     Scheme(String),

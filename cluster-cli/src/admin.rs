@@ -18,6 +18,12 @@ use crate::{
 
 const CLUSTER_REQUEST: &str = "the cluster status request";
 
+/// Advice shown when a request that changes the cluster times out.
+const CHANGE_REMEDY: &str =
+    "run `outpost status` to check that the cluster has a leader; the change may still have been applied";
+/// Advice shown when a read-only request times out.
+const READ_REMEDY: &str = "check that the node is responsive and that --node is its `admin.listen` address";
+
 type Client = AdminClient<InterceptedService<Channel, BearerToken>>;
 
 /// A connection to a node's admin API.
@@ -55,25 +61,33 @@ impl Admin {
         what: &'static str,
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CliError> {
-        match with_timeout(REQUEST_TIMEOUT, what, request).await? {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) => Err(self.error(&status)),
-        }
+        let response = with_timeout(REQUEST_TIMEOUT, what, CHANGE_REMEDY, request).await?;
+        response.map(Response::into_inner).map_err(|status| self.error(&status))
+    }
+
+    /// Awaits a read-only `request` like [`Admin::ask`], except that the timeout error does not mention a change.
+    pub(crate) async fn get<T>(
+        &self,
+        what: &'static str,
+        request: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, CliError> {
+        let response = with_timeout(REQUEST_TIMEOUT, what, READ_REMEDY, request).await?;
+        response.map(Response::into_inner).map_err(|status| self.error(&status))
     }
 
     /// Returns information about the node and the modules in its program.
     pub(crate) async fn describe(&self) -> Result<DescribeResponse, CliError> {
-        self.ask("the node info request", self.client().describe(DescribeRequest {})).await
+        self.get("the node info request", self.client().describe(DescribeRequest {})).await
     }
 
     /// Returns the traffic counters of all nodes.
     pub(crate) async fn traffic(&self) -> Result<TrafficResponse, CliError> {
-        self.ask("the traffic request", self.client().traffic(TrafficRequest {})).await
+        self.get("the traffic request", self.client().traffic(TrafficRequest {})).await
     }
 
     /// Returns the modules and tasks running on each node.
     pub(crate) async fn tree(&self) -> Result<TreeResponse, CliError> {
-        self.ask("the module tree request", self.client().tree(TreeRequest {})).await
+        self.get("the module tree request", self.client().tree(TreeRequest {})).await
     }
 
     /// Returns the node's current view of the cluster.
@@ -83,14 +97,14 @@ impl Admin {
 
     /// Returns the current view of the cluster, along with a stream that yields a new view on every change.
     pub(crate) async fn watch(&self) -> Result<(Cluster, Streaming<Cluster>), CliError> {
-        let mut stream = self.ask(CLUSTER_REQUEST, self.client().watch(WatchRequest {})).await?;
+        let mut stream = self.get(CLUSTER_REQUEST, self.client().watch(WatchRequest {})).await?;
         let cluster = self.next(&mut stream).await?;
         Ok((cluster, stream))
     }
 
     /// Reads the next cluster view from `stream`, failing if none arrives within [`REQUEST_TIMEOUT`].
     pub(crate) async fn next(&self, stream: &mut Streaming<Cluster>) -> Result<Cluster, CliError> {
-        match with_timeout(REQUEST_TIMEOUT, CLUSTER_REQUEST, stream.message()).await? {
+        match with_timeout(REQUEST_TIMEOUT, CLUSTER_REQUEST, READ_REMEDY, stream.message()).await? {
             Ok(Some(cluster)) => Ok(cluster),
             Ok(None) => Err(CliError::NoCluster { address: self.node.address.clone() }),
             Err(status) => Err(self.error(&status)),
@@ -104,8 +118,8 @@ impl Admin {
         const WHAT: &str = "the cluster log request";
         // `after` is exclusive, whereas `since` is inclusive.
         let request = EventsRequest { after: since.saturating_sub(1), follow: false };
-        let stream = self.ask(WHAT, self.client().events(request)).await?;
-        let events = with_timeout(REQUEST_TIMEOUT, WHAT, stream.try_collect::<Vec<Event>>()).await?;
+        let stream = self.get(WHAT, self.client().events(request)).await?;
+        let events = with_timeout(REQUEST_TIMEOUT, WHAT, READ_REMEDY, stream.try_collect::<Vec<Event>>()).await?;
         let mut events = events.map_err(|status| self.error(&status))?;
         events.retain(|event| module.is_none_or(|module| event.module == module));
         Ok(events)
@@ -126,8 +140,11 @@ impl Admin {
     }
 }
 
-async fn with_timeout<T>(limit: Duration, what: &'static str, future: impl Future<Output = T>) -> Result<T, CliError> {
-    let remedy =
-        "check that --node is a node's `admin.listen` address; any requested change may still have been applied";
+async fn with_timeout<T>(
+    limit: Duration,
+    what: &'static str,
+    remedy: &'static str,
+    future: impl Future<Output = T>,
+) -> Result<T, CliError> {
     tokio::time::timeout(limit, future).await.map_err(|_| CliError::TimedOut { what, limit, remedy })
 }

@@ -53,7 +53,7 @@ impl EntityClient {
 
     async fn read(&self, request: EntitiesRequest) -> Result<EntitiesResponse, CliError> {
         let request = EntitiesRequest { module: self.module.clone(), ..request };
-        self.admin.ask("the entity read request", self.admin.client().entities(request)).await
+        self.admin.get("the entity read request", self.admin.client().entities(request)).await
     }
 
     async fn find(&self, EntityArgs { key, base64, .. }: &EntityArgs) -> Result<StoredEntity, CliError> {

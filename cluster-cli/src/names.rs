@@ -45,7 +45,12 @@ pub(crate) fn node<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a ClusterNo
 
 fn not_in_cluster<'a>(what: &'static str, name: &str, names: impl Iterator<Item = &'a String>) -> LookupError {
     let names: Vec<String> = names.cloned().collect();
-    LookupError::NotInCluster { what, name: name.to_owned(), similar: similar(name, &names), names }
+    let mut similar = similar(name, &names);
+    // The error already lists every name, so a suggestion only helps if there is a single best match.
+    if similar.len() > 1 {
+        similar.clear();
+    }
+    LookupError::NotInCluster { what, name: name.to_owned(), similar, names }
 }
 
 /// Resolves `text` to a fully qualified service name and an optional method name.
@@ -84,7 +89,7 @@ fn service_named(server: &str, name: &str, services: &[String]) -> Result<String
     }
 }
 
-/// Returns up to three candidates that are similar to `name`, best match first.
+/// Returns the candidate that is most similar to `name`, or up to three candidates if there is a tie.
 pub(crate) fn similar(name: &str, candidates: &[String]) -> Vec<String> {
     const MIN_SIMILARITY: f64 = 0.8;
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_lowercase();
@@ -103,6 +108,8 @@ pub(crate) fn similar(name: &str, candidates: &[String]) -> Vec<String> {
         .filter(|(score, _)| *score > MIN_SIMILARITY)
         .collect();
     found.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+    let best = found.first().map_or(0.0, |(score, _)| *score);
+    found.retain(|(score, _)| *score >= best);
     found.into_iter().take(3).map(|(_, candidate)| candidate.clone()).collect()
 }
 

@@ -199,7 +199,7 @@ fn describe_mismatch(cluster: &Cluster, target: &PlacementTarget) -> Option<Stri
         DesiredHosts::Count(0) => (module.replicas != 0)
             .then(|| format!("{} is not yet set to run on every node (current hosts: {hosts})", module.name)),
         DesiredHosts::Count(desired) => (module.replicas != *desired || usize::try_from(*desired) != Ok(hosts))
-            .then(|| format!("{} is on {hosts} of {desired} nodes", module.name)),
+            .then(|| format!("{} is on {}, expected {desired}", module.name, count(hosts, "node"))),
     }
 }
 
@@ -212,7 +212,12 @@ fn voters(cluster: &Cluster, count: u32) -> WaitProgress {
         return WaitProgress::Done;
     }
     let eligible = cluster.nodes.iter().filter(|node| node.state == "ready" && node.persistent).count();
+    let ready = cluster.nodes.iter().filter(|node| node.state == "ready").count();
     match usize::try_from(count) {
+        Ok(count) if eligible < count && eligible == ready => WaitProgress::Failed(format!(
+            "the cluster has {voting} of {count} voters because it has too few ready nodes ({ready}); add nodes or \
+             lower the voter count"
+        )),
         Ok(count) if eligible < count => WaitProgress::Failed(format!(
             "the cluster has {voting} of {count} voters because only {eligible} of the ready nodes have a data \
              directory; add nodes with `node.data_dir` set"
@@ -346,8 +351,8 @@ mod tests {
         let two = &[("a", "serving"), ("b", "serving")][..];
         assert_eq!(counted(2, 2, two), WaitProgress::Done);
         assert_eq!(counted(0, 0, two), WaitProgress::Done);
-        assert_eq!(counted(2, 2, one), WaitProgress::Pending("cart is on 1 of 2 nodes".to_owned()));
-        assert_eq!(counted(1, 2, one), WaitProgress::Pending("cart is on 1 of 1 nodes".to_owned()));
+        assert_eq!(counted(2, 2, one), WaitProgress::Pending("cart is on 1 node, expected 2".to_owned()));
+        assert_eq!(counted(1, 2, one), WaitProgress::Pending("cart is on 1 node, expected 1".to_owned()));
     }
 
     #[test]

@@ -795,12 +795,16 @@ impl Configuration {
         let resource_tables = tree.remove("resources");
         let settings = match read_leniently(tree, "", &layers, read::<Settings>) {
             Ok(read) => {
-                errors.extend(read.unknown.iter().map(|key| layers.unknown("", key, &read.effective)));
+                // Include the sections that were removed above, so that they can be suggested too.
+                let mut known = read.effective.clone();
+                known.insert("modules".to_owned(), Value::Table(Table::new()));
+                known.insert("resources".to_owned(), Value::Table(Table::new()));
+                errors.extend(read.unknown.iter().map(|key| layers.unknown("", key, &known)));
                 effective = read.effective;
                 Some(read.value)
             }
             Err(fault) => {
-                errors.push(layers.fault("", fault.redact_url()));
+                errors.push(layers.fault("", fault.redact_url().in_toml_terms()));
                 None
             }
         };
@@ -932,6 +936,21 @@ impl DeserializeError {
             _ => self.problem,
         };
         Self { value: None, problem, ..self }
+    }
+
+    /// Replaces serde's terms for structs and sequences in an error about the node's own settings.
+    fn in_toml_terms(mut self) -> Self {
+        if self.problem.contains("expected a sequence") {
+            self.problem = self.problem.replace("expected a sequence", "expected a list, such as `[\"...\"]`");
+        } else if self.problem.contains("expected struct ") {
+            let defaults = read::<Settings>(Table::new()).map(|read| read.effective).unwrap_or_default();
+            let prefix = format!("{}.", self.key);
+            self.problem = match flatten(&defaults).into_iter().find(|(key, _)| key.starts_with(&prefix)) {
+                Some((key, _)) => format!("`{}` is a section; set one of its keys, such as `{key}`", self.key),
+                None => "expected a section with keys, not a single value".to_owned(),
+            };
+        }
+        self
     }
 
     /// Removes the offending value if it looks like a database URL, which may contain a password.

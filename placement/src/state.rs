@@ -433,7 +433,7 @@ pub enum Rejection {
     NodeInUse(NodeId),
     #[error(
         "node `{node}` uses protocol level {level}, which is incompatible with level {other_level} on node `{other}`; \
-         upgrade Outpost one level at a time, or run `outpost node remove` if that node no longer exists"
+         upgrade Outpost one level at a time, or run `outpost node remove NODE` if that node no longer exists"
     )]
     Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
     #[error(
@@ -452,7 +452,7 @@ pub enum Rejection {
         "the assignment of module `{module}` was modified concurrently (expected version {expected}, found {current})"
     )]
     AssignmentChanged { module: ModuleName, expected: AssignmentVersion, current: AssignmentVersion },
-    #[error("cannot update module `{module}`: {problem}")]
+    #[error("request for module `{module}` was rejected: {problem}")]
     InvalidChange { module: ModuleName, problem: String },
     #[error(
         "this version would route keys of module `{module}` to the wrong shard: {problem}; keep the existing shard \

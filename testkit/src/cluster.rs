@@ -184,11 +184,24 @@ impl TestCluster {
     /// If `to` is `"external"`, calls are redirected to the external service configured in `external.MODULE.address`.
     ///
     /// # Panics
-    /// Panics if the move is rejected or aborted. The panic message includes the reason.
+    /// Panics if the module is unknown, or if the move is rejected or aborted. The panic message includes the reason.
     pub async fn move_module(&self, module: &str, to: &str) -> u64 {
         if to != TARGET {
             self.running(to);
         }
+        // A shard may not exist until a split finishes, so only check the name of its module.
+        let name = module.split_once('/').map_or(module, |(name, _)| name);
+        let mut current = self.view_at(self.observer()).await;
+        if current.module(name).is_none() && to != TARGET {
+            // The observer may not have learned about the modules of a node that has just joined.
+            current = self.view_at(to).await;
+        }
+        let known: Vec<&str> = current.modules.iter().map(|it| it.name.as_str()).collect();
+        assert!(
+            known.is_empty() || known.contains(&name),
+            "module `{name}` not found (available modules: {})",
+            known.join(", ")
+        );
         self.wait_until(&format!("`{module}` to be serving with no move in progress"), |view| {
             stable_module(view, module).map(drop)
         })

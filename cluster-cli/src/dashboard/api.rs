@@ -55,7 +55,7 @@ impl DashboardApi {
 
     pub(super) async fn explain(&self, module: &str) -> Result<ExplainResponse, CliError> {
         let request = ExplainRequest { module: module.to_owned() };
-        self.admin.ask("the module details request", self.admin.client().explain(request)).await
+        self.admin.get("the module details request", self.admin.client().explain(request)).await
     }
 
     pub(super) async fn plan(&self, module: &str, node: &str) -> Result<serde_json::Value, CliError> {
@@ -89,6 +89,6 @@ impl DashboardApi {
     /// The stream ends on the first error, and the page is expected to reconnect.
     pub(super) async fn events(&self) -> Result<impl Stream<Item = Event> + use<>, CliError> {
         let request = EventsRequest { after: 0, follow: true };
-        Ok(self.admin.ask("the cluster log request", self.admin.client().events(request)).await?.map_while(Result::ok))
+        Ok(self.admin.get("the cluster log request", self.admin.client().events(request)).await?.map_while(Result::ok))
     }
 }

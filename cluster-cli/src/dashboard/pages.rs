@@ -115,7 +115,7 @@ pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
         }
         (_, Some(verdict)) => Some(format!("{node} cannot host {name}: {}", verdict.reason)),
         _ if module.state_class == "fixed" => {
-            Some(format!("Moving {name} would lose its state. Use `outpost move --discard-state` to move it anyway."))
+            Some(format!("Moving {name} would lose its state. Use `outpost move {name} --to NODE --discard-state`."))
         }
         _ => None,
     };

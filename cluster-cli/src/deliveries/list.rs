@@ -28,7 +28,7 @@ pub(super) async fn run(module: &str, args: &DeliveryListArgs, out: &mut Output)
             only_dead_letters: args.dead_letters,
             limit: args.list.limit.into(),
         };
-        let response = admin.ask("the delivery list request", admin.client().deliveries(request)).await?;
+        let response = admin.get("the delivery list request", admin.client().deliveries(request)).await?;
         listed.deliveries.extend(response.deliveries);
         listed.total += response.total;
         listed.problems.extend(response.problems);
@@ -46,8 +46,8 @@ pub(super) async fn run(module: &str, args: &DeliveryListArgs, out: &mut Output)
 fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> String {
     if listed.total == 0 {
         let what = if only_dead_letters { "dead letters" } else { "reminders, jobs or failed calls" };
-        let hint = "run `outpost delivery list` to count all pending calls by sender, including calls that have not reached \
-             a method yet";
+        let hint = "specify the sending module, not the receiver, or run `outpost delivery list` to count all pending \
+             calls by sender, including calls that have not reached a method yet";
         return format!("no {what} found for {module}; {hint}\n");
     }
     let headers = ["DUE", "KIND", "KEY", "NAME", "METHOD", "SCHEDULE", "ATTEMPTS", "ERROR"];
@@ -58,7 +58,8 @@ fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> S
     }
     if listed.deliveries.iter().any(|delivery| delivery.is_dead_letter) {
         text += &format!(
-            "to resolve dead letters, run `outpost delivery retry {module}` or `outpost delivery discard {module}`\n"
+            "to resolve dead letters, run `outpost delivery retry {module}` or `outpost delivery discard {module} \
+             --all`\n"
         );
     }
     text

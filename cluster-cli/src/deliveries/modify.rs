@@ -56,11 +56,14 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     let module = &args.module;
     Err(CliError::Failed(if action == Action::DiscardPending {
         format!(
-            "no matching deliveries found for `{module}`; check `outpost delivery list`, and use the fully qualified \
-             name for a service that was removed from the program"
+            "no matching deliveries found for `{module}`; specify the sending module (see `outpost delivery list`), \
+             and use the fully qualified name for a service that was removed from the program"
         )
     } else {
-        format!("no matching dead letters found for `{module}`; see `outpost delivery list {module} --dead-letters`")
+        format!(
+            "no matching dead letters found for `{module}`; specify the sending module, not the receiver (see \
+             `outpost delivery list`)"
+        )
     }))
 }
 

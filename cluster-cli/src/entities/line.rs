@@ -44,9 +44,7 @@ impl ExportLine {
 
     /// Parses a line into an entity, returning a human-readable message on failure.
     pub(super) fn read(text: &str) -> Result<StoredEntity, String> {
-        // The caller reports the line number within the file, so we strip the one that serde_json adds.
-        let line: Self =
-            serde_json::from_str(text).map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
+        let line: Self = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
         let decode = |field, text: &str| {
             BASE64.decode(text.as_bytes()).map_err(|error| format!("invalid base64 in `{field}`: {error}"))
         };
@@ -62,6 +60,15 @@ impl ExportLine {
         let reminders = decode("reminders", &line.reminders)?;
         Ok(StoredEntity { key, version: line.version, state, reminders, ..StoredEntity::default() })
     }
+}
+
+/// Formats a parse error without its line number, which is always 1 because each line is parsed separately.
+fn describe_json_error(error: &serde_json::Error) -> String {
+    let problem = error.to_string().replace(" at line 1 ", " at ");
+    if error.is_data() {
+        return problem;
+    }
+    format!("{problem}; the file must contain one JSON object per line, as written by `outpost entity export`")
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ async fn check_pending(entities: &EntityClient, args: &ExportArgs) -> Result<(),
     for sender in std::iter::once(module).chain(&companion) {
         let request = EntitiesRequest { module: sender.clone(), limit: 1, count: true, ..EntitiesRequest::default() };
         let response = with_retries(async || {
-            admin.ask("the pending call count request", admin.client().entities(request.clone())).await
+            admin.get("the pending call count request", admin.client().entities(request.clone())).await
         });
         pending += response.await?.pending_calls;
     }

@@ -19,7 +19,7 @@ use crate::{
 
 pub(crate) async fn run(args: &AuditArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
-    let response = admin.ask("the audit log request", admin.client().audit(AuditRequest {})).await?;
+    let response = admin.get("the audit log request", admin.client().audit(AuditRequest {})).await?;
     match (&args.command, args.output) {
         (Some(AuditCommand::Verify { contains }), output) => {
             let head = verify_chain(&response, contains.as_deref()).map_err(CliError::Failed)?;

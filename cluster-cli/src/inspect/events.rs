@@ -14,7 +14,7 @@ use crate::{
 pub(crate) async fn run(args: &LogArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
     let request = EventsRequest { after: args.since, follow: args.follow };
-    let mut events = admin.ask("the cluster log request", admin.client().events(request)).await?;
+    let mut events = admin.get("the cluster log request", admin.client().events(request)).await?;
     let printed = async {
         while let Some(event) = events.message().await.map_err(|status| admin.error(&status))? {
             match args.output {
@@ -39,6 +39,8 @@ pub(super) fn line(event: &Event) -> String {
     // Only prefix the module and node if the text doesn't already mention them.
     let subject =
         [&event.module, &event.node].into_iter().filter(|name| !name.is_empty() && !event.text.contains(*name));
+    // The author is already shown at the end of the line.
+    let subject = subject.filter(|name| **name != event.author);
     let subject: String = subject.map(|name| format!("{name}: ")).collect();
     let author = if event.author.is_empty() { String::new() } else { format!(" (by {})", event.author) };
     format!("{} {:>6}  {:15}  {subject}{}{author}", time(event.at_ms), event.index, event.kind, event.text)

@@ -23,7 +23,7 @@ pub(crate) async fn run(args: &DescribeArgs, out: &mut Output) -> Result<(), Cli
     // Look up the name first so that a typo results in a list of suggestions.
     names::module(&admin.cluster().await?, &args.module)?;
     let request = ExplainRequest { module: args.module.clone() };
-    let explained = admin.ask("the module details request", admin.client().explain(request)).await?;
+    let explained = admin.get("the module details request", admin.client().explain(request)).await?;
     match args.output {
         DataOutput::Json => out.print_json(&json!(explained)).await,
         DataOutput::Table => out.print_untrusted(&text(&explained)).await,
@@ -32,14 +32,16 @@ pub(crate) async fn run(args: &DescribeArgs, out: &mut Output) -> Result<(), Cli
 
 fn text(explained: &ExplainResponse) -> String {
     let module = explained.module.clone().unwrap_or_default();
-    let mut text = format!(
-        "{} is {} on {} ({}, epoch {})\n",
-        module.name,
-        state(&module),
-        host_names(&module),
-        kind(&module),
-        module.epoch
-    );
+    let hosts = if module.hosts.is_empty() && module.address.is_empty() {
+        String::new()
+    } else if module.state == "degraded" {
+        // The list includes healthy hosts, so avoid implying that the module is degraded on all of them.
+        format!(" and is assigned to {}", host_names(&module))
+    } else {
+        format!(" on {}", host_names(&module))
+    };
+    let mut text =
+        format!("{} is {}{hosts} ({}, epoch {})\n", module.name, state(&module), kind(&module), module.epoch);
     let mut section = |title: &str, lines: Vec<String>| {
         if !lines.is_empty() {
             text += &format!("\n{title}:\n");

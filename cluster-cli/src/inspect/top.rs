@@ -25,7 +25,7 @@ pub(crate) async fn run(args: &TopArgs, out: &mut Output) -> Result<(), CliError
         ProgressDisplay::stderr().step(Duration::ZERO, &format!("sampling calls for {:?}", args.window));
     }
     let request = TopRequest { module: args.module.clone(), window_ms: args.window.as_millis() as u32 };
-    let top = admin.ask("the module top request", admin.client().top(request)).await?;
+    let top = admin.get("the module top request", admin.client().top(request)).await?;
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(top)).await,
         DataOutput::Table => out.print_untrusted(&text(&top, args.window, args.list.limit.into())).await,

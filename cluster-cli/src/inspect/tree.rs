@@ -62,7 +62,7 @@ fn render(mut tree: TreeResponse, args: &TreeArgs) -> String {
         TreeOutput::Json if args.follow => json!(tree).to_string(),
         TreeOutput::Json => format!("{:#}", json!(tree)),
         TreeOutput::Text if nodes.is_empty() => {
-            "the module is not running on any node; run `outpost module describe` for details".to_owned()
+            "the module is not running on any node; run `outpost module describe MODULE` for details".to_owned()
         }
         TreeOutput::Text => printable(&text(&nodes)),
         TreeOutput::Mermaid => printable(&mermaid(&nodes)),

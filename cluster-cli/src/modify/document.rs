@@ -90,7 +90,7 @@ pub(crate) async fn rollback(args: &RollbackArgs, out: &mut Output) -> Result<()
 
 /// Fetches the placement history, newest version first.
 pub(crate) async fn history(admin: &Admin) -> Result<Vec<PlacementVersion>, CliError> {
-    Ok(admin.ask("the placement history request", admin.client().history(HistoryRequest {})).await?.versions)
+    Ok(admin.get("the placement history request", admin.client().history(HistoryRequest {})).await?.versions)
 }
 
 /// Selects the version to roll back to, which defaults to the one preceding the current version, `placement`.
@@ -116,7 +116,7 @@ fn rollback_target(
 
 async fn request_plan(admin: &Admin, document: Document) -> Result<PlanResponse, CliError> {
     let request = PlanRequest { document: Some(document) };
-    admin.ask("the plan request", admin.client().plan(request)).await
+    admin.get("the plan request", admin.client().plan(request)).await
 }
 
 fn applied_message(name: &str, changed: Changed) -> String {

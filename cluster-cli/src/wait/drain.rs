@@ -85,7 +85,11 @@ pub(crate) fn remaining(cluster: &Cluster, node: &str) -> DrainStatus {
 fn status(module: &ClusterModule, node: &str, has_instance: bool) -> Option<String> {
     let host = module.hosts.iter().find(|host| host.node == node);
     match (&module.active_move, host) {
-        (Some(movement), _) if movement.from == node => Some(format!("{} to {}", movement.phase, movement.to)),
+        (Some(movement), _) if movement.from == node => match movement.phase.as_str() {
+            "starting" | "activating" => Some(format!("{} on {}", movement.phase, movement.to)),
+            "draining" | "sealed" => Some(format!("{}, moving to {}", movement.phase, movement.to)),
+            _ => Some(format!("{} to {}", movement.phase, movement.to)),
+        },
         (Some(movement), _) if movement.to == node => Some(format!("{} from {}", movement.phase, movement.from)),
         (_, Some(_)) if !module.shards.is_empty() => Some(count(module.shards_on(node).count(), "shard")),
         (_, Some(host)) => Some(host.state.clone()),
@@ -163,7 +167,7 @@ mod tests {
         view.modules[0].hosts[0].node = "node-2".to_owned();
         view.modules[0].active_move.as_mut().unwrap().phase = "activating".to_owned();
         view.voters.clear();
-        assert_eq!(on_cluster(&view, "node-1"), pending("remaining: cart (activating to node-2)"));
+        assert_eq!(on_cluster(&view, "node-1"), pending("remaining: cart (activating on node-2)"));
         view.modules[0].active_move = None;
         view.nodes[0].modules = vec!["cart".to_owned()];
         assert_eq!(on_cluster(&view, "node-1"), pending("remaining: cart (stopping)"));

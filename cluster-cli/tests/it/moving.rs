@@ -299,9 +299,9 @@ async fn drain_waits_for_modules_and_voter_role() {
             module.hosts = vec![host("node-3", "serving")];
         }
     });
-    line_with(&mut stderr, "remaining: cart (starting to node-2)").await;
+    line_with(&mut stderr, "remaining: cart (starting on node-2)").await;
     fake.hand_cart_over();
-    line_with(&mut stderr, "remaining: cart (activating to node-2)").await;
+    line_with(&mut stderr, "remaining: cart (activating on node-2)").await;
     fake.change(|cluster| cluster.nodes[0].modules.clear());
     fake.cart_serves_on_node_2(", with 64.0 MiB of state");
     let out = output(child).await;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
+use tracing_subscriber::filter::LevelFilter;
 use url::Url;
 
 use super::{
@@ -169,8 +170,19 @@ impl Settings {
                 "{error}; expected a level (error, warn, info, debug, trace) or a filter such as `warn,shop=debug`"
             );
             errors.add("log.filter", &problem);
+        } else if let Some(word) = unknown_log_level(&log.filter) {
+            let problem = format!("unknown log level `{word}`; use error, warn, info, debug, trace or TARGET=LEVEL");
+            errors.add("log.filter", &problem);
         }
     }
+}
+
+/// Returns the first directive in `filter` that is a bare word but not a log level.
+///
+/// `EnvFilter` treats such a word as a target, so a misspelled level would silently disable all other logs.
+fn unknown_log_level(filter: &str) -> Option<&str> {
+    let mut directives = filter.split(',').map(str::trim);
+    directives.find(|directive| !directive.contains(['=', '[', ']']) && directive.parse::<LevelFilter>().is_err())
 }
 
 fn check_cluster(cluster: &ClusterSettings, errors: &mut ValidationErrors) {
@@ -287,6 +299,20 @@ fn check_ingress(ingress: &IngressSettings, errors: &mut ValidationErrors) {
                 "ingress.allowed_origins",
                 "expected an origin without a path, such as \"https://shop.example\", or \"*\" to allow any origin",
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bare_word_in_log_filter_must_be_a_level() {
+        assert_eq!(unknown_log_level("warning"), Some("warning"));
+        assert_eq!(unknown_log_level("shop=debug,verbose"), Some("verbose"));
+        for filter in ["", "off", "INFO", "3", "warn,shop=debug", "info,outpost::=warn", "shop[request]"] {
+            assert_eq!(unknown_log_level(filter), None, "{filter}");
         }
     }
 }

@@ -251,12 +251,27 @@ impl Layers {
     pub(crate) fn unknown(&self, prefix: &str, key: &str, known: &Table) -> ConfigError {
         let candidates = flatten(known).into_iter().map(|(key, _)| key).chain(known.keys().cloned());
         let suggestion = candidates
-            .map(|candidate| (strsim::jaro_winkler(&candidate, key), candidate))
+            .map(|candidate| (key_similarity(&candidate, key), candidate))
             .filter(|(similarity, _)| *similarity > 0.8)
             .max_by(|(a, _), (b, _)| a.total_cmp(b))
             .map(|(_, candidate)| join(prefix, &candidate));
         let key = join(prefix, key);
         ConfigError::Unknown { origin: self.nearest_origin(&key), key, suggestion }
+    }
+}
+
+/// Returns how likely it is that `key` was meant to be `candidate`, from 0 to 1.
+///
+/// Sections that both keys share are ignored, because they would make all keys in a section look alike.
+fn key_similarity(candidate: &str, key: &str) -> f64 {
+    match (candidate.split_once('.'), key.split_once('.')) {
+        (Some((section, candidate_rest)), Some((key_section, key_rest))) if section == key_section => {
+            key_similarity(candidate_rest, key_rest)
+        }
+        (None, Some((section, _))) if section == candidate => 0.0,
+        // The port is configured as part of the listen address.
+        _ if candidate == "listen" && matches!(key, "port" | "host" | "address") => 1.0,
+        _ => strsim::jaro_winkler(candidate, key),
     }
 }
 

@@ -253,7 +253,7 @@ impl PlacementPlanner {
         if !commands.is_empty() {
             let nodes: Vec<&str> = held.keys().map(|node| node.node.as_str()).collect();
             tracing::warn!(
-                ?nodes,
+                nodes = %nodes.join(","),
                 assignments = commands.iter().map(|(command, _)| command.members().len()).sum::<usize>(),
                 "leases of unresponsive nodes have expired; failing over their modules"
             );

@@ -192,7 +192,8 @@ impl DeliveryEngine {
 
     fn log(&self, DeliveryInfo { kind, name, key, .. }: &DeliveryInfo, attempts: &Attempts, message: &str) {
         let module = self.context.module();
-        tracing::warn!(%module, kind = kind.as_str(), name, ?key, error = attempts.error, "{message}");
+        let key = key.as_ref().map(tracing::field::debug);
+        tracing::warn!(%module, kind = kind.as_str(), name, key, error = attempts.error, "{message}");
     }
 }
 

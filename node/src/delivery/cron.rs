@@ -110,10 +110,7 @@ pub struct Cron {
 #[non_exhaustive]
 pub enum ParseCronError {
     /// The expression is malformed or never matches a valid date.
-    #[error(
-        "invalid cron expression `{expression}`: {problem}; expected five fields (minute, hour, day of month, month, \
-         day of week), such as `0 3 * * *`"
-    )]
+    #[error("invalid cron expression `{expression}`: {problem}")]
     Expression {
         /// The expression that was rejected.
         expression: String,
@@ -125,7 +122,48 @@ pub enum ParseCronError {
     Zone(String),
 }
 
+/// Name and valid values of each field, in order.
+const FIELDS: [(&str, &str); 5] = [
+    ("minute", "0-59"),
+    ("hour", "0-23"),
+    ("day of month", "1-31"),
+    ("month", "1-12 or JAN-DEC"),
+    ("day of week", "0-7 or SUN-SAT"),
+];
+
+fn parse_pattern(expression: &str) -> Result<croner::Cron, croner::errors::CronError> {
+    let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
+    parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(expression)
+}
+
 impl ParseCronError {
+    /// Creates the error for an expression that failed to parse, identifying the invalid field if possible.
+    fn syntax(expression: &str, error: impl fmt::Display) -> Self {
+        let fields: Vec<&str> = expression.split_whitespace().collect();
+        if fields.len() != FIELDS.len() {
+            let mut problem =
+                "expected five fields (minute, hour, day of month, month, day of week), such as `0 3 * * *`".to_owned();
+            if expression.contains('@') {
+                problem.push_str(", or one of `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`");
+            }
+            return Self::expression(expression, problem);
+        }
+        // croner does not report which field is invalid, so parse each field on its own.
+        for (index, (name, values)) in FIELDS.into_iter().enumerate() {
+            let field = fields[index];
+            let mut alone = ["*"; 5];
+            alone[index] = field;
+            if let Err(cause) = parse_pattern(&alone.join(" ")) {
+                let mut error = Self::expression(expression, cause);
+                if let Self::Expression { problem, .. } = &mut error {
+                    *problem = format!("invalid {name} `{field}` (valid values: {values}): {problem}");
+                }
+                return error;
+            }
+        }
+        Self::expression(expression, error)
+    }
+
     fn expression(expression: &str, problem: impl fmt::Display) -> Self {
         // croner's messages are full sentences with a category prefix, so convert them into fragments that fit into our
         // own message.
@@ -160,10 +198,9 @@ impl Cron {
     /// Returns an error if the expression is malformed, if it never matches a valid date, or if the time zone is
     /// unknown.
     pub fn new(expression: &str, zone: &str) -> Result<Self, ParseCronError> {
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-        let pattern = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(expression);
+        let pattern = parse_pattern(expression);
         let cron = Self {
-            pattern: Box::new(pattern.map_err(|error| ParseCronError::expression(expression, error))?),
+            pattern: Box::new(pattern.map_err(|error| ParseCronError::syntax(expression, error))?),
             zone: TimeZone::get(zone).map_err(|_| ParseCronError::Zone(zone.to_owned()))?,
             text: format!("{expression} {zone}"),
         };
@@ -253,6 +290,21 @@ mod tests {
         ] {
             let times = next_in("UTC", expression, "2027-04-30T12:00Z", days.len());
             assert_eq!(times.iter().map(|time| &time[..2]).collect::<Vec<_>>(), days, "{expression}");
+        }
+    }
+
+    #[test]
+    fn error_identifies_the_invalid_field_or_field_count() {
+        for (expression, expected) in [
+            ("0 3 * *", "expected five fields"),
+            ("0 0 3 * * *", "expected five fields"),
+            ("61 3 * * *", "invalid minute `61` (valid values: 0-59)"),
+            ("0 25 * * MON", "invalid hour `25` (valid values: 0-23)"),
+            ("0 0 30 2 *", "never matches"),
+        ] {
+            let message = Cron::new(expression, "UTC").unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
+            assert_eq!(message.contains("five fields"), expected.contains("five fields"), "{message}");
         }
     }
 

@@ -148,7 +148,7 @@ impl Socket for EncryptedSocket {
         drain(&self.side);
         self.inner.send(self.side.local_addr()?, envelope).await?;
         let Ok(size) = timeout(LOOPBACK_TIMEOUT, self.side.recv(&mut self.buffer)).await else {
-            tracing::warn!("gossip message was lost on the loopback interface");
+            tracing::debug!("gossip message was lost on the loopback interface");
             return Ok(nothing);
         };
         let size = size?;

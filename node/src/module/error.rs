@@ -127,7 +127,7 @@ pub enum StartError {
     #[error(
         "this version of the application is incompatible with the cluster: {problems}. Make the change backward \
          compatible, or set `cluster.allow_incompatible = [{overrides}]` to deploy it anyway. If a node that ran the \
-         other version is permanently gone, remove it with `outpost node remove`"
+         other version is permanently gone, remove it with `outpost node remove NODE`"
     )]
     Incompatible {
         /// A description of each incompatibility.

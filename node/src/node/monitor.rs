@@ -64,7 +64,7 @@ impl RejectionTrackers {
         }
         if self.overloaded.sample(now, metrics.shed.load(Ordering::Relaxed)) {
             let text = "calls are being shed because the worker threads are overloaded; add CPUs or nodes, and check \
-                 `outpost module top`";
+                 `outpost module top MODULE`";
             symptoms.push(text.to_owned().into());
         }
         symptoms

@@ -102,8 +102,8 @@ fn reach(store: &NodeStore, condition: &StoreCondition) -> StoreReachability {
         None => {
             let error = condition.outage.as_deref().unwrap_or_default();
             Err(format!(
-                "failed to connect to the store at {place}: {error}; check `store.url` and that the database is \
-                 running"
+                "failed to connect to the store at {place}: {error}; check `store.url`, the credentials \
+                 (`store.password_file`) and that the database is running"
             ))
         }
     }

@@ -115,6 +115,16 @@ impl KnownToken {
     }
 }
 
+/// Formats a TOML error without the source excerpt, so that it fits on one line of `outpost status`.
+fn single_line(error: &toml::de::Error) -> String {
+    let message = error.message().trim().replace('\n', "; ");
+    let text = error.to_string();
+    match text.lines().next() {
+        Some(location) if error.span().is_some() => format!("{location}: {message}"),
+        _ => message,
+    }
+}
+
 /// Error returned when the operators file is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OperatorsError {
@@ -123,7 +133,7 @@ pub(crate) enum OperatorsError {
          hash"
     )]
     PlainToken { line: usize },
-    #[error("{}", .0.to_string().trim_end())]
+    #[error("{}", single_line(.0))]
     Toml(toml::de::Error),
     #[error("invalid operator name `{0}`: expected at most 253 letters, digits, dashes, dots or underscores")]
     Name(String),

@@ -79,7 +79,7 @@ impl NodeStore {
             (Some(id), Some(recorded)) if id == recorded => Ok(*era),
             (Some(id), Some(recorded)) => Err(StoreError::Rejected(format!(
                 "this node is connected to store {id} at {display_url}, but the cluster's data is in store \
-                 {recorded}; run `outpost module describe` for details"
+                 {recorded}; run `outpost module describe MODULE` for details"
             ))),
             _ => Err(StoreError::Unavailable(format!(
                 "the store at {display_url} is not available yet: {}",

@@ -351,7 +351,7 @@ impl Supervisor {
         let (mut record, now) = self.record();
         for problem in end(&mut record.problems, now) {
             self.present.store(record.problems.mask(), Ordering::Relaxed);
-            let text = format!("{}: problem resolved on this node", problem.kind());
+            let text = format!("the {} problem was resolved", problem.kind());
             if self.note_in(&mut record, now, Incident::ProblemResolved, problem.kind(), &text) {
                 tracing::info!(module = %self.module(), "{text}");
             }
@@ -450,7 +450,9 @@ impl Supervisor {
     /// Reports that an instance failed to start. This appears in `outpost status` until the shard starts serving or
     /// leaves the node.
     pub(crate) fn start_failed(&self, shard: &ModuleName, error: &str) {
-        let text = format!("{} failed to start: {error}", subject(shard));
+        // Strip the prefix of the start error, which would repeat what this message already says.
+        let reason = error.split_once(" did not start: ").map_or(error, |(_, reason)| reason);
+        let text = format!("{} failed to start: {reason}", subject(shard));
         self.note_failure(Incident::ModuleFailed, "", &text);
         let (mut record, _) = self.record();
         record.history.failed_starts += 1;

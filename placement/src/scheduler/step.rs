@@ -261,7 +261,7 @@ impl StepPlanner<'_, '_> {
     /// The message omits the module name, so that `outpost status` can show it once for all of the host's modules.
     fn lease_wait_reason(&self, host: &Incarnation) -> String {
         if self.context.info.incarnation(&host.node).as_ref() == Some(host) {
-            format!("{} is not responding and failover is waiting for its lease to expire; check the node", host.node)
+            format!("{} is not responding; check the node (failover requires a quorum and an expired lease)", host.node)
         } else {
             format!("{} restarted; waiting for the lease of its previous incarnation ({host}) to expire", host.node)
         }
@@ -322,7 +322,7 @@ impl StepPlanner<'_, '_> {
         self.misplaced(if self.context.state(self.module) == StateClass::Fixed {
             vec![format!(
                 "cannot move the module off {} ({rejection}) because its state is not transferable; run `outpost move \
-                 --discard-state`, or register the module with `.stateless()` if it has no state",
+                 MODULE --to NODE --discard-state`, or register the module with `.stateless()` if it has no state",
                 owner.node
             )]
         } else {

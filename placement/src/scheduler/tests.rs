@@ -66,7 +66,7 @@ fn unresponsive_node_keeps_module_until_lease_expires() {
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
-        ["node-1 is not responding and failover is waiting for its lease to expire; check the node"]
+        ["node-1 is not responding; check the node (failover requires a quorum and an expired lease)"]
     );
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: assign to node-2#1"]);
@@ -380,7 +380,7 @@ fn fixed_state_module_fails_over_but_is_never_moved() {
     assert_eq!(
         world.misplaced("ledger"),
         ["cannot move the module off node-1 (node is draining) because its state is not transferable; run `outpost \
-             move --discard-state`, or register the module with `.stateless()` if it has no state"]
+             move MODULE --to NODE --discard-state`, or register the module with `.stateless()` if it has no state"]
     );
     world.leave("node-1");
     assert_eq!(world.changes(), ["ledger: assign to node-2#1"]);
@@ -558,7 +558,7 @@ fn unresponsive_replica_is_replaced_after_lease_expires() {
     assert_eq!(world.changes(), [""; 0]);
     assert_eq!(
         world.unplaced("cart"),
-        ["node-1 is not responding and failover is waiting for its lease to expire; check the node"]
+        ["node-1 is not responding; check the node (failover requires a quorum and an expired lease)"]
     );
     world.end("node-1");
     assert_eq!(world.changes(), ["cart: replicate on node-2, node-3"]);

@@ -158,7 +158,7 @@ fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
     assert_eq!(
         world.restart("b", level(3)).unwrap_err().to_string(),
         "node `b` uses protocol level 3, which is incompatible with level 1 on node `a`; upgrade Outpost one level at \
-         a time, or run `outpost node remove` if that node no longer exists"
+         a time, or run `outpost node remove NODE` if that node no longer exists"
     );
     world.restart("a", level(2)).unwrap();
     world.restart("b", level(3)).expect("the next upgrade should succeed once all nodes have caught up");

@@ -538,11 +538,13 @@ async fn report_wait(view: ClusterHandle, operators: oneshot::Sender<ClusterHand
     let members = view.members.clone();
     // The receiver is gone if startup has already finished.
     let _ = operators.send(view);
+    // A normal bootstrap can take a few seconds, so the first report is not a warning.
+    tracing::info!(status = log.status(), "still waiting to join the cluster");
     loop {
-        tracing::warn!(status = log.status(), "still waiting to join the cluster");
         for problem in crate::membership::protocol_problems(&members.borrow()) {
             tracing::error!(problem, "protocol version mismatch may prevent this node from joining");
         }
         sleep(REPORT_INTERVAL).await;
+        tracing::warn!(status = log.status(), "still waiting to join the cluster");
     }
 }

@@ -136,7 +136,14 @@ impl RootCause<'_> {
         if !self.nodes.is_empty() {
             line += &format!("on {}, ", list(self.nodes.iter().copied()));
         }
-        line += &self.text;
+        // The command can only be completed here, because modules with the same cause are merged into one line.
+        let names: BTreeSet<&str> = self.modules.iter().filter_map(|name| name.split('/').next()).collect();
+        match names.first() {
+            Some(name) if names.len() == 1 => {
+                line += &self.text.replace("module describe MODULE`", &format!("module describe {name}`"));
+            }
+            _ => line += &self.text,
+        }
         let others = list(self.others.difference(&self.nodes).copied());
         if !others.is_empty() {
             line += &format!(" (also on {others})");

@@ -67,7 +67,7 @@ impl AdminService {
         let state = self.state();
         self.stored_module(operator, &state, &request.module)?;
         let listed = self.catalog(&request.module)?.entities(recorded(&state), request).await;
-        listed.map_err(|error| AdminError::Store(error.to_string()))
+        listed.map_err(|error| AdminError::Store(format!("failed to read from the store: {error}")))
     }
 
     /// Lists a module's deliveries, combining the shard owners' in-memory deliveries with any that exist only in the
@@ -87,7 +87,8 @@ impl AdminService {
         let selection = DeliverySelector::new(request.filter.as_ref(), request.only_dead_letters);
         let limit = reports::MAX_LISTED.min(request.limit as usize);
         let stored = self.catalog(module.as_str())?.deliveries(recorded(&state), &selection, limit).await;
-        let mut stored = stored.map_err(|error| AdminError::Store(error.to_string()))?;
+        let mut stored =
+            stored.map_err(|error| AdminError::Store(format!("failed to read from the store: {error}")))?;
         let shards = state.shards.of(module.as_str());
         for delivery in &mut stored.deliveries {
             let shard = shards.iter().find(|(_, range)| range.contains(&delivery.key));

@@ -109,7 +109,7 @@ pub(crate) enum MoveError {
     CheckIndexOnShardedModule,
     #[error("shard `{0}` is currently starting or moving; try again later")]
     ShardBusy(ModuleName),
-    #[error("the module has not been placed yet; run `outpost module describe` for details")]
+    #[error("the module has not been placed yet; run `outpost module describe MODULE` for details")]
     NotPlaced,
     #[error(
         "pools cannot be moved; to select a pool's hosts, set `require` in the placement document and run `outpost \

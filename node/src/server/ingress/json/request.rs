@@ -114,8 +114,7 @@ impl Translation {
                 return Err(unroutable(Some(api), StatusCode::NOT_FOUND, message));
             }
             Err(_) => {
-                let message =
-                    format!("method `{path}` not found; expected a path of the form `/package.Service/Method`");
+                let message = format!("method `{path}` not found; check the package, service and method names");
                 return Err(unroutable(None, StatusCode::NOT_FOUND, message));
             }
         };
@@ -239,6 +238,10 @@ fn by_connect(api: &Arc<JsonApi>, request: &Request, media_type: &str) -> Result
             return Ok((TranscodingCodec::Json(Arc::clone(api), Arc::clone(method)), streams));
         }
         (_, None) => "use `application/proto`, because this service was registered without descriptors",
+        _ if request.method() == Verb::GET && subtype.is_empty() => {
+            let message = "missing `encoding` query parameter; add `encoding=json` or `encoding=proto`".to_owned();
+            return Err(unroutable(None, StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        }
         _ if request.method() == Verb::GET => {
             let message = format!("unsupported encoding `{subtype:.40}`; use `encoding=json` or `encoding=proto`");
             return Err(unroutable(None, StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
