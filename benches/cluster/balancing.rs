@@ -135,8 +135,11 @@ impl Cluster {
         let mut numbers = Vec::new();
         for number in 1..=hosts {
             let mut settings = vec!["node.labels.role=host".to_owned()];
-            let delay = delay.filter(|_| number == hosts);
-            settings.extend(delay.map(|delay| format!("modules.echo.delay_ms={}", delay.as_millis())));
+            if number == hosts
+                && let Some(delay) = delay
+            {
+                settings.push(format!("modules.echo.delay_ms={}", delay.as_millis()));
+            }
             let name = format!("host-{number}");
             nodes.add(&name, &settings).await;
             numbers.push(nodes.node(&name).number());

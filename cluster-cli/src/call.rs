@@ -111,7 +111,7 @@ fn method_named(service: &ServiceDescriptor, name: &str) -> Result<MethodDescrip
     })
 }
 
-/// Where to read the request messages from.
+/// The source of the request messages.
 enum RequestInput {
     None,
     Text(Vec<u8>),

@@ -44,7 +44,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for admin and reflection requests. This does not apply to `outpost call`, which has its own `--timeout`.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where an address came from, used to suggest a fix if the connection fails.
+/// The origin of an address, used to suggest a fix if the connection fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum AddressSource {
     /// The `--node` flag or its default.

@@ -50,11 +50,10 @@ impl FromStr for Header {
             _ if key.starts_with("grpc-") => return Err(ParseHeaderError::Reserved(key)),
             _ => {}
         }
-        let printable = value.bytes().all(|byte| (0x20..=0x7e).contains(&byte));
-        let value = HeaderValue::from_str(value)
-            .ok()
-            .filter(|_| printable)
-            .ok_or_else(|| ParseHeaderError::Value(key.clone()))?;
+        if !value.bytes().all(|byte| (0x20..=0x7e).contains(&byte)) {
+            return Err(ParseHeaderError::Value(key));
+        }
+        let value = HeaderValue::from_str(value).map_err(|_| ParseHeaderError::Value(key.clone()))?;
         let header = Self { name, value };
         if key.ends_with("-bin")
             && map(std::slice::from_ref(&header)).get_bin(&key).is_none_or(|it| it.to_bytes().is_err())

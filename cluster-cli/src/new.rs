@@ -38,7 +38,7 @@ const PACKAGES: [&str; 7] = ["build", "identity", "json", "placement", "proto", 
 /// Whether Outpost is available on crates.io. The workspace's `repository` field is only set once it is published.
 const IS_PUBLISHED: bool = !env!("CARGO_PKG_REPOSITORY").is_empty();
 
-/// Where a generated project gets the Outpost crates from.
+/// The source of the Outpost crates in a generated project.
 #[derive(Debug)]
 enum DependencySource {
     Checkout(String),

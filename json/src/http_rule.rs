@@ -227,9 +227,10 @@ impl HttpRule {
     /// For a `PATCH` rule, returns the update mask field and the message type of the body that the mask applies to.
     fn mask<'s>(&self, schema: &'s Schema) -> Option<(&'s Field, &'s Message)> {
         let input = schema.get(self.method.input);
-        let (BodyMapping::Field(field), "PATCH", false) = (self.body, self.verb.as_str(), self.has_raw_request) else {
+        if self.verb != "PATCH" || self.has_raw_request {
             return None;
-        };
+        }
+        let BodyMapping::Field(field) = self.body else { return None };
         let resource = schema.single(&input.fields[field]).filter(|message| message.form == JsonForm::Object)?;
         Some((field_mask::field(schema, input)?, resource))
     }

@@ -146,11 +146,15 @@ impl AssignedFields {
             }
             numbers.push(field.number);
             // The body is allowed to overlap with path variables, so only query parameters can conflict.
-            match self.whole.get(&numbers).filter(|_| source == ParameterSource::Query) {
-                Some(ParameterSource::Path) => return Err("value conflicts with the one in the URL path".to_owned()),
-                Some(ParameterSource::Body) => return Err(FIELD_IN_BODY.to_owned()),
-                Some(ParameterSource::Query) => return Err("specified more than once".to_owned()),
-                None => {}
+            if source == ParameterSource::Query {
+                match self.whole.get(&numbers) {
+                    Some(ParameterSource::Path) => {
+                        return Err("value conflicts with the one in the URL path".to_owned());
+                    }
+                    Some(ParameterSource::Body) => return Err(FIELD_IN_BODY.to_owned()),
+                    Some(ParameterSource::Query) => return Err("specified more than once".to_owned()),
+                    None => {}
+                }
             }
             if depth < target.path.len() {
                 self.parts.insert(numbers.clone());

@@ -23,7 +23,7 @@ use crate::error::dev::DevError;
 /// Interval between polls for file changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
-/// Where the program comes from.
+/// The source of the program to run.
 #[derive(Debug)]
 pub(super) enum ProgramSource {
     Project(Project),

@@ -49,11 +49,11 @@ pub(crate) fn profiles(rates: &TrafficRates) -> BTreeMap<&str, LatencyProfile> {
         let mean = sum.mean().unwrap_or(0.0);
         // The components are estimated independently, so each is capped at what remains of the mean.
         let network = rates.hops.get(module).map_or(0.0, |hop| hop * sum.remote / sum.calls()).min(mean);
-        let callees = outgoing
-            .get(module)
-            .filter(|_| mean > 0.0)
-            .map_or(0.0, |outgoing| outgoing.busy / sum.timed())
-            .min(mean - network);
+        let callees = match outgoing.get(module) {
+            Some(outgoing) if mean > 0.0 => outgoing.busy / sum.timed(),
+            _ => 0.0,
+        };
+        let callees = callees.min(mean - network);
         let store = rates.stored.get(module).map_or(0.0, |stored| stored / sum.calls()).min(mean - network - callees);
         let own = mean - network - callees - store;
         let queued = rates.queued.get(module).map_or(0.0, |queued| queued / sum.calls()).min(own);
@@ -67,7 +67,9 @@ pub(crate) fn explain(module: &str, profile: &LatencyProfile, rates: &TrafficRat
     let Some(mean) = profile.measured.mean_seconds else { return Vec::new() };
     let hosts = || rates.supervised.get(module).into_iter().flatten().filter(|(_, it)| it.state != "elsewhere");
     let mut causes = Vec::new();
-    if let Some((_, it)) = hosts().next().filter(|_| profile.queued > mean * QUEUEING_THRESHOLD) {
+    if profile.queued > mean * QUEUEING_THRESHOLD
+        && let Some((_, it)) = hosts().next()
+    {
         causes.push(format!(
             "Calls spend {} queued for the module's budget ({}).",
             seconds(profile.queued),
