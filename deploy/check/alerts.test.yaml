@@ -38,6 +38,7 @@ tests:
       - {eval_time: 25m, alertname: OutpostVoterUnreachable}
       - {eval_time: 25m, alertname: OutpostModuleFailed}
       - {eval_time: 25m, alertname: OutpostModuleImpaired}
+      - {eval_time: 25m, alertname: OutpostStoreGrowing}
       - {eval_time: 25m, alertname: OutpostDeadLetters}
       - {eval_time: 25m, alertname: OutpostDeliveryLagHigh}
       - {eval_time: 25m, alertname: OutpostJobFailing}
@@ -62,6 +63,7 @@ tests:
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="failed"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 3x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="backlog"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store-growth"}', values: 4x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="dead-letters"}', values: 1x60}
       - series: 'outpost_deliveries_dead_letters{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
         values: 2x60
@@ -156,6 +158,15 @@ tests:
               description: >-
                 Module cart has been reporting a problem of kind store for more than 2 minutes and may be unable to save
                 or load its state. Run `outpost status` to see the error.
+      - eval_time: 25m
+        alertname: OutpostStoreGrowing
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, severity: warning}
+            exp_annotations:
+              summary: Store is growing without limit.
+              description: >-
+                Obsolete data is not being removed from the store, which will eventually slow it down or fill its disk.
+                Run `outpost status` to see the cause and how to fix it.
       - eval_time: 25m
         alertname: OutpostDeadLetters
         exp_alerts:

@@ -5,11 +5,13 @@
 //! - [`revocation`]: certificate revocation lists (CRLs).
 //! - [`token`]: operator bearer tokens.
 //! - [`keyring`]: gossip encryption keys.
+//! - [`postgres`]: verification of PostgreSQL server certificates.
 
 mod hex;
 pub mod keyring;
 pub mod mutual;
 mod name;
+pub mod postgres;
 pub mod revocation;
 pub mod token;
 

@@ -83,6 +83,19 @@ fn with_description<'a>(mut item: Value, paragraphs: impl IntoIterator<Item = &'
     item
 }
 
+/// Returns the `Idempotency-Key` parameter if the method modifies an entity.
+fn idempotency_key(method: &JsonMethod) -> Option<Value> {
+    (method.has_entity && !method.is_safe).then(|| {
+        json!({
+            "name": "Idempotency-Key",
+            "in": "header",
+            "description": "A unique key for this request. If the entity is durable, retries with the same key take \
+                            effect only once.",
+            "schema": {"type": "string", "pattern": "^[!-~]{1,255}$"},
+        })
+    })
+}
+
 fn connect_error() -> Value {
     let detail = json!({"type": "object", "properties": {"type": {"type": "string"}, "value": bytes()}});
     json!({"type": "object", "required": ["code"], "properties": {
@@ -162,6 +175,9 @@ impl<'s> OpenApiBuilder<'s> {
         let request = content(JSON, &self.message(method.input));
         let response = content(JSON, &self.message(method.output));
         let mut post = self.operation(method, &response, CONNECT_ERROR);
+        if let Some(parameter) = idempotency_key(method) {
+            post["parameters"] = json!([parameter]);
+        }
         post["requestBody"] = json!({"required": true, "content": request});
         self.paths[&method.path]["post"] = post;
     }
@@ -232,6 +248,7 @@ impl<'s> OpenApiBuilder<'s> {
         };
         self.components.entry(RULE_ERROR).or_insert_with(rule_error);
         let mut operation = self.operation(method, &response, RULE_ERROR);
+        parameters.extend(idempotency_key(method));
         operation["parameters"] = parameters.into();
         if let Some(body) = body {
             operation["requestBody"] = json!({"required": true, "content": body});

@@ -318,6 +318,21 @@ fn openapi_includes_comments_and_only_unary_operations() {
 }
 
 #[test]
+fn openapi_lists_idempotency_key_for_mutating_entity_methods() {
+    let options = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto");
+    let mut compiler = protox::Compiler::new([PROTOS, options]).unwrap();
+    let set = compiler.include_imports(true).open_file("keyed/v1/keyed.proto").unwrap().encode_file_descriptor_set();
+    let services = [("keyed.v1.Counter".to_owned(), &*set), ("keyed.v1.Visits".to_owned(), &*set)];
+    let api = JsonApi::new(&services.into(), |set| Ok(DescriptorPool::decode(set).unwrap()));
+    let document = openapi(&api, |_| true, &Comments::default(), "keyed", "1");
+    let paths = &document["paths"];
+    assert_eq!(paths["/keyed.v1.Counter/Add"]["post"]["parameters"][0]["name"], "Idempotency-Key");
+    for path in ["/keyed.v1.Counter/Get", "/keyed.v1.Visits/Visit"] {
+        assert!(!paths[path]["post"].as_object().unwrap().contains_key("parameters"), "{path}");
+    }
+}
+
+#[test]
 fn invalid_rules_are_reported_and_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let rules = ["/a/{x}", "/a/*", "/b/{y}", "c"].into_iter().zip(0..);

@@ -5,6 +5,7 @@ mod command;
 mod data_dir;
 mod log;
 mod openapi;
+mod store_schema;
 
 use std::{
     fmt,
@@ -69,6 +70,7 @@ Examples:
   APP modules --callers-of cart           # List the modules that depend on `cart`
   APP check                               # Check the modules against architecture.toml
   APP openapi > openapi.json              # Generate an OpenAPI document for the JSON API
+  APP store-schema --grant app            # Print the SQL that sets up PostgreSQL for a role
   APP config                              # Show the effective settings and where they were set
 
 Exit codes:
@@ -92,6 +94,8 @@ enum BuiltinCommand {
     Check(check::ArchitectureCheckArgs),
     /// Print an OpenAPI 3.1 document for the public JSON API.
     Openapi,
+    /// Print the SQL that creates or migrates the store's tables in PostgreSQL.
+    StoreSchema(store_schema::StoreSchemaArgs),
     /// Show the effective settings and where each one was set.
     Config {
         /// Output format.
@@ -216,8 +220,8 @@ impl App {
     /// To start a node on an existing runtime instead, use [`App::start`].
     ///
     /// Without a subcommand, the application runs its modules until it receives SIGTERM or Ctrl-C. The `modules`,
-    /// `check`, `openapi` and `config` subcommands print their output and exit. Run the application with `--help` for
-    /// all options and exit codes.
+    /// `check`, `openapi`, `store-schema` and `config` subcommands print their output and exit. Run the application
+    /// with `--help` for all options and exit codes.
     #[must_use]
     pub fn main(self) -> ExitCode {
         let name = self.name.clone();
@@ -246,6 +250,7 @@ impl App {
             .version(self.version.clone())
             .mut_arg("config", |config| config.help(file))
             .mut_subcommand("check", |check| check.after_help(check::EXAMPLES.replace("APP", name)))
+            .mut_subcommand("store-schema", |schema| schema.after_help(store_schema::EXAMPLES.replace("APP", name)))
             .subcommands(custom_commands.iter().map(command::describe))
             .allow_external_subcommands(program.is_err())
             .after_help(EXAMPLES.replace("APP", name))
@@ -272,6 +277,7 @@ impl App {
                 let printed = openapi::run(&self, &program, &self.load(&sources)?.settings);
                 Ok(printed.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
+            BuiltinCommand::StoreSchema(args) => Ok(store_schema::run(&args)),
             BuiltinCommand::Config { output } => {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {

@@ -489,8 +489,8 @@ pub(crate) struct StoreSettings {
     pub(crate) password_file: Option<PathBuf>,
     /// Timeout for each store request. This is also how long a call waits for an unreachable store.
     pub(crate) timeout: HumanDuration,
-    /// How long the store retains the response to a `DEDUPE` call. Retrying with the same call ID during this time has
-    /// no further effect.
+    /// How long the store retains the response to a durable entity call that has an idempotency key or a call ID.
+    /// Retrying the call during this time has no further effect.
     pub(crate) dedupe_ttl: HumanDuration,
 }
 

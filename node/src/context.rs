@@ -15,6 +15,7 @@ pub(crate) mod direct_response;
 pub(crate) mod error;
 pub(crate) mod error_marks;
 pub(crate) mod headers;
+pub(crate) mod idempotency;
 pub(crate) mod marks;
 pub(crate) mod message;
 pub(crate) mod origin;

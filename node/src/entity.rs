@@ -18,6 +18,7 @@ mod import;
 mod live;
 mod memory;
 mod outbox;
+mod recall;
 mod run_to_end;
 mod sizes;
 mod snapshot;

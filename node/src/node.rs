@@ -190,7 +190,7 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn observer(&self) -> crate::observer::NodeInspector {
-        crate::observer::NodeInspector::new(&self.cluster, Arc::clone(&self.table))
+        crate::observer::NodeInspector::new(&self.cluster, Arc::clone(&self.table), self.store.clone())
     }
 
     /// Returns a handle for calling a service from outside of a module, such as from a test.

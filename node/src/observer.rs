@@ -14,6 +14,7 @@ use crate::{
     machine::lease_end::LeaseExpiry,
     node::cluster::Cluster,
     server::{ClusterHandle, admin},
+    store::{node_store::NodeStore, simulated::is_in_sync},
 };
 
 /// Extracts the module state from a checkpoint. Returns `None` if the checkpoint is incomplete.
@@ -31,6 +32,7 @@ pub struct NodeInspector {
     lease_end: Arc<LeaseExpiry>,
     table: Arc<ServiceTable>,
     view: ClusterHandle,
+    store: Option<Arc<NodeStore>>,
 }
 
 /// A module's assignment in the placement log.
@@ -69,10 +71,10 @@ pub struct Placement {
 }
 
 impl NodeInspector {
-    pub(crate) fn new(cluster: &Cluster, table: Arc<ServiceTable>) -> Self {
+    pub(crate) fn new(cluster: &Cluster, table: Arc<ServiceTable>, store: Option<Arc<NodeStore>>) -> Self {
         let log = cluster.log.clone();
         let lease_end = Arc::clone(&cluster.lease.end);
-        Self { me: cluster.me.clone(), state: log.state(), log, lease_end, table, view: cluster.view.clone() }
+        Self { me: cluster.me.clone(), state: log.state(), log, lease_end, table, view: cluster.view.clone(), store }
     }
 
     /// Returns the node's name and generation.
@@ -145,6 +147,22 @@ impl NodeInspector {
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         admin::cluster_status(&self.view).problems
+    }
+
+    /// Returns the number of times that a node has reported to the cluster that the store lost its commits.
+    #[must_use]
+    pub fn store_losses(&self) -> u64 {
+        self.state.borrow().store_losses
+    }
+
+    /// Returns the reason why this node has not recovered from a store fault yet, or `None` if it has.
+    #[must_use]
+    pub fn store_problem(&self) -> Option<String> {
+        if self.store.as_deref().is_some_and(|store| !is_in_sync(&store.database)) {
+            return Some("the node has not verified the current state of the store".to_owned());
+        }
+        let state = Arc::clone(&self.state.borrow());
+        state.store_problem(state.nodes.get(&self.me.node)?)
     }
 
     /// Returns `true` if this node's lease is valid.

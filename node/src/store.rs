@@ -3,7 +3,7 @@
 //! ```text
 //! shard ─┬─ raise ─▶ queue ─▶ fence updates for many shards ───────────┐
 //!        ├─ save ──▶ queue ─▶ batch: position, fences, rows, outbox ───┼─▶ engine
-//!        └─ load ──▶ queue ─▶ many keys, plus the last batch position ─┘
+//!        └─ load ──▶ queue ─▶ many keys, checked against the position ─┘
 //! ```
 //!
 //! All three queues use group commit. Requests from any shard or module that arrive while a database request is in
@@ -11,7 +11,9 @@
 //!
 //! **Invariant (INV-12):** each batch is a single transaction. It modifies a shard only if the shard's fence still
 //! identifies this node as the owner, the store contains every previously confirmed batch, and no later batch has been
-//! applied.
+//! applied. Every read checks that it sees the node's last confirmed batch.
+//!
+//! **Invariant (INV-20):** a node only commits to the instance of the store that the cluster has agreed on.
 
 #![cfg_attr(
     not(all(feature = "postgres", feature = "sqlite")),
@@ -27,11 +29,15 @@ pub(crate) mod dialect;
 pub(crate) mod engine;
 pub(crate) mod entry;
 mod expiry;
+pub(crate) mod fence;
+mod growth;
 pub(crate) mod location;
+mod maintenance;
 mod mark;
-mod migrations;
+pub(crate) mod migrations;
 pub(crate) mod node_store;
 pub(crate) mod outbox;
+mod pacing;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queue;

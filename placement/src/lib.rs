@@ -47,6 +47,6 @@ pub use spec::{HostingKind, KindName, Pin, ReplicaCount, Spec, StateClass};
 pub use state::{
     Command, Declarations, Event, Job, JobChange, JobStep, KnownStore, ModuleDeclaration, Node, Notice,
     OperatorRequest, OwnershipClaim, PackedState, Proposal, ProposalResult, Registration, Rejection, SpecVersion,
-    Split, State, StoreReachability,
+    Split, State, StoreCopy, StoreReachability,
 };
 pub use versions::CompatChecker;

@@ -29,6 +29,8 @@ mod replicated;
 mod shard_tests;
 mod sharded;
 mod step;
+#[cfg(test)]
+mod store_tests;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -161,6 +163,8 @@ pub struct NodeSchedulingInfo {
     pub checkpoints_since: Option<u64>,
     /// Reason why the node cannot host modules that keep their state in the cluster's store, if any.
     pub store_problem: Option<String>,
+    /// Whether the store problem is a reason to move the modules that the node already hosts.
+    pub must_release_store: bool,
     /// Whether the node has been observed to be either running or crashed. After a full cluster restart, this is
     /// `false` for nodes that have not come back up yet.
     pub is_known: bool,
@@ -254,6 +258,26 @@ pub struct PlacementProblem {
     pub reasons: Vec<String>,
 }
 
+/// How long a node must have been without the store, while another node had it, before its modules are moved.
+///
+/// Nodes notice an outage or a recovery of the database at different times, and that must not move anything.
+const STORE_GRACE_MS: u64 = 4000;
+/// How long nodes have to follow a database failover before they are considered cut off.
+const FAILOVER_GRACE_MS: u64 = 10_000;
+
+/// Marks the nodes that are cut off from a store which other nodes can reach.
+fn mark_cut_off_nodes(state: &State, now: Timestamp, nodes: &mut BTreeMap<NodeId, NodeSchedulingInfo>) {
+    if state.store_switched_at.is_some_and(|at| now.millis_since(at) < FAILOVER_GRACE_MS) {
+        return;
+    }
+    let users = state.store_users().filter(|user| nodes[&user.node].condition.is_up());
+    let Some(reachable_since) = users.map(|user| state.nodes[&user.node].store_since).min() else { return };
+    for (node, info) in nodes.iter_mut().filter(|(_, info)| info.store_problem.is_some()) {
+        let cut_off_since = reachable_since.max(state.nodes[node].store_since);
+        info.must_release_store |= now.millis_since(cut_off_since) >= STORE_GRACE_MS;
+    }
+}
+
 impl<'a> SchedulingInfo<'a> {
     /// Builds the scheduler input from the replicated state and the observed state of each node.
     ///
@@ -298,10 +322,12 @@ impl<'a> SchedulingInfo<'a> {
                 checkpoints_since: (record.keeps_checkpoints && !record.may_discard_state)
                     .then_some(record.marker_since),
                 store_problem: state.store_problem(record),
+                must_release_store: state.has_wrong_store(record),
                 is_known: seen.is_some_and(|seen| seen.is_known),
             };
             nodes.insert(node.clone(), info);
         }
+        mark_cut_off_nodes(state, now, &mut nodes);
         // Only live nodes determine the newest version, so that a rolled-back version stops counting once its nodes are
         // gone.
         let versions = nodes.iter().filter(|(_, info)| info.condition.is_up()).map(|(node, _)| &state.nodes[node]);

@@ -63,7 +63,7 @@ pub use nodes::Registration;
 pub use orphans::Orphan;
 pub use programs::PackedState;
 pub use split::Split;
-pub use store::{KnownStore, StoreReachability};
+pub use store::{KnownStore, StoreCopy, StoreReachability};
 
 /// Number of spec versions retained for rollback.
 const MAX_SPEC_VERSIONS: usize = 20;
@@ -96,6 +96,15 @@ pub struct State {
     pub adoptions: BTreeMap<ModuleName, OwnershipClaim>,
     /// Store that holds the state of durable modules. Set when the first node connects to a store.
     pub store: Option<KnownStore>,
+    /// Time at which the cluster last switched to another store or instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_switched_at: Option<Timestamp>,
+    /// Instances that are known to be outdated copies of the store, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub store_copies: Vec<StoreCopy>,
+    /// Number of times that a node has reported that the store lost its commits.
+    #[serde(default)]
+    pub store_losses: u64,
     /// Most recent state loss that a node has reported for each module, excluding losses caused by failovers.
     pub losses: BTreeMap<ModuleName, LossRecord>,
     /// State that is no longer used by any running program, keyed by module.
@@ -165,6 +174,9 @@ pub struct Node {
     pub keeps_checkpoints: bool,
     /// Result of the node's attempt to connect to the store, or `None` if none of its modules need a store.
     pub store: Option<StoreReachability>,
+    /// Time at which the node's connection to the store last changed.
+    #[serde(default)]
+    pub store_since: Timestamp,
     /// Fingerprint of the program's executable, used to distinguish builds with the same version. Empty if unavailable.
     pub build: String,
     /// Value of the node's `cluster.allow_incompatible` setting.
@@ -386,7 +398,12 @@ pub enum Command {
     Adopt { module: ModuleName, from: String },
     /// Records that a node's store connection has changed.
     ReportStore { reporter: Incarnation, store: StoreReachability },
-    /// Switches the cluster to a different store. At least one node must already be connected to the new store.
+    /// Records that `instance` is a separate copy, because the witness can still commit to the cluster's store.
+    RejectStoreCopy { witness: Incarnation, instance: String },
+    /// Records that the store has lost changes that a node had acknowledged.
+    ReportStoreLoss { reporter: NodeId, text: String },
+    /// Switches the cluster to a different store, given its ID or instance. At least one node must already be connected
+    /// to the new store.
     AdoptStore { id: String },
     /// Starts splitting a module or shard.
     Split(Split),
@@ -498,7 +515,10 @@ impl State {
         }
         let events = match &proposal.command {
             Command::Batch(_) => self.apply_batch(proposal)?,
-            command => vec![self.change(proposal, command)?],
+            command => {
+                let event = self.change(proposal, command)?;
+                std::iter::once(event).chain(self.follow_store(proposal.at)).collect()
+            }
         };
         let Proposal { at, author, operator_request, .. } = proposal;
         if let Some(OperatorRequest { id, node, from, kind, text }) = operator_request {
@@ -562,8 +582,10 @@ impl State {
                 Ok(self.change_assignment(proposal, module, change, reason)?.about(module).because(reason))
             }
             Command::Adopt { module, from } => Ok(self.adopt(self.index, module, from)),
-            Command::ReportStore { reporter, store } => self.report_store(reporter, store),
-            Command::AdoptStore { id } => self.adopt_store(id),
+            Command::ReportStore { reporter, store } => self.report_store(reporter, store, proposal.at),
+            Command::RejectStoreCopy { witness, instance } => self.reject_store_copy(witness, instance),
+            Command::ReportStoreLoss { reporter, text } => Ok(self.report_store_loss(proposal, reporter, text)),
+            Command::AdoptStore { id } => self.adopt_store(id, proposal.at),
             Command::Split(split) => Ok(self.start_split(proposal, split)?.about(&split.module)),
             Command::Job { module, name, change } => self.change_job(module, name, change),
             Command::Notice(notice) => Ok(self.record_notice(proposal, notice)),

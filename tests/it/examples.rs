@@ -1,4 +1,4 @@
-//! Tests that the ledger and wallet examples preserve their data across moves and crashes.
+//! Tests that the examples preserve their data across moves, crashes and retries.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -18,6 +18,7 @@ use outpost_testkit::{until, within};
 use outpost_tests::{
     cluster::{TestCluster, nodes},
     postgres::Postgres,
+    stranger::H2Client,
 };
 use tokio::{task::JoinSet, time::sleep};
 use tonic::{Code, Status};
@@ -265,4 +266,63 @@ async fn a_hold_is_released_after_a_crash_unless_it_was_captured() {
         if balance == (Balance { free: 400, held: 0 }) { Ok(()) } else { Err(format!("{balance:?}")) }
     })
     .await;
+}
+
+/// Runs the `curl` commands from the example's README.
+#[tokio::test]
+async fn retried_deposit_pays_once() {
+    let cluster = nodes(1).start(wallets::app).await;
+    let client = H2Client::connect(cluster.node("n1").ingress_address()).await;
+    let readme = include_str!("../../examples/wallets/README.md");
+    let session: Vec<&str> = readme.lines().skip_while(|line| !line.starts_with("$ curl")).take(4).collect();
+    assert_eq!(session[..2], session[2..], "the README should show the same command and response twice");
+    for exchange in session.chunks(2) {
+        let [_, header, _, body, url] = exchange[0].split('\'').collect::<Vec<_>>()[..] else { panic!("{exchange:?}") };
+        let headers = [("content-type", "application/json"), header.split_once(": ").unwrap()];
+        let line = url.replace(" localhost:7000", "POST ");
+        assert_eq!(client.call(&line, &headers, body).await.text(), exchange[1]);
+    }
+}
+
+// ---- The shop ----
+
+#[tokio::test]
+async fn checkout_does_not_refund_an_order_that_may_exist() {
+    use shop::v1::{
+        Address, Card, CartAddRequest, CartHandle, CheckoutHandle, OrdersHandle, OrdersListRequest, PlaceOrderRequest,
+    };
+
+    let cluster = nodes(1).set("store.url", "sqlite:{dir}/store.db").start(shop::app).await;
+    let mug = CartAddRequest { user_id: "ada".into(), product_id: "mug".into(), quantity: 1 };
+    cluster.handle::<CartHandle>("n1").add(mug).await.unwrap();
+    let request = PlaceOrderRequest {
+        user_id: "ada".into(),
+        currency_code: "EUR".into(),
+        address: Some(Address {
+            recipient: "Ada".into(),
+            street: "Invalidenstr. 1".into(),
+            city: "Berlin".into(),
+            postcode: "10115".into(),
+            country_code: "DE".into(),
+        }),
+        card: Some(Card { number: "4111 1111 1111 1111".into(), expiry_month: 12, expiry_year: 2099 }),
+        idempotency_key: Some("order".into()),
+    };
+    let checkout: CheckoutHandle = cluster.handle("n1");
+    let orders: OrdersHandle = cluster.handle("n1");
+    let list = OrdersListRequest { user_id: "ada".into(), limit: None };
+    orders.list(list.clone()).await.unwrap();
+
+    // A failed commit is reported with the outcome `unknown`.
+    let database = rusqlite::Connection::open(cluster.dir().join("store.db")).unwrap();
+    let refusal = "CREATE TRIGGER refusal BEFORE INSERT ON outpost_entities WHEN NEW.module = 'orders'
+                   BEGIN SELECT RAISE(ABORT, 'the disk is full'); END";
+    database.execute_batch(refusal).unwrap();
+    let status = checkout.place_order(request.clone()).await.unwrap_err();
+    assert!(status.message().contains("could not be confirmed"), "{status}");
+
+    // The retry would be rejected if the charge had been refunded.
+    database.execute_batch("DROP TRIGGER refusal").unwrap();
+    checkout.place_order(request).await.unwrap();
+    assert_eq!(orders.list(list).await.unwrap().get_ref().orders.len(), 1);
 }

@@ -317,7 +317,7 @@ async fn help_shows_examples_that_can_be_copied() {
 
 #[tokio::test]
 async fn closed_stdout_is_not_an_error() {
-    for arguments in [&["modules"][..], &["config"], &["config", "-o", "json"], &["--help"]] {
+    for arguments in [&["modules"][..], &["config"], &["config", "-o", "json"], &["store-schema"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let mut command = command(arguments);

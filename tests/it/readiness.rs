@@ -43,7 +43,7 @@ async fn node_with_a_wrong_store_is_not_ready() {
     let setup = probed(1).set_on("wrong", "store.url", UNREACHABLE_STORE);
     let mut cluster = setup.set_on("other", "store.url", "sqlite:{dir}/other.db").start(durable).await;
     no_problem(&cluster).await;
-    for node in ["wrong", "other"] {
+    for (node, problem) in [("wrong", "failed to connect to the store"), ("other", "durable modules cannot run")] {
         cluster.add(node).await;
         let is_unready = |view: &outpost_proto::admin::v1::Cluster| match view.nodes.iter().find(|it| it.name == node) {
             Some(seen) if seen.state == "unready" => Ok(()),
@@ -51,7 +51,7 @@ async fn node_with_a_wrong_store_is_not_ready() {
         };
         cluster.wait_until_at("n1", "an unready node", is_unready).await;
         responds(&cluster, node, "this node cannot use the cluster's store").await;
-        only_problem(&cluster, "n1", &format!("on {node}, durable modules cannot run")).await;
+        only_problem(&cluster, "n1", &format!("on {node}, {problem}")).await;
         cluster.stop(node).await;
     }
 }

@@ -55,7 +55,7 @@ pub(crate) async fn no_problem(cluster: &TestCluster) {
 #[tokio::test]
 async fn wrong_store_is_one_line() {
     let cluster = nodes(3).set("store.url", UNREACHABLE_STORE).start(durable).await;
-    let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, durable modules cannot run").await;
+    let problem = only_problem(&cluster, "n1", "counter, limits: on n1, n2, n3, failed to connect to the store").await;
     assert!(problem.ends_with("(`store.password_file`) and that the database is running"), "{problem}");
 }
 

@@ -179,7 +179,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptStoreArgs {
-    /// Store ID, as shown by `outpost module describe`.
+    /// Store ID, or the instance of a copy of the store, as shown by `outpost module describe`.
     pub(crate) id: String,
     /// Switch even if events or one-way calls are pending or can't be counted. They will never be delivered.
     #[arg(long)]

@@ -20,6 +20,9 @@ use crate::{
     },
 };
 
+/// Maximum number of attempts to record an order.
+const CREATE_ATTEMPTS: usize = 3;
+
 /// Creates the `checkout` service. The handle parameters declare which modules it depends on.
 ///
 /// # Errors
@@ -76,10 +79,16 @@ impl checkout_server::Checkout for Checkout {
         });
         let charge = check::required_in_response("charge", charge.await?.into_inner().charge)?;
 
-        // The card has been charged, so any failure from here on has to be compensated with a refund.
+        // The card has been charged, so the payment has to be refunded if the order is not placed.
         let order = match self.fulfill(key, &user_id, parcel, quote, &charge).await {
             Ok(order) => order,
-            Err(error) => return Err(self.compensate(&charge, error).await),
+            Err(FulfillError::Failed(error)) => return Err(self.compensate(&charge, error).await),
+            Err(FulfillError::Unconfirmed(error)) => {
+                tracing::error!(charge_id = charge.id, %error, "failed to confirm order after charging the card");
+                return Err(Status::unavailable(
+                    "your order could not be confirmed; retry with the same `idempotency_key` to complete it",
+                ));
+            }
         };
         // The order has been placed at this point, so failing to empty the cart should not fail the call.
         if let Err(error) = self.cart.empty(CartEmptyRequest { user_id }).await {
@@ -94,6 +103,23 @@ struct Parcel {
     items: Vec<QuoteItem>,
     weight_grams: u32,
     address: Address,
+}
+
+/// An error that occurred after the card was charged.
+enum FulfillError {
+    /// The order was not recorded.
+    Failed(Status),
+    /// The order may have been recorded, so the payment must not be refunded.
+    Unconfirmed(Status),
+}
+
+/// Returns `true` if a call may have taken effect even though it failed.
+fn may_have_run(error: &Status) -> bool {
+    match error.metadata().get("outpost-outcome") {
+        Some(outcome) => outcome == "unknown",
+        // The error came from the module, which may have propagated the failure of a nested call.
+        None => matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded),
+    }
 }
 
 impl Checkout {
@@ -155,22 +181,40 @@ impl Checkout {
         parcel: Parcel,
         quote: QuoteResponse,
         charge: &Charge,
-    ) -> Result<Order, Status> {
+    ) -> Result<Order, FulfillError> {
         let shipped = self.shipping.ship(ShipRequest {
             reference: charge.id.clone(),
             address: Some(parcel.address),
             weight_grams: parcel.weight_grams,
         });
-        let tracking_id = shipped.await?.into_inner().tracking_id;
-        let created = self.orders.create(OrdersCreateRequest {
+        let tracking_id = shipped.await.map_err(FulfillError::Failed)?.into_inner().tracking_id;
+        let request = OrdersCreateRequest {
             idempotency_key: key,
             user_id: user_id.to_owned(),
             items: quote.items,
             total: quote.total,
             charge_id: charge.id.clone(),
             tracking_id,
-        });
-        check::required_in_response("order", created.await?.into_inner().order)
+        };
+        self.create_order(request).await
+    }
+
+    /// Records the order, retrying if the outcome is unknown. This is safe because `Create` is idempotent.
+    async fn create_order(&self, request: OrdersCreateRequest) -> Result<Order, FulfillError> {
+        let mut attempts = 1;
+        loop {
+            match self.orders.create(request.clone()).await {
+                Ok(created) => {
+                    let order = check::required_in_response("order", created.into_inner().order);
+                    return order.map_err(FulfillError::Unconfirmed);
+                }
+                // Only the first attempt can prove that the order does not exist, since a retry means that an earlier
+                // attempt may have recorded it.
+                Err(error) if attempts == 1 && !may_have_run(&error) => return Err(FulfillError::Failed(error)),
+                Err(error) if attempts == CREATE_ATTEMPTS => return Err(FulfillError::Unconfirmed(error)),
+                Err(_) => attempts += 1,
+            }
+        }
     }
 
     /// Cancels the shipment, refunds the charge, and returns the error to report to the buyer.

@@ -79,6 +79,7 @@ impl PlacementPlanner {
                 let members = Arc::clone(&members.borrow_and_update());
                 if !self.is_waiting_for_initial_nodes(&state, started) {
                     self.remove_departed_node(&state).await;
+                    self.release_store(&state).await;
                     self.resolve_failovers(&state, &mut unresolved).await;
                     self.step(&state, &members, &mut moves, &mut unresolved).await;
                 }
@@ -118,6 +119,23 @@ impl PlacementPlanner {
             let command = Command::Expire(Incarnation { node: name.clone(), generation: node.generation });
             if let Err(error) = self.log.propose_own(command).await {
                 tracing::debug!(node = %name, %error, "failed to remove departed node");
+            }
+        }
+    }
+
+    /// Records that nodes without a lease are no longer using the store, if they are keeping the cluster from following
+    /// a database failover.
+    async fn release_store(&self, state: &State) {
+        if state.next_store().is_none() {
+            return;
+        }
+        let ended = lease_view(&self.log, state).ended;
+        for user in state.store_users().filter(|user| ended.contains(user)) {
+            let text = "the node was down when the database restarted or failed over, so a loss of its last commits \
+                        can only be detected when it returns";
+            let command = Command::ReportStore { reporter: user, store: Err(text.to_owned()) };
+            if let Err(error) = self.log.propose_own(command).await {
+                tracing::debug!(%error, "failed to record that a node has stopped using the store");
             }
         }
     }

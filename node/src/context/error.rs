@@ -94,6 +94,13 @@ pub(crate) enum CallError {
     PoolFull { module: ModuleName, hosts: usize, exceeded: BudgetLimit },
     #[error("invalid `outpost-call-id` header: expected a single value of 1 to {max} printable ASCII characters")]
     InvalidCallId { max: usize },
+    #[error(
+        "invalid `Idempotency-Key` header: expected a single value of 1 to {max} printable ASCII characters, without \
+         spaces"
+    )]
+    InvalidIdempotencyKey { max: usize },
+    #[error("idempotency key or call ID was already used for a different request; use a new one for each request")]
+    IdempotencyKeyReused,
     #[error("request headers are {size} bytes, which exceeds the limit of {max} (`ingress.max_header_list_size`)")]
     HeadersTooLarge { size: usize, max: usize },
     #[error("request exceeds the limit of {max} bytes (`ingress.max_message_size`)")]
@@ -134,8 +141,8 @@ pub(crate) enum CallError {
     #[error("received a malformed call from another node: {0}")]
     MalformedCall(String),
     #[error(
-        "module `{module}` was restored from a checkpoint taken while this call was in progress; the call may or may \
-         not have taken effect"
+        "module `{module}` was restored to a state that may predate this call; the call may or may not have taken \
+         effect"
     )]
     Interrupted { module: ModuleName },
     #[error("call cancelled because it was still running {} after its last caller disconnected", humantime::format_duration(*.0))]
@@ -293,6 +300,8 @@ impl CallError {
             Self::InvalidKey { .. } => (Code::InvalidArgument, NO, "invalid-key"),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
+            Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, "invalid-idempotency-key"),
+            Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, "idempotency-key-reused"),
             // The codes for the next three errors are prescribed by the gRPC status code documentation.
             Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, "request-too-large"),
             Self::InvalidMessageCount(_) => (Code::Unimplemented, NO, "invalid-message-count"),
@@ -389,6 +398,8 @@ mod tests {
             CallError::LeaseLost { module: module(), epoch },
             CallError::Fenced { module: module(), epoch },
             CallError::InvalidCallId { max: 64 },
+            CallError::InvalidIdempotencyKey { max: 255 },
+            CallError::IdempotencyKeyReused,
             CallError::HeadersTooLarge { size: 2, max: 1 },
             CallError::RequestTooLarge { max: 1 },
             CallError::DedupeFull { module: module(), max: 1 },

@@ -17,10 +17,8 @@ use tokio::{
 };
 
 use super::attempts::{self, DeliveryOutcome};
-use crate::{config::Settings, module::Context};
+use crate::{config::Settings, context::idempotency::ATTEMPT_SEPARATOR, module::Context};
 
-/// Separates the idempotency key from the random suffix in a call ID.
-const SEPARATOR: char = '~';
 /// Maximum time that a move waits for an in-flight call. This is kept short because the shard's callers are blocked in
 /// the meantime.
 const MAX_CALL_GRACE: Duration = Duration::from_secs(1);
@@ -173,7 +171,7 @@ impl DeliveryEngine {
         // Every attempt needs a fresh call ID, or a `DEDUPE` receiver would keep replaying its first error. The random
         // suffix also prevents clients from forging the ID. It is truncated to 60 bits to keep the ID within the
         // 64-character limit.
-        let call_id = format!("{}{SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
+        let call_id = format!("{}{ATTEMPT_SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
         let limit = details.timeout.unwrap_or(self.policy.timeout);
         let setting = if details.timeout.is_some() { "Job::timeout" } else { "delivery.timeout" };
         let grace = match details.kind {
@@ -199,5 +197,5 @@ impl DeliveryEngine {
 
 /// Extracts the idempotency key from the call ID of a delivery attempt.
 pub(super) fn idempotency_key(call_id: &str) -> Option<&str> {
-    call_id.split_once(SEPARATOR).map(|(key, _)| key)
+    call_id.split_once(ATTEMPT_SEPARATOR).map(|(key, _)| key)
 }

@@ -6,6 +6,7 @@ mod batch;
 mod lanes;
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -13,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::OptionFuture};
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, change_deliveries_request::Action},
     delivery::DeliveryKind,
@@ -23,7 +24,7 @@ use outpost_proto::{
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::Status;
 
@@ -34,6 +35,7 @@ use crate::{
         deliveries::{DeliverySelector, DeliverySource},
         inbox::{CommandError, CommandQueue, CommandResult},
     },
+    machine::probes::{self, SafetyRule},
     module::{Broadcast, FactoryInputs},
     store::{
         engine::StoreError,
@@ -57,6 +59,8 @@ const MAX_BUFFER_BYTES: usize = 4 << 20;
 const MIN_SHARD_BUFFER_BYTES: usize = 64 << 10;
 /// Minimum interval between polls of the outbox. Polling picks up entries whose [`CommitNotification`] was lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay before retrying a failed scan of the outbox.
+const SCAN_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Notification that a module committed outbox entries in its own database transaction.
 ///
@@ -86,8 +90,10 @@ pub(crate) struct Dispatcher {
     changed: Notify,
     written: Broadcast<CommitNotification>,
     commands: CommandQueue<(DeliverySelector, Action)>,
-    /// Counter incremented by every operator command, used to detect that entries held in memory are stale.
-    revision: AtomicU64,
+    /// Number of operator commands that have been executed.
+    commands_executed: AtomicU64,
+    /// Revision of the store that the lanes were last filled from, or `None` before the first scan.
+    scanned_revision: Mutex<Option<u64>>,
     started: Instant,
     /// Time of the last activation, according to both the monotonic clock and the cluster clock.
     activated: Mutex<(Instant, Timestamp)>,
@@ -128,7 +134,8 @@ impl Dispatcher {
             changed: Notify::new(),
             written: Broadcast::of(&inputs.topics),
             commands: CommandQueue::default(),
-            revision: AtomicU64::new(0),
+            commands_executed: AtomicU64::new(0),
+            scanned_revision: Mutex::default(),
             started: Instant::now(),
             activated: Mutex::new((Instant::now(), Timestamp::MIN)),
         });
@@ -141,8 +148,9 @@ impl Dispatcher {
         self.engine.context.module().module()
     }
 
+    /// Returns a number that changes whenever the entries held in memory may no longer match the store.
     fn revision(&self) -> u64 {
-        self.revision.load(Relaxed)
+        self.commands_executed.load(Relaxed) + self.rows.node.revision()
     }
 
     /// Returns the monotonic time since the dispatcher was created, plus any time that tests have skipped.
@@ -156,17 +164,28 @@ impl Dispatcher {
         self.changed.notify_one();
     }
 
-    /// Picks up the undelivered entries left by previous owners.
+    /// Prepares the dispatcher for an instance that has raised its fence and may use the given sequence numbers.
     ///
-    /// The shard's fence must already have been raised.
-    pub(crate) async fn activate(&self) -> Result<(), StoreError> {
+    /// Entries left by previous owners are picked up in the background, so a backlog doesn't delay the activation.
+    pub(crate) fn activate(&self, numbers: Range<i64>) {
         *self.activated.lock() = (Instant::now(), self.engine.now());
-        self.scan_buckets().await
+        self.lanes.lock().use_numbers(numbers);
+        *self.scanned_revision.lock() = None;
+    }
+
+    /// Returns `true` if the store may contain entries that the lanes don't know about.
+    ///
+    /// Those are left by a previous owner, or reappear when the store loses the commit that delivered them (INV-13).
+    fn needs_scan(&self) -> bool {
+        let Some(scanned) = *self.scanned_revision.lock() else { return true };
+        scanned != self.rows.node.revision() && !probes::is_broken(SafetyRule::OutboxIsReadAfterFailover)
     }
 
     async fn scan_buckets(&self) -> Result<(), StoreError> {
+        let revision = self.rows.node.revision();
         let buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range()).await?;
         self.update(|lanes, now| lanes.apply_summary(&buckets, now));
+        *self.scanned_revision.lock() = Some(revision);
         Ok(())
     }
 
@@ -200,13 +219,25 @@ impl Dispatcher {
             let key = key.as_bytes().to_vec();
             staged.entries.push(Arc::new(OutboxEntry { id, key, sent_at, request, trace, ..OutboxEntry::default() }));
         }
+        if self.lanes.lock().is_low_on_numbers() {
+            self.engine.context.tasks.renew("it needs a new block of outbox sequence numbers");
+        }
         staged
     }
 
     /// Runs the dispatch loop, spawning batches and page reads as they become due. Never returns.
     async fn dispatch(self: &Arc<Self>) {
         let context = &self.engine.context;
+        let mut conditions = self.rows.node.condition();
         loop {
+            // Start nothing until we know what is in the store, or new entries could overtake older ones.
+            if self.needs_scan() {
+                // The node's health probe already reports store failures.
+                if self.scan_buckets().await.is_err() {
+                    sleep(SCAN_RETRY_DELAY).await;
+                }
+                continue;
+            }
             let now = self.shard_time();
             let work = self.lanes.lock().begin(now);
             if let Some((permit, work)) = work {
@@ -220,13 +251,10 @@ impl Dispatcher {
                 continue;
             }
             let next = self.lanes.lock().next();
-            let Some(next) = next else {
-                self.changed.notified().await;
-                continue;
-            };
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = context.clock.sleep(next.saturating_sub(now)) => {}
+                _ = conditions.changed() => {}
+                Some(()) = OptionFuture::from(next.map(|next| context.clock.sleep(next.saturating_sub(now)))) => {}
             }
         }
     }
@@ -279,7 +307,7 @@ impl SupervisedSource for Dispatcher {
         };
         // Invalidate the buffered entries even on error, since the command may have been partially applied.
         self.update(Lanes::invalidate);
-        self.revision.fetch_add(1, Relaxed);
+        self.commands_executed.fetch_add(1, Relaxed);
         self.scan_buckets().await.and(changed).map_err(|error| CommandError::Failed(error.to_string()))
     }
 }
@@ -290,7 +318,18 @@ impl DeliverySource for Dispatcher {
     }
 
     fn backlogs(&self) -> Vec<Backlog> {
-        self.lanes.lock().describe(self.shard_time(), self.engine.now())
+        let needs_scan = self.needs_scan();
+        let mut backlogs = self.lanes.lock().describe(self.shard_time(), self.engine.now());
+        // The receivers aren't known yet, but the outbox must not look empty.
+        if needs_scan {
+            backlogs.push(Backlog {
+                kind: DeliveryKind::Call.as_str().to_owned(),
+                error: "still reading the outbox; the number of pending calls is not known yet".to_owned(),
+                next_attempt_ms: Some(0),
+                ..Backlog::default()
+            });
+        }
+        backlogs
     }
 
     fn list(&self, _: &DeliverySelector, _: usize) -> DeliveriesResponse {
@@ -324,8 +363,13 @@ struct PageRead {
 impl PageRead {
     async fn run(mut self) {
         let revision = self.dispatcher.revision();
-        match self.read().await {
-            // An operator command ran during the read, so the page may contain discarded entries.
+        // A move waits for this task, and may be happening precisely because the store is not responding.
+        let result = tokio::select! {
+            result = self.read() => result,
+            () = self.dispatcher.engine.context.draining() => return,
+        };
+        match result {
+            // An operator command or a failover happened during the read, so the page may be out of date.
             Ok(_) if revision != self.dispatcher.revision() => {}
             Ok(page) => self.page = Some(page),
             Err(error) => self

@@ -31,7 +31,9 @@ use crate::{
 /// Every method with mutable access to its entity runs as a transaction. See [`Entity`](crate::Entity) for details.
 ///
 /// If the module is [durable](crate::Module::durable), its entities are persisted in the node's store. They are loaded
-/// on first use, and every change is committed before the response is sent.
+/// on first use, and every change is committed before the response is sent. If a call has an `Idempotency-Key` or
+/// `outpost-call-id` header, its response is committed along with the change. Until `store.dedupe_ttl` has passed, a
+/// retry receives that response instead of running the method again.
 ///
 /// # Examples
 ///
@@ -112,7 +114,7 @@ impl<T: EntityState> Parameter for Entities<T> {
             idle: inputs.rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT),
             memory: 256 << 20,
             max_wait: Duration::from_secs(5),
-            max_loads: 64,
+            max_loads: 256,
             reminder_rate: 1000,
         }
     }
@@ -171,7 +173,7 @@ impl<T: EntityState> Entities<T> {
         Self { max_wait: wait, ..self }
     }
 
-    /// Sets the maximum number of entities that are loaded from the store concurrently. Defaults to 64.
+    /// Sets the maximum number of entities that are loaded from the store concurrently. Defaults to 256.
     ///
     /// The limit is shared by all of the module's shards on a node. A value of 0 is treated as 1.
     #[must_use]

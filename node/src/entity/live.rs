@@ -60,11 +60,18 @@ impl<T: EntityState> EntityRuntime<T> {
     pub(super) async fn lock<'a>(&self, cell: &'a EntityCell<T>) -> Result<EntityWriteGuard<'a, T>, CallError> {
         let locked = timeout(self.max_wait, cell.entity.write()).await;
         locked.map_err(|_| {
-            CallError::EntityBusy(format!(
-                "entity {:?} is busy: timed out after {:?} waiting for its lock",
-                cell.key, self.max_wait
-            ))
+            self.outage_error().unwrap_or_else(|| {
+                CallError::EntityBusy(format!(
+                    "entity {:?} is busy: timed out after {:?} waiting for its lock",
+                    cell.key, self.max_wait
+                ))
+            })
         })
+    }
+
+    /// Returns an error if the store is unreachable. An entity is then locked by a call that is waiting for the store.
+    pub(super) fn outage_error(&self) -> Option<CallError> {
+        self.storage.as_ref()?.outage_error()
     }
 
     /// Loads an entity from the store if it is not already in memory.

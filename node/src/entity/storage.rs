@@ -87,14 +87,13 @@ impl EntityStorage {
         }
     }
 
-    /// Fences off the shard's previous owners and picks up their undelivered outbox entries.
+    /// Fences off the shard's previous owners.
     pub(super) async fn activate(&self) -> Result<(), BoxError> {
-        let fence = self.context.fence();
-        let statements = fence.raise(self.rows.node.database.dialect());
-        let raised = self.rows.raise(self.context.recorded_store().as_deref(), statements, fence.token()).await;
-        self.resolve_fence_error(raised).await?;
+        let claim = self.context.fence().to_claim();
+        let raised = self.rows.raise(self.context.recorded_store().as_deref(), claim).await;
+        let numbers = self.resolve_fence_error(raised).await?;
         if let Some(dispatcher) = &self.dispatcher {
-            dispatcher.activate().await?;
+            dispatcher.activate(numbers);
         }
         Ok(())
     }
@@ -126,17 +125,19 @@ impl EntityStorage {
 
     async fn load_row(&self, key: &Key, max_wait: Duration) -> Result<Option<Row>, CallError> {
         let _permit = timeout(max_wait, self.loads.permits.acquire()).await.map_err(|_| {
-            CallError::EntityLimit(format!(
-                "timed out after {max_wait:?} waiting to load entity {key:?}: the limit of {} concurrent loads has \
-                 been reached (`Entities::max_loads`)",
-                self.loads.limit
-            ))
+            self.outage_error().unwrap_or_else(|| {
+                CallError::EntityLimit(format!(
+                    "timed out after {max_wait:?} waiting to load entity {key:?}: the limit of {} concurrent loads has \
+                     been reached (`Entities::max_loads`)",
+                    self.loads.limit
+                ))
+            })
         })?;
         let row = self.request(|| info_span!("store.load"), self.rows.load(key)).await;
         row.map_err(|error| self.load_error(key, StoreOperation::Load, &error))
     }
 
-    /// Looks up the stored response for a `DEDUPE` call that has already been applied to the entity.
+    /// Looks up the stored response for a call that has already been applied to the entity.
     ///
     /// This method is cancel safe.
     pub(super) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, CallError> {
@@ -144,8 +145,23 @@ impl EntityStorage {
         response.map_err(|error| self.load_error(key, StoreOperation::Load, &error))
     }
 
+    /// Returns an error if the store is unreachable, which is then the real reason why a call had to wait.
+    pub(super) fn outage_error(&self) -> Option<CallError> {
+        self.rows.node.is_unreachable().then(|| CallError::StoreUnreachable { module: self.context.module().clone() })
+    }
+
+    fn record_failure(&self, key: &Key, operation: StoreOperation, error: &dyn Display) {
+        // An instance that is being replaced would never get to clear the problem.
+        let era = self.rows.node.condition().borrow().era;
+        let is_outdated = self.rows.era().is_some_and(|own| own != era) || self.context.tasks.replacement().is_some();
+        // An outage is reported once for the whole node, rather than for every key that it affects.
+        if !is_outdated && !self.rows.node.is_unreachable() {
+            self.health.failed(key, operation, error);
+        }
+    }
+
     fn load_error(&self, key: &Key, operation: StoreOperation, error: &dyn Display) -> CallError {
-        self.health.failed(key, operation, error);
+        self.record_failure(key, operation, error);
         CallError::LoadFailed { module: self.context.module().clone() }
     }
 
@@ -199,7 +215,7 @@ impl EntityStorage {
         let save = pin!(async { self.resolve_fence_error(self.rows.save(change).await).await });
         let saved = self.request(|| info_span!("store.save"), save);
         let is_applied = saved.await.map_err(|error| {
-            self.health.failed(&key, StoreOperation::Save, &error);
+            self.record_failure(&key, StoreOperation::Save, &error);
             CallError::CommitUnconfirmed { module: self.context.module().clone() }
         })?;
         // On an error or cancellation, `is_saved` stays `false`, which makes the dispatcher look for the entries in the
@@ -240,7 +256,7 @@ impl EntityStorage {
             .map_err(|error| StoreRequestError::Failed(error.into()))
     }
 
-    /// Reports store outages, and restarts the shard if the store is restored from a backup or replaced. Never returns.
+    /// Reports store outages and growth, and restarts the shard if the store is restored or replaced. Never returns.
     pub(super) async fn watch(&self) {
         let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
@@ -252,14 +268,14 @@ impl EntityStorage {
             }
             match &condition.outage {
                 Some(error) => {
-                    let display_url = &self.rows.node.database.display_url;
-                    let text = format!(
-                        "the store at {display_url} is unreachable: {error}; check that the database is running and \
-                         accessible"
-                    );
+                    let text = self.rows.node.database.describe_outage(error);
                     supervisor.report_problem(Problem::StoreUnreachable, shard, &text);
                 }
                 None => supervisor.resolve_problem(Problem::StoreUnreachable, shard),
+            }
+            match &condition.growth {
+                Some(text) => supervisor.report_problem(Problem::StoreGrowth, shard, text),
+                None => supervisor.resolve_problem(Problem::StoreGrowth, shard),
             }
             // This can't fail, because `self.rows` keeps the sender alive.
             let _ = conditions.changed().await;

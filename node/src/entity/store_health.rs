@@ -1,8 +1,7 @@
 //! Tracks keys whose store operations are failing, reports them in `outpost status` and retries them periodically.
 //!
-//! At this level, an outage is indistinguishable from a single corrupt row, since both appear as failing keys. A key is
-//! removed from the list as soon as a call or a background probe succeeds, so problems clear even when there is no
-//! traffic.
+//! A key is removed from the list as soon as a call or a background probe succeeds, so problems clear even when there is
+//! no traffic.
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 

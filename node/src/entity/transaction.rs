@@ -36,7 +36,7 @@ pub(super) fn commits<R>(result: &Result<R, Status>) -> bool {
 /// Records that are committed along with a change, so that a retry of the same call can be detected.
 #[derive(Debug, Default)]
 pub(super) struct DedupeRecords {
-    /// Response to cache for a `DEDUPE` call.
+    /// Response to cache for a call with an idempotency key or a call ID.
     pub(super) response: Option<StoredResponse>,
     /// Outbox entry that triggered the call, which is deleted by the commit.
     pub(super) taken: Option<EntryId>,

@@ -22,17 +22,17 @@ use std::{
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::{
     cluster::v1::entity_chain,
-    keys::metadata::CALL_ID,
     shard::{AsKey, Key},
 };
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::{sync::RwLockReadGuard, time::timeout};
-use tonic::{Response, Status, metadata::MetadataMap};
+use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use super::{
     entities::KeyedService,
     live::{EntityRuntime, EntityWriteGuard},
+    recall::IdentifiedCall,
     run_to_end::outlive_caller,
     table::EntityCell,
     transaction::{DedupeRecords, EntityTransaction, commits},
@@ -45,20 +45,16 @@ use crate::{
         caller::BaggageId,
         chain::{AfterCommit, CommitOutcome, EntityFrame},
         error::CallError,
-        headers::{OUTBOX_ENTRY, OUTBOX_TAKEN},
+        error_marks::retryable,
+        headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_TAKEN},
+        idempotency::IDEMPOTENCY_KEY,
     },
     delivery::reminders::reminder::parse_firing_id,
     machine::probes::{self, SafetyRule},
-    store::{
-        batch::{CallDigest, StoredResponse},
-        entry::EntryId,
-    },
+    store::entry::EntryId,
     supervision::Incident,
 };
 
-/// Maximum size of a `DEDUPE` response cached in the store, in bytes. For larger responses, only the call ID is
-/// recorded.
-const MAX_RESPONSE: usize = 256 << 10;
 /// Maximum number of calls that can be running or waiting on one entity.
 const MAX_WAITING: usize = 4096;
 
@@ -254,6 +250,9 @@ impl<T: EntityState> EntityCall<'_, T> {
         }
         let wait = self.entities.max_wait;
         timeout(wait, lock).await.map_err(|_| {
+            if let Some(outage) = self.entities.outage_error() {
+                return outage;
+            }
             let text = self.busy_message(&format!("timed out after {wait:?} (`Entities::max_wait`)"));
             self.entities.context.tasks.supervisor().report(Incident::EntityBusy, "", &text);
             CallError::EntityBusy(text)
@@ -304,8 +303,8 @@ enum IdempotentCall {
     Reminder(String),
     /// An event or one-way call, identified by its outbox entry.
     Outbox(EntryId),
-    /// A call to a `DEDUPE` method, whose response is cached in the store.
-    Dedupe(CallDigest),
+    /// A call with an idempotency key or a call ID, whose response is cached in the store.
+    Identified(IdentifiedCall),
 }
 
 impl<T: EntityState> EntityTurn<'_, T> {
@@ -321,7 +320,7 @@ impl<T: EntityState> EntityTurn<'_, T> {
     fn identify(&mut self, metadata: &MetadataMap) -> Result<(), CallError> {
         let EntityCall { entities, cell, .. } = self.visit;
         let entity = &mut self.transaction.entity;
-        let id = metadata.get(CALL_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
+        let id = metadata.as_ref().get(CALL_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
         if let Some(firing) = parse_firing_id(id) {
             // The attempt's call ID is known only to the schedule, so other callers cannot complete a reminder by
             // forging it.
@@ -338,34 +337,52 @@ impl<T: EntityState> EntityTurn<'_, T> {
         Ok(())
     }
 
-    /// Returns the cached response if this `DEDUPE` call has already been applied to the entity.
+    /// Returns `true` if the call has an ID that must be looked up with [`recall`](Self::recall).
+    #[inline]
+    pub fn needs_recall(&self, metadata: &MetadataMap) -> bool {
+        let headers = metadata.as_ref();
+        // Deliveries are deduplicated by their own mechanism.
+        self.visit.entities.storage.is_some()
+            && self.origin.is_none()
+            && (headers.contains_key(IDEMPOTENCY_KEY) || headers.contains_key(CALL_ID))
+    }
+
+    /// Returns the cached response if this call has already been applied to the entity.
     ///
-    /// Otherwise, this returns `None` and arranges for the response to be cached when the call commits.
+    /// Otherwise, this returns `None` and arranges for the response to be cached when the call commits. The entity
+    /// stays locked in between, so concurrent duplicates cannot both run.
     ///
     /// # Errors
     ///
-    /// Returns an error if the call was already applied but its response was not cached, or if the store lookup fails.
-    pub async fn recall<R: Message + Default>(&mut self, metadata: &MetadataMap) -> Result<Option<R>, Status> {
-        let EntityCall { entities, cell, baggage, .. } = self.visit;
-        // Deliveries are deduplicated by their own mechanism.
-        if self.origin.is_some() {
-            return Ok(None);
-        }
+    /// Returns an error if the idempotency key is invalid or was used for a different request, if the call was already
+    /// applied but its response was not cached, or if the store lookup fails.
+    pub fn recall<R: Message + Default + 'static>(
+        &mut self,
+        request: &Request<impl Message>,
+    ) -> BoxFuture<'_, Result<Option<R>, Status>> {
+        let visit = self.visit;
+        let message = request.get_ref().encode_to_vec();
+        let call =
+            IdentifiedCall::new(visit.service.name, visit.method_name(), visit.baggage, request.metadata(), &message);
+        Box::pin(async move {
+            let Some(call) = call.map_err(CallError::into_sourced_status)? else { return Ok(None) };
+            self.look_up(call).await.map_err(CallError::into_sourced_status)
+        })
+    }
+
+    async fn look_up<R: Message + Default>(&mut self, call: IdentifiedCall) -> Result<Option<R>, CallError> {
+        let EntityCall { entities, cell, .. } = self.visit;
         let Some(storage) = &entities.storage else { return Ok(None) };
-        let Some(id) = metadata.get(CALL_ID) else { return Ok(None) };
-        let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
-        let call = digest(self.visit.method_name(), id.as_encoded_bytes(), &client);
-        let Some(stored) = storage.recall(&cell.key, call).boxed().await.map_err(CallError::into_sourced_status)?
-        else {
-            self.origin = Some(Box::new(IdempotentCall::Dedupe(call)));
+        let Some(stored) = storage.recall(&cell.key, call.digest).await? else {
+            self.origin = Some(Box::new(IdempotentCall::Identified(call)));
             return Ok(None);
         };
+        if stored.response.as_deref().is_some_and(|stored| call.conflicts_with(stored)) {
+            return Err(CallError::IdempotencyKeyReused);
+        }
         match stored.response.as_deref().map(R::decode) {
             Some(Ok(response)) => Ok(Some(response)),
-            _ => {
-                Err(CallError::EntityResponseNotCached { module: entities.context.module().clone() }
-                    .into_sourced_status())
-            }
+            _ => Err(CallError::EntityResponseNotCached { module: entities.context.module().clone() }),
         }
     }
 
@@ -376,6 +393,10 @@ impl<T: EntityState> EntityTurn<'_, T> {
         // The method has returned, so it can no longer be interrupted.
         running.0 = None;
         if !commits(&result) {
+            // Nothing was committed, so the dedupe cache must not replay the error to a retry with the same key.
+            if matches!(origin.as_deref(), Some(IdempotentCall::Identified(call)) if call.has_idempotency_key) {
+                return result.map(Response::new).map_err(retryable);
+            }
             return result.map(Response::new);
         }
         // From here on, even a delivery must not be cancelled, because the commit is about to start.
@@ -395,10 +416,7 @@ impl<T: EntityState> EntityTurn<'_, T> {
                     visit.entities.storage.is_some() && !probes::is_broken(SafetyRule::ReceiverDeletesEntry);
                 dedupe_records.taken = deletes_entry.then_some(entry);
             }
-            Some(IdempotentCall::Dedupe(call)) => {
-                let response = result.as_ref().ok().filter(|response| response.encoded_len() <= MAX_RESPONSE);
-                dedupe_records.response = Some(StoredResponse { call, response: response.map(Message::encode_to_vec) });
-            }
+            Some(IdempotentCall::Identified(call)) => dedupe_records.response = Some(call.record(result.as_ref().ok())),
         }
         let nonce = dedupe_records.taken.as_ref().map(|entry| entry.nonce);
         let broadcasts = visit.broadcasts.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default();
@@ -412,15 +430,6 @@ impl<T: EntityState> EntityTurn<'_, T> {
         }
         result
     }
-}
-
-fn digest(method: &str, call_id: &[u8], client: &str) -> CallDigest {
-    let mut hasher = blake3::Hasher::new();
-    // A space is an unambiguous separator, because method names and call IDs cannot contain one.
-    hasher.update(method.as_bytes()).update(b" ").update(call_id).update(b" ").update(client.as_bytes());
-    let mut digest = CallDigest::default();
-    hasher.finalize_xof().fill(&mut digest);
-    digest
 }
 
 /// Drop guard that logs a warning if a method is interrupted before it returns.

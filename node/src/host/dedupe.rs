@@ -1,4 +1,5 @@
-//! Call deduplication: an instance caches responses by call ID, so that a retried call runs only once.
+//! Call deduplication: an instance caches responses by idempotency key or call ID, so that a retried call runs only
+//! once.
 //!
 //! ```text
 //! call ─▶ seen? ─┬─ no ────────▶ spawn a task ─▶ module ─▶ response ─┬─▶ cache
@@ -17,6 +18,7 @@
 pub(crate) mod cache;
 
 use std::{
+    borrow::Cow,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -26,7 +28,10 @@ use std::{
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use outpost_proto::id::{Epoch, ModuleName};
+use outpost_proto::{
+    id::{Epoch, ModuleName},
+    shard::Key,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -38,9 +43,10 @@ use tonic::{Status, body::Body};
 use crate::{
     context::{
         caller::BaggageId,
+        compression::Encoding,
         delivery,
         error::CallError,
-        headers,
+        headers, idempotency,
         message::{PREFIX, Reply, Request, Response},
     },
     machine::probes::{self, SafetyRule},
@@ -138,15 +144,17 @@ impl Dedupe {
 
     /// Buffers the entire request and derives its cache key.
     ///
-    /// If the request body is interrupted, the call has not run and nothing is cached.
+    /// If the request body is interrupted, the call has not run and nothing is cached. `read_key` extracts the shard or
+    /// entity key from the encoded message.
     ///
     /// # Errors
-    /// Returns an error if the request is too large or its body cannot be read.
+    /// Returns an error if the request is too large, its body cannot be read or its idempotency key is invalid.
     pub(crate) async fn buffer_request(
         &self,
         path: &str,
         baggage: Option<BaggageId>,
         request: Request,
+        read_key: impl FnOnce(&[u8]) -> Option<Key>,
     ) -> Result<(DedupeKey, Request), Status> {
         let (mut parts, body) = request.into_parts();
         let body = Limited::new(body, self.max).collect().await.map_err(|error| {
@@ -160,15 +168,35 @@ impl Dedupe {
         parts.headers.remove("grpc-accept-encoding");
         let call_id = delivery::call_id(&parts.headers).unwrap_or_default().to_owned();
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
-        let key = DedupeKey { method: path.to_owned(), call_id, client, hash: None };
-        Ok((key, Request::from_parts(parts, Body::new(Full::new(body.to_bytes())))))
+        let mut key = DedupeKey { method: path.to_owned(), call_id, client, hash: None, fingerprint: None };
+        let body = body.to_bytes();
+        // Delivery attempts are identified by their call ID. Otherwise, a cached error would fail every later attempt.
+        if let Some(idempotency_key) = idempotency::key(&parts.headers)?
+            && !idempotency::is_delivery_attempt(&parts.headers, &idempotency_key)
+        {
+            let message = self.message(&parts.headers, &body)?;
+            let entity = read_key(&message);
+            key = key.with_idempotency_key(&idempotency_key, entity.as_ref().map_or(&[], Key::as_bytes), &message);
+        }
+        Ok((key, Request::from_parts(parts, Body::new(Full::new(body)))))
+    }
+
+    /// Returns the decompressed message of a unary request.
+    fn message<'a>(&self, headers: &http::HeaderMap, body: &'a [u8]) -> Result<Cow<'a, [u8]>, CallError> {
+        let message = body.get(PREFIX..).unwrap_or_default();
+        if body.first().is_none_or(|is_compressed| *is_compressed == 0) {
+            return Ok(Cow::Borrowed(message));
+        }
+        let name = headers.get("grpc-encoding").map(http::HeaderValue::as_bytes).unwrap_or_default();
+        let encoding = Encoding::parse(name)?.ok_or(CallError::MissingEncoding)?;
+        Ok(Cow::Owned(encoding.decompress(message, self.max)?))
     }
 
     /// Returns the response for a call, invoking `run` only if the call is neither cached nor already in flight.
     ///
     /// # Errors
-    /// Returns an error if too many calls are in flight, or if the call is a retry whose original response may have
-    /// been evicted or lost.
+    /// Returns an error if too many calls are in flight, if the idempotency key was used for a different request, or if
+    /// the call is a retry whose original response may have been evicted or lost.
     ///
     /// # Cancel safety
     /// Dropping the future does not cancel the call.
@@ -185,6 +213,9 @@ impl Dedupe {
             // Hold the lock from the lookup until the call is registered, so that concurrent duplicates cannot both
             // start.
             let mut cache = self.cache.lock();
+            if cache.conflicts_with(&key) {
+                return Err(CallError::IdempotencyKeyReused);
+            }
             let old = self.ages.lock().old(cache.inserted());
             let may_be_evicted = match earlier {
                 PriorAttempts::None => false,
@@ -248,6 +279,15 @@ impl Dedupe {
             self.complete(key, &running, Reply::of(error.into()).into());
         }
         self.runs.lock().abort_all();
+    }
+
+    /// Marks the outcome of every completed call as unknown, because the store may have lost its effects.
+    ///
+    /// A durable entity handles a retry of such a call by looking it up in the store. Other modules report that the
+    /// call may have run.
+    pub(crate) fn invalidate(&self) {
+        let unknown = Arc::new(Reply::of(CallError::Interrupted { module: self.module.clone() }.into()));
+        self.cache.lock().replace_all(&unknown);
     }
 
     /// Encodes the cached responses for the module's next instance.
@@ -383,6 +423,7 @@ mod tests {
             call_id: call_id.to_owned(),
             client: String::new(),
             hash: None,
+            fingerprint: None,
         }
     }
 
@@ -557,8 +598,11 @@ mod tests {
     async fn oversized_request_is_rejected() {
         let request = |size: usize| http::Request::new(Body::new(Full::new(Bytes::from(vec![0; size]))));
         let table = table(10, 1000);
-        table.buffer_request("/a/B", None, request(105)).await.unwrap();
-        assert_eq!(table.buffer_request("/a/B", None, request(106)).await.unwrap_err().code(), Code::ResourceExhausted);
+        table.buffer_request("/a/B", None, request(105), |_| None).await.unwrap();
+        assert_eq!(
+            table.buffer_request("/a/B", None, request(106), |_| None).await.unwrap_err().code(),
+            Code::ResourceExhausted
+        );
     }
 
     #[tokio::test]

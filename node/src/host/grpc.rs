@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use outpost_proto::{text::with_causes, v1::Delivery};
+use outpost_proto::{shard::Key, text::with_causes, v1::Delivery};
 use tonic::{Code, Status};
 
 use super::{
@@ -52,7 +52,7 @@ impl Execution<'_> {
     ///
     /// If `delivery` enables deduplication and the module has already responded to a call with the same ID, the cached
     /// response is returned. `hash` is the hash of the call's key, which determines the shard that inherits the cached
-    /// response after a split.
+    /// response after a split. `read_key` extracts that key from the encoded message.
     ///
     /// # Errors
     /// Returns any error from [`Execution::run`] or from the server itself.
@@ -64,9 +64,12 @@ impl Execution<'_> {
         request: Request,
         delivery: Delivery,
         hash: Option<u16>,
+        read_key: impl FnOnce(&[u8]) -> Option<Key>,
     ) -> Result<Response, Status> {
         match &self.local.dedupe {
-            Some(dedupe) if delivery == Delivery::Dedupe => Box::pin(self.deduplicate(dedupe, request, hash)).await,
+            Some(dedupe) if delivery == Delivery::Dedupe => {
+                Box::pin(self.deduplicate(dedupe, request, hash, read_key)).await
+            }
             _ => self.respond(request).await,
         }
     }
@@ -77,6 +80,7 @@ impl Execution<'_> {
         dedupe: &Arc<Dedupe>,
         mut request: Request,
         hash: Option<u16>,
+        read_key: impl FnOnce(&[u8]) -> Option<Key>,
     ) -> Result<Response, Status> {
         delivery::ensure_call_id(request.headers_mut(), true)?;
         let earlier = match headers::take_retry_marker(request.headers_mut()) {
@@ -85,7 +89,7 @@ impl Execution<'_> {
             Some(epoch) if epoch < self.shard.fence() => PriorAttempts::Lost,
             Some(_) => PriorAttempts::Remembered,
         };
-        let (key, request) = dedupe.buffer_request(self.path, self.context.baggage, request).await?;
+        let (key, request) = dedupe.buffer_request(self.path, self.context.baggage, request, read_key).await?;
         let reply = dedupe.respond(key.with_hash(hash), earlier, || self.detached(request)).await?;
         // A cached response must not be returned after the lease was lost either, so check for every caller.
         self.shard.may_respond(&self.pass)?;

@@ -64,6 +64,8 @@ pub enum SafetyRule {
     StatusReportsProblems,
     /// A method's changes are rolled back if it returns an error.
     ErrorRollsBack,
+    /// Every shard reads its outbox again after the store may have lost commits.
+    OutboxIsReadAfterFailover,
 }
 
 #[cfg(not(outpost_simulation))]

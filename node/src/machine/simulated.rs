@@ -42,6 +42,9 @@ pub trait Machine: Send + Sync {
     /// Returns the latency of the next disk operation.
     fn disk(&self) -> Duration;
 
+    /// Returns `false` if the machine is partitioned from the store.
+    fn reaches_store(&self) -> bool;
+
     /// Returns the control runtime, if the simulation runs it separately from the workers.
     fn control(&self) -> Option<tokio::runtime::Handle>;
 

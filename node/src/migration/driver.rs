@@ -128,6 +128,7 @@ pub(crate) type ConfigValue = Arc<Mutex<Box<dyn Any + Send>>>;
 #[derive(Debug)]
 pub(crate) struct DriverDeps {
     pub(crate) me: Incarnation,
+    pub(crate) store: Option<Arc<NodeStore>>,
     pub(crate) trust: NodeTls,
     pub(crate) log: Log,
     pub(crate) membership: Membership,
@@ -212,6 +213,8 @@ pub(crate) struct ModuleDriver {
     hosting: watch::Sender<BTreeMap<ModuleName, InstanceReport>>,
     /// Log index of the last placement state that was passed to the migration state machine.
     seen_index: u64,
+    /// Number of store losses that the dedupe caches have been invalidated for.
+    store_losses: u64,
     started_at: Instant,
 }
 
@@ -293,6 +296,7 @@ impl ModuleDriver {
             retiring: JoinSet::new(),
             hosting: watch::Sender::default(),
             seen_index: 0,
+            store_losses: 0,
             started_at: Instant::now(),
         }
     }
@@ -421,6 +425,7 @@ impl ModuleDriver {
             if self.deps.wake.notified().now_or_never().is_some() {
                 self.routes.invalidate_all();
             }
+            self.invalidate_lost_responses();
             self.restart_failed();
             self.send_batch();
             self.set_slots();

@@ -5,7 +5,7 @@ use std::{
     panic::AssertUnwindSafe,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -187,6 +187,7 @@ impl Context {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Into<BoxError>,
     {
+        self.ownership.0.has_application_hooks.store(true, Ordering::Relaxed);
         self.ownership.0.hooks.lock().push(Arc::new(move |epoch| {
             let run = hook(epoch);
             async move { run.await.map_err(Into::into) }.boxed()
@@ -368,6 +369,7 @@ struct OwnershipState {
     /// Handle for proposing commands to the placement log. `None` in a detached context.
     proposer: Option<Proposer>,
     hooks: Mutex<Vec<ActivationHook>>,
+    has_application_hooks: AtomicBool,
     /// Names of the jobs registered by this instance.
     jobs: Mutex<Vec<&'static str>>,
     checkpoints: CheckpointRequests,
@@ -414,6 +416,7 @@ impl Ownership {
             state,
             proposer,
             hooks: Mutex::default(),
+            has_application_hooks: AtomicBool::new(false),
             jobs: Mutex::default(),
             checkpoints: CheckpointRequests::default(),
             deliveries: DeliverySources::default(),
@@ -456,6 +459,11 @@ impl Ownership {
     /// Returns `true` if any activation hooks are registered.
     pub(crate) fn has_hooks(&self) -> bool {
         !self.0.hooks.lock().is_empty()
+    }
+
+    /// Returns `true` if any hooks were registered with [`Context::on_activate`].
+    pub(crate) fn has_application_hooks(&self) -> bool {
+        self.0.has_application_hooks.load(Ordering::Relaxed)
     }
 
     pub(crate) fn drop_hooks(&self) {

@@ -154,7 +154,7 @@ impl Fence {
     /// Returns the token that must be stored in the database for this instance to be allowed to write.
     #[must_use]
     pub fn token(&self) -> String {
-        format!("{} {} {}", self.claim.owner, self.epoch, self.holder)
+        self.to_claim().token()
     }
 
     /// Returns `true` if raising the fence should replace `stored` with [`Fence::token`].

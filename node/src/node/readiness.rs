@@ -12,7 +12,8 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use outpost_placement::{
-    Hosting, HostingKind, KnownStore, Node as Record, State, StateClass, peer::Peer as _, scheduler::missing_label,
+    Hosting, HostingKind, KnownStore, Node as Record, State, StateClass, StateLocation, peer::Peer as _,
+    scheduler::missing_label,
 };
 use outpost_proto::{
     id::{Incarnation, ModuleName},
@@ -193,7 +194,13 @@ impl Readiness {
         state.nodes.iter().any(|(node, record)| {
             let process = Incarnation { node: node.clone(), generation: record.generation };
             let has_store = record.store.is_some() && state.store_problem(record).is_none();
-            has_store && !record.left && self.runs_elsewhere(members, &process)
+            // During an outage, a node that hosts durable modules still serves reads, and is known to work otherwise.
+            let awaits_store = matches!(record.store, Some(Err(_)))
+                && state
+                    .assignments
+                    .values()
+                    .any(|it| it.state_location == Some(StateLocation::Store) && it.names(node));
+            (has_store || awaits_store) && !record.left && self.runs_elsewhere(members, &process)
         })
     }
 

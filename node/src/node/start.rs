@@ -292,7 +292,8 @@ impl<'a> Startup<'a> {
 
     fn serve_store(&mut self, cluster: &Cluster) {
         if let Some(store) = self.storage.store.clone() {
-            let serving = store::run(store, cluster.log.clone(), cluster.me.clone(), self.info());
+            let senders = store::outbox_senders(self.app);
+            let serving = store::run(store, cluster.log.clone(), cluster.me.clone(), self.info(), senders);
             self.tasks.spawn_on(serving.boxed(), self.runtimes.workers.handle());
         }
     }
@@ -302,6 +303,7 @@ impl<'a> Startup<'a> {
         let max_state = settings.cluster.max_state_size.bytes();
         DriverDeps {
             me: cluster.me.clone(),
+            store: self.storage.store.clone(),
             trust: self.credentials.for_nodes.clone(),
             log: cluster.log.clone(),
             membership: cluster.membership.clone(),

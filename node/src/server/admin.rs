@@ -422,6 +422,8 @@ fn audit_entry(command: &Command) -> (&'static str, String) {
         | Command::Leave(_)
         | Command::Expire(_)
         | Command::ReportStore { .. }
+        | Command::RejectStoreCopy { .. }
+        | Command::ReportStoreLoss { .. }
         | Command::Notice(_) => ("other", String::new()),
     }
 }
@@ -835,7 +837,7 @@ impl Admin for AdminService {
         let operator = unrestricted_operator(&request)?;
         let AdoptStoreRequest { id, author } = request.into_inner();
         let state = self.state();
-        if state.store.as_ref().is_some_and(|store| store.id == id) {
+        if state.store.as_ref().is_some_and(|store| store.id == id || store.instance == id) {
             return Ok(self.unchanged(&state));
         }
         self.execute(&operator, author, Command::AdoptStore { id }).await

@@ -16,7 +16,10 @@ use outpost_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::entry::{EntryId, OutboxEntry, OutboxReport};
+use super::{
+    condition::StoreIdentity,
+    entry::{EntryId, OutboxEntry, OutboxReport},
+};
 
 /// The sequence number of a batch. Positions keep increasing across node restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -98,10 +101,8 @@ pub(crate) struct WriteRequest {
 /// A group of changes that are committed in a single transaction.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBatch {
-    /// Key of this node's row in the `outpost_writers` table.
-    pub(crate) writer: String,
-    /// Position of the last batch that the store confirmed.
-    pub(crate) min_position: BatchPosition,
+    /// The last batch that the store confirmed.
+    pub(crate) after: CommitMarker,
     pub(crate) position: BatchPosition,
     pub(crate) now: Timestamp,
     pub(crate) fencing_tokens: Vec<Arc<FencingToken>>,
@@ -154,40 +155,27 @@ impl WriteBatch {
 }
 
 /// Identifies a confirmed batch. The store must contain every batch up to this position.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CommitMarker {
-    /// The store ID.
-    pub(crate) store: String,
+    /// The database that confirmed the batch.
+    pub(crate) store: StoreIdentity,
+    /// Key of this node's row in the `outpost_positions` table.
     pub(crate) writer: String,
     pub(crate) position: BatchPosition,
+    /// Position of the last batch that changed an entity. Losing only later batches doesn't lose any data.
+    pub(crate) last_change: BatchPosition,
 }
 
 impl CommitMarker {
-    /// Returns `true` if commits have been lost, that is, if `stored` comes from the same store but is older than this
-    /// marker.
-    pub(crate) fn is_lost_in(&self, stored: &Self) -> bool {
-        self.store == stored.store && self.writer == stored.writer && stored.position < self.position
+    /// Returns `true` if both markers refer to the same writer and to copies of the same store.
+    pub(crate) fn is_comparable_to(&self, other: &Self) -> bool {
+        self.store.id == other.store.id && self.writer == other.writer
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn mark(store: &str, generation: i64, batch: i64) -> CommitMarker {
-        CommitMarker {
-            store: store.to_owned(),
-            writer: "blue/n1".to_owned(),
-            position: BatchPosition { generation, batch },
-        }
-    }
-
-    #[test]
-    fn loss_requires_earlier_position_in_same_store() {
-        let confirmed = mark("a", 7, 100);
-        let stored = [mark("a", 7, 99), mark("a", 6, 500), mark("a", 7, 100), mark("a", 8, 1), mark("b", 0, 0)];
-        assert_eq!(stored.map(|stored| confirmed.is_lost_in(&stored)), [true, true, false, false, false]);
-    }
 
     #[test]
     fn instances_of_same_shard_use_separate_tokens() {

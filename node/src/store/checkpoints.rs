@@ -11,7 +11,8 @@ use outpost_proto::id::Timestamp;
 use tokio::sync::OnceCell;
 
 use super::{
-    database::StoreDatabase,
+    condition::StoreIdentity,
+    database::{LimitedDelete, StoreDatabase, limited_delete},
     engine::{StoreError, StoreValue},
 };
 
@@ -23,7 +24,7 @@ const PART_SIZE: usize = 1 << 20;
 pub(crate) struct CheckpointTable {
     database: Arc<StoreDatabase>,
     /// Initialized once the table is known to exist.
-    created: OnceCell<String>,
+    created: OnceCell<StoreIdentity>,
 }
 
 impl CheckpointTable {
@@ -76,7 +77,8 @@ impl CheckpointTable {
         chunks: Vec<Bytes>,
         now: Timestamp,
     ) -> Result<(), StoreError> {
-        const WRITE: &str = "INSERT INTO outpost_checkpoints VALUES ($1, $2, $3, $4, $5, $6)";
+        const WRITE: &str = "INSERT INTO outpost_checkpoints (folder, name, part, parts, written_ms, bytes) \
+             VALUES ($1, $2, $3, $4, $5, $6)";
         let database = self.database().await?;
         let parts = chunks.iter().map(Bytes::len).sum::<usize>().div_ceil(PART_SIZE) as i64;
         let mut chunks = VecDeque::from(chunks);
@@ -93,11 +95,14 @@ impl CheckpointTable {
     /// Deletes a checkpoint. This also deletes any parts whose names sort before it, such as leftovers from interrupted
     /// writes.
     pub(crate) async fn delete(&self, dir: &str, name: &str) -> Result<(), StoreError> {
-        const DELETE: &str = "DELETE FROM outpost_checkpoints WHERE (folder, name, part) IN (SELECT folder, name, part FROM \
-             outpost_checkpoints WHERE folder = $1 AND name <= $2 ORDER BY name DESC, part LIMIT 16)";
+        const DELETE: LimitedDelete = limited_delete!(
+            "outpost_checkpoints",
+            "folder, name, part",
+            "folder = $1 AND name <= $2 ORDER BY name DESC, part LIMIT 16"
+        );
         // Delete in chunks to keep each statement short. The sort order ensures that part 0 goes first.
         let database = self.database().await?;
-        while database.update(DELETE, vec![dir.into(), name.into()]).await? == 16 {}
+        while database.delete(DELETE, vec![dir.into(), name.into()]).await? == 16 {}
         Ok(())
     }
 }

@@ -1,29 +1,42 @@
 //! The node's view of its store's identity and health. This module performs no I/O.
 
+use serde::{Deserialize, Serialize};
+
+/// Identifies the database that a node is connected to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoreIdentity {
+    /// Random ID that was generated when the tables were created. All copies of a store have the same ID.
+    pub(crate) id: String,
+    /// Distinguishes the copies of a store. It changes with every restart, failover or restore of the database.
+    pub(crate) instance: String,
+}
+
 /// The last known status of the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoreCondition {
-    /// The store ID, or `None` if the node has not connected yet.
-    pub(crate) id: Option<String>,
+    /// The database that the node last reached, or `None` if it has not connected yet.
+    pub(crate) identity: Option<StoreIdentity>,
     /// The most recent error, if the store has been unreachable for a while.
     pub(crate) outage: Option<String>,
-    /// A counter that is incremented whenever the store is replaced or loses commits, which invalidates all loaded
-    /// state.
+    /// A counter that is incremented whenever the store is replaced or loses a batch from this node, which invalidates
+    /// all loaded state.
     pub(crate) era: u64,
-    /// Number of times the store has lost confirmed batches.
+    /// A counter that is incremented whenever the store may have lost a commit from any node.
+    ///
+    /// Only the owner of an entity writes to it, so loaded entities remain valid. Outbox entries, however, are deleted
+    /// by their receivers, so an entry that was delivered may be back.
+    pub(crate) revision: u64,
+    /// Number of times the store has lost changes that this node acknowledged.
     pub(crate) losses: u64,
+    /// The cause and remedy if the store is growing or slowing down without limit.
+    pub(crate) growth: Option<String>,
 }
 
 impl StoreCondition {
-    pub(super) fn set_id(&mut self, id: &str) {
-        let previous = self.id.replace(id.to_owned());
-        if previous.is_some_and(|known| known != id) {
+    pub(super) fn set_identity(&mut self, identity: &StoreIdentity) {
+        let previous = self.identity.replace(identity.clone());
+        if previous.is_some_and(|known| known.id != identity.id) {
             self.era += 1;
         }
-    }
-
-    pub(super) fn record_loss(&mut self) {
-        self.era += 1;
-        self.losses += 1;
     }
 }

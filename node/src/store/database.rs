@@ -2,14 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
+use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::{
+    batch::{BatchPosition, CommitMarker},
+    condition::StoreIdentity,
     dialect::Dialect,
-    engine::{Columns, StoreEngine, StoreError, StoreValue},
+    engine::{Columns, Statement, StoreEngine, StoreError, StoreValue},
     location::StoreLocation,
     migrations::{self, SCHEMA_VERSION},
+    pacing::{Latencies, Pace},
     stats::StoreStats,
 };
 
@@ -32,6 +36,9 @@ pub(crate) struct StoreDatabase {
     /// Timeout for each request.
     pub(super) timeout: Duration,
     faults: Arc<Mutex<StoreFaults>>,
+    /// The node's last commit, which every request must see (INV-12).
+    expected: ArcSwapOption<CommitMarker>,
+    latencies: Mutex<Latencies>,
     pub(crate) stats: StoreStats,
 }
 
@@ -41,11 +48,51 @@ impl StoreDatabase {
         timeout: Duration,
         faults: Arc<Mutex<StoreFaults>>,
     ) -> Self {
-        Self { engine, display_url, timeout, faults, stats: StoreStats::default() }
+        Self {
+            engine,
+            display_url,
+            timeout,
+            faults,
+            expected: ArcSwapOption::empty(),
+            latencies: Mutex::default(),
+            stats: StoreStats::default(),
+        }
     }
 
     pub(crate) fn dialect(&self) -> Dialect {
         self.engine.dialect()
+    }
+
+    /// Returns the message that operators see during an outage.
+    pub(crate) fn describe_outage(&self, error: &str) -> String {
+        format!(
+            "the store at {} is unreachable: {error}; check the database and the connection to it",
+            self.display_url
+        )
+    }
+
+    /// Returns the node's last commit, or `None` if the store has not been verified yet.
+    pub(super) fn expected(&self) -> Option<Arc<CommitMarker>> {
+        self.expected.load_full()
+    }
+
+    pub(super) fn expect(&self, confirmed: CommitMarker) {
+        self.expected.store(Some(Arc::new(confirmed)));
+    }
+
+    pub(super) fn count_commit(&self, latency: Duration, changes: usize) {
+        self.stats.commits.count(latency);
+        self.stats.count_batch(changes);
+        self.latencies.lock().record_commit(latency);
+    }
+
+    pub(super) fn count_load(&self, latency: Duration) {
+        self.stats.loads.count(latency);
+        self.latencies.lock().record_load(latency);
+    }
+
+    pub(super) fn pace(&self) -> Pace {
+        self.latencies.lock().pace()
     }
 
     /// Runs an engine request with the configured timeout and any injected faults, and records errors in the metrics.
@@ -72,52 +119,99 @@ impl StoreDatabase {
         result
     }
 
-    pub(super) async fn query(
-        &self,
-        statement: &'static str,
-        values: Vec<StoreValue>,
-    ) -> Result<Vec<Columns>, StoreError> {
-        self.with_timeout(self.engine.query(statement, values)).await
+    pub(super) async fn query(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
+        self.with_timeout(self.engine.query(Statement { sql, values, after: self.expected() })).await
     }
 
-    pub(super) async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
-        self.with_timeout(self.engine.update(statement, values)).await
+    pub(super) async fn update(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
+        self.with_timeout(self.engine.update(Statement { sql, values, after: self.expected() })).await
     }
 
-    /// Returns the store ID, migrating the schema first if it is out of date.
+    /// Deletes the rows selected by a [`limited_delete`] statement, and returns their number.
+    pub(super) async fn delete(&self, statement: LimitedDelete, values: Vec<StoreValue>) -> Result<u64, StoreError> {
+        match self.dialect() {
+            Dialect::Sqlite => self.update(statement.sqlite, values).await,
+            Dialect::Postgres => self.update(statement.postgres, values).await,
+        }
+    }
+
+    /// Returns the identity of the store, migrating the schema first if it is out of date.
     ///
     /// If the database is empty, this creates the tables and assigns a new store ID.
-    pub(super) async fn identify(&self) -> Result<String, StoreError> {
-        let mut found = self.read_identity().await?;
-        let format = found.as_ref().map_or(0, |(_, format)| *format);
-        if format < SCHEMA_VERSION {
-            let migrated = self.with_timeout(self.engine.script(migrations::script(self.dialect(), format))).await;
-            if migrated.is_ok() && format > 0 {
-                tracing::info!(from = format, to = SCHEMA_VERSION, "migrated store schema");
-            }
-            found = self.read_identity().await?;
-            // The migration fails if another node ran it first, so only report the error if the schema is still old.
-            if found.as_ref().is_none_or(|(_, format)| *format < SCHEMA_VERSION) {
-                migrated?;
-            }
-        }
-        match found {
-            Some((id, SCHEMA_VERSION)) => Ok(id),
-            Some((_, other)) => Err(StoreError::Rejected(format!(
-                "unsupported store schema version {other}; this version of Outpost requires schema version \
-                 {SCHEMA_VERSION}"
-            ))),
-            None => Err(StoreError::Unavailable("table `outpost_store` is empty".to_owned())),
-        }
+    pub(super) async fn identify(&self) -> Result<StoreIdentity, StoreError> {
+        self.migrate().await?;
+        self.with_timeout(self.engine.identity()).await
     }
 
-    /// Returns the store ID and schema version, or `None` if the database has not been initialized.
-    async fn read_identity(&self) -> Result<Option<(String, i64)>, StoreError> {
-        const READ: &str = "SELECT id, format FROM outpost_store";
-        // A rejection is expected if the table doesn't exist yet. The extra `Ok` keeps it out of the error metrics.
-        match self.with_timeout(async { Ok(self.engine.query(READ, Vec::new()).await) }).await? {
-            Err(StoreError::Rejected(_)) => Ok(None),
-            rows => Ok(rows?.pop().map(|mut row| (row.text(), row.number()))),
+    /// Returns the identity of the store and the position of the writer's last batch.
+    pub(super) async fn register(&self, writer: &str) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        match self.with_timeout(self.engine.register(writer.to_owned())).await {
+            // The database may be empty, or may have been restored from a backup with an older schema.
+            Err(StoreError::Rejected(_)) => self.migrate().await?,
+            registered => return registered,
         }
+        self.with_timeout(self.engine.register(writer.to_owned())).await
+    }
+
+    /// Applies any missing migrations. A newer schema is fine, because migrations are additive.
+    async fn migrate(&self) -> Result<(), StoreError> {
+        let version = match self.with_timeout(self.engine.schema_version()).await {
+            Err(StoreError::Rejected(error)) if self.dialect() == Dialect::Postgres => {
+                return Err(StoreError::Rejected(format!(
+                    "{error}; to grant the missing privileges, run the SQL that the application's \
+                     `store-schema --grant ROLE` command prints"
+                )));
+            }
+            version => version?,
+        };
+        if version >= SCHEMA_VERSION {
+            return Ok(());
+        }
+        match self.with_timeout(self.engine.migrate(migrations::script(self.dialect(), version))).await {
+            Ok(()) if version > 0 => tracing::info!(from = version, to = SCHEMA_VERSION, "migrated store schema"),
+            Ok(()) => {}
+            // Another node ran the migration first.
+            Err(_) if self.with_timeout(self.engine.schema_version()).await? >= SCHEMA_VERSION => {}
+            Err(StoreError::Rejected(error)) => {
+                let remedy = match self.dialect() {
+                    Dialect::Sqlite => "",
+                    Dialect::Postgres => {
+                        "; if this role may not change the schema, have an administrator run the SQL that the \
+                         application's `store-schema --grant ROLE` command prints"
+                    }
+                };
+                return Err(StoreError::Rejected(format!(
+                    "failed to migrate the schema from version {version} to {SCHEMA_VERSION}: {error}{remedy}"
+                )));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 }
+
+/// A `DELETE` statement with a `LIMIT`, which neither database supports directly.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LimitedDelete {
+    pub(super) sqlite: &'static str,
+    pub(super) postgres: &'static str,
+}
+
+/// Builds a [`LimitedDelete`] from a table, its primary key, and the part of a `SELECT` that follows `WHERE`.
+///
+/// On PostgreSQL, matching rows by primary key would be a join, for which the planner may scan the entire table.
+macro_rules! limited_delete {
+    ($table:literal, $key:literal, $($selection:expr),+) => {
+        $crate::store::database::LimitedDelete {
+            sqlite: concat!(
+                "DELETE FROM ", $table, " WHERE (", $key, ") IN (SELECT ", $key, " FROM ", $table, " WHERE ",
+                $($selection),+, ")"
+            ),
+            postgres: concat!(
+                "DELETE FROM ", $table, " WHERE ctid = ANY (ARRAY(SELECT ctid FROM ", $table, " WHERE ",
+                $($selection),+, "))"
+            ),
+        }
+    };
+}
+pub(super) use limited_delete;

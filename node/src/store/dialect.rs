@@ -15,7 +15,9 @@ macro_rules! lock {
     };
 }
 
-/// Statement that serializes fence updates and schema changes on PostgreSQL.
+pub(super) const CREATE_FENCE_TABLE: &str = create_table!();
+
+/// Statement that serializes fence updates on PostgreSQL.
 pub(crate) const POSTGRES_LOCK: &str = lock!();
 
 /// The SQL dialects supported by [`Fence`](crate::fence::Fence).
@@ -36,7 +38,7 @@ impl Dialect {
     #[must_use]
     pub fn table(self) -> &'static str {
         match self {
-            Self::Sqlite => create_table!(),
+            Self::Sqlite => CREATE_FENCE_TABLE,
             // Without the lock, concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
             Self::Postgres => concat!(lock!(), "; ", create_table!()),
         }

@@ -5,7 +5,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use outpost_proto::{id::Timestamp, shard::Key};
 
 use super::{
-    batch::{BatchPosition, CallDigest, CommitResult, FencingToken, Row, StoredResponse, WriteBatch},
+    batch::{BatchPosition, CallDigest, CommitMarker, CommitResult, FencingToken, Row, StoredResponse, WriteBatch},
+    condition::StoreIdentity,
     dialect::Dialect,
 };
 
@@ -21,12 +22,24 @@ pub(crate) enum StoreError {
     /// The outcome is unknown: the request may have been applied, or may still be applied later. It can be retried.
     #[error("{0}")]
     Unavailable(String),
+    /// The request had no effect because it reached a database that doesn't have this node's last commit, or one that
+    /// has taken the place of the database that does. It can be retried.
+    #[error(
+        "this node's last commit is not visible, because the database was restored, has failed over, or sends reads \
+         to a standby"
+    )]
+    Stale,
     /// The shard's fence belongs to a different owner.
     #[error("write rejected because the shard has been fenced by another owner")]
     Fenced,
 }
 
 impl StoreError {
+    /// Converts the error into one that a queue attributes to the store, rather than to the requests that it sent.
+    pub(super) fn into_outage(self) -> Self {
+        Self::Unavailable(self.to_string())
+    }
+
     pub(super) fn timed_out(limit: Duration) -> Self {
         Self::Unavailable(format!("store request timed out after {limit:?} (`store.timeout`)"))
     }
@@ -112,18 +125,22 @@ pub(crate) struct LookupResult {
     pub(crate) response: Option<StoredResponse>,
 }
 
-/// The results of a group of lookups, all read from the same snapshot.
+/// A statement and its parameters, which it refers to as `$1`, `$2` and so on.
 #[derive(Debug)]
-pub(crate) struct LoadResult {
-    /// Position of the node's last batch as of that snapshot.
-    pub(crate) position: BatchPosition,
-    pub(crate) found: Vec<LookupResult>,
+pub(crate) struct Statement {
+    pub(crate) sql: &'static str,
+    pub(crate) values: Vec<StoreValue>,
+    /// The node's last commit, or `None` if it hasn't verified the store.
+    pub(crate) after: Option<Arc<CommitMarker>>,
 }
 
 /// A database backend for the store.
 ///
-/// Each method runs as a single transaction and never holds a lock across a network round trip. Statements refer to
-/// their parameters as `$1`, `$2` and so on. Dropping a future does not cancel a request that has already been sent.
+/// Each method runs as a single transaction and never holds a lock across a network round trip. Dropping a future does
+/// not cancel a request that has already been sent.
+///
+/// A request that includes a [`CommitMarker`] fails with [`StoreError::Stale`] unless it runs in the marker's instance
+/// of the store and sees the marker's batch.
 #[async_trait::async_trait]
 pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
     fn dialect(&self) -> Dialect;
@@ -133,18 +150,47 @@ pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Executes one or more statements without parameters.
-    async fn script(&self, statements: String) -> Result<(), StoreError>;
+    /// Asks the engine to check, in the background, whether another server has taken over from its current one.
+    fn search_for_primary(&self) {}
+
+    /// Checkpoints as much of SQLite's write-ahead log as is possible without waiting for other connections.
+    ///
+    /// Returns the size of the log in bytes if part of it remains, or 0 otherwise.
+    async fn checkpoint_log(&self) -> Result<u64, StoreError> {
+        Ok(0)
+    }
+
+    /// Returns the number of migrations that have been applied, which is 0 for an empty database.
+    async fn schema_version(&self) -> Result<i64, StoreError>;
+
+    /// Executes a migration script.
+    async fn migrate(&self, script: String) -> Result<(), StoreError>;
+
+    /// Returns the identity of the store, without writing to it.
+    async fn identity(&self) -> Result<StoreIdentity, StoreError>;
+
+    /// Returns the identity of the store and the position of the writer's last batch, adding the writer if it is new.
+    ///
+    /// This only succeeds on a database that is able to commit.
+    async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError>;
+
+    /// Executes statements that raise fences, and returns the index of a new block of outbox sequence numbers.
+    async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError>;
 
     /// Executes a read-only statement and returns its rows.
-    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError>;
+    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError>;
 
     /// Executes a write statement and returns the number of affected rows.
-    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError>;
+    async fn update(&self, statement: Statement) -> Result<u64, StoreError>;
 
-    /// Commits a batch. Returns `None` if the batch was rejected as out of order.
-    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError>;
+    /// Commits a batch. Fails with [`StoreError::Stale`] if a later batch has been committed already.
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError>;
 
-    /// Performs a group of lookups. `lookups` must not be empty.
-    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError>;
+    /// Performs a group of lookups in the same snapshot.
+    async fn load(&self, after: Arc<CommitMarker>, lookups: Vec<EntityLookup>)
+    -> Result<Vec<LookupResult>, StoreError>;
 }
+
+/// Statement that allocates a block of outbox sequence numbers.
+pub(super) const ALLOCATE_BLOCK: &str =
+    "UPDATE outpost_activations SET last_block = last_block + 1 RETURNING last_block";

@@ -1,48 +1,74 @@
 //! Drives the node's store queues and monitors the health of the store, even while it is idle.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use outpost_proto::{
     id::{Incarnation, ModuleName},
     shard::Key,
 };
+use parking_lot::Mutex;
 use tokio::{
-    sync::{OnceCell, watch},
-    time::{Instant, sleep},
+    sync::{Notify, OnceCell, watch},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     batch::{BatchPosition, CommitMarker, FencingToken, WriteRequest},
     committer::Committer,
-    condition::StoreCondition,
+    condition::{StoreCondition, StoreIdentity},
     database::StoreDatabase,
     engine::{EntityLookup, LookupResult, StoreError},
-    expiry, mark,
+    fence::{self, FenceClaim},
+    maintenance::Maintenance,
+    mark,
+    pacing::Pace,
     queue::{GroupQueue, GroupResults},
 };
 use crate::{config::Settings, machine::ClusterClock};
 
 /// Interval between health checks. An outage is reported once it has lasted this long.
-const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between health checks during an outage, and between updates of the store's condition.
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time that the engine gets to look for a promoted standby before the node vouches for its current database.
+const PRIMARY_SEARCH_TIME: Duration = Duration::from_millis(1500);
 
 /// The store shared by all durable modules on a node.
 #[derive(Debug)]
 pub(crate) struct NodeStore {
     pub(crate) database: Arc<StoreDatabase>,
     condition: watch::Sender<StoreCondition>,
+    /// The database that the cluster has agreed to use. The node commits to no other.
+    agreed: watch::Sender<Option<StoreIdentity>>,
+    /// Whether health checks should write to the store as well as read from it.
+    probes_writes: AtomicBool,
+    probe_now: Notify,
     pub(super) commits: GroupQueue<WriteRequest, bool>,
     pub(super) loads: GroupQueue<EntityLookup, LookupResult>,
-    /// Pending fence updates. Each request is the SQL that raises one shard's fence.
-    pub(super) raises: GroupQueue<String, ()>,
+    /// Pending fence updates. The response is a block of unused outbox sequence numbers.
+    pub(super) raises: GroupQueue<FenceClaim, i64>,
     committer: OnceCell<Committer>,
     data_dir: Option<PathBuf>,
     dedupe_ttl: Duration,
+    /// Modules whose outbox entries some node may deliver.
+    senders: Mutex<BTreeSet<String>>,
 }
 
 impl NodeStore {
     pub(crate) fn new(database: Arc<StoreDatabase>, settings: &Settings) -> Self {
         Self {
             condition: watch::Sender::default(),
+            agreed: watch::Sender::default(),
+            probes_writes: AtomicBool::new(false),
+            probe_now: Notify::new(),
             commits: GroupQueue::new(database.timeout),
             loads: GroupQueue::new(database.timeout),
             raises: GroupQueue::new(database.timeout),
@@ -50,6 +76,7 @@ impl NodeStore {
             committer: OnceCell::new(),
             data_dir: settings.node.data_dir.clone(),
             dedupe_ttl: settings.store.dedupe_ttl.get(),
+            senders: Mutex::default(),
         }
     }
 
@@ -57,13 +84,52 @@ impl NodeStore {
         self.condition.subscribe()
     }
 
-    /// Makes a single attempt to connect and read the store ID. If it fails, [`NodeStore::run`] keeps retrying.
+    /// Returns the current [`StoreCondition::revision`].
+    pub(crate) fn revision(&self) -> u64 {
+        self.condition.borrow().revision
+    }
+
+    /// Makes a single attempt to connect and identify the store. If it fails, [`NodeStore::run`] keeps retrying.
     pub(crate) async fn connect(&self) {
-        let id = self.database.identify().await;
-        self.condition.send_modify(|condition| match id {
-            Ok(id) => condition.set_id(&id),
+        let identity = self.database.identify().await;
+        self.condition.send_modify(|condition| match identity {
+            Ok(identity) => condition.set_identity(&identity),
             Err(error) => condition.outage = Some(error.to_string()),
         });
+    }
+
+    /// Sets the database that the cluster has agreed to use.
+    pub(crate) fn set_agreed(&self, store: Option<StoreIdentity>) {
+        if self.agreed.send_replace(store.clone()) != store {
+            self.probe_now.notify_one();
+        }
+    }
+
+    /// Sets whether health checks include a commit.
+    ///
+    /// An idle node normally only reads, so it wouldn't notice that its database has stopped accepting commits.
+    pub(crate) fn set_probes_writes(&self, probes_writes: bool) {
+        if !self.probes_writes.swap(probes_writes, Relaxed) && probes_writes {
+            self.probe_now.notify_one();
+        }
+    }
+
+    /// Sets the modules whose outbox entries some node may deliver. Entries of other modules are reported as abandoned.
+    pub(crate) fn set_senders(&self, senders: BTreeSet<String>) {
+        *self.senders.lock() = senders;
+    }
+
+    /// Records that the store has lost another node's commits.
+    pub(crate) fn record_foreign_loss(&self) {
+        self.condition.send_modify(|condition| condition.revision += 1);
+    }
+
+    /// Returns `true` if the cluster's database still accepts this node's commits, and `store.url` doesn't lead to a
+    /// standby that has been promoted in its place.
+    pub(crate) async fn is_primary_intact(&self) -> bool {
+        self.database.engine.search_for_primary();
+        sleep(PRIMARY_SEARCH_TIME).await;
+        self.commit_empty_batch().await.is_ok()
     }
 
     /// Checks that this node is connected to the same store as the rest of the cluster, and returns the store's current
@@ -73,9 +139,9 @@ impl NodeStore {
     /// Returns an error if the node is connected to a different store or has not connected yet, or if the cluster has
     /// not recorded a store.
     pub(crate) fn era_of(&self, recorded: Option<&str>) -> Result<u64, StoreError> {
-        let StoreCondition { id, outage, era, .. } = &*self.condition.borrow();
+        let StoreCondition { identity, outage, era, .. } = &*self.condition.borrow();
         let display_url = &self.database.display_url;
-        match (id, recorded) {
+        match (identity.as_ref().map(|identity| &identity.id), recorded) {
             (Some(id), Some(recorded)) if id == recorded => Ok(*era),
             (Some(id), Some(recorded)) => Err(StoreError::Rejected(format!(
                 "this node is connected to store {id} at {display_url}, but the cluster's data is in store \
@@ -88,9 +154,18 @@ impl NodeStore {
         }
     }
 
-    /// Returns `true` if commits have been failing for so long that new changes should be rejected up front.
+    /// Returns `true` if requests have been failing for so long that new changes should be rejected up front.
     pub(crate) fn should_fail_fast(&self) -> bool {
-        self.commits.outage(self.database.timeout).is_some()
+        self.commits.has_given_up() || self.loads.has_given_up()
+    }
+
+    /// Returns `true` if the store has been failing or unresponsive for long enough to report an outage.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.outage().is_some()
+    }
+
+    fn outage(&self) -> Option<String> {
+        self.commits.outage(PROBE_INTERVAL).or_else(|| self.loads.outage(PROBE_INTERVAL))
     }
 
     /// Processes store requests for this node's shards. Must be called after joining the cluster. Never returns.
@@ -100,76 +175,109 @@ impl NodeStore {
             None => None,
         };
         let position = BatchPosition { generation: me.generation.cast_signed(), batch: 0 };
-        let first = CommitMarker { store: String::new(), writer: format!("{cluster}/{}", me.node), position };
-        let new = Committer::new(Arc::clone(&self.database), self.condition.clone(), clock.clone(), first, confirmed);
+        let first = CommitMarker { writer: format!("{cluster}/{}", me.node), position, ..CommitMarker::default() };
+        let database = Arc::clone(&self.database);
+        let agreed = self.agreed.subscribe();
+        let new = Committer::new(database, self.condition.clone(), agreed, clock.clone(), first, confirmed);
         let committer = self.committer.get_or_init(async || new).await;
+        let maintenance = Maintenance {
+            database: &self.database,
+            cluster,
+            dedupe_ttl: self.dedupe_ttl,
+            clock: &clock,
+            senders: &self.senders,
+            condition: &self.condition,
+        };
         tokio::join!(
-            self.commits.serve(|writes| committer.attempt(writes)),
-            self.loads.serve(|lookups| self.load(committer, lookups)),
-            self.raises.serve(|raises| self.raise(raises)),
+            self.commits.serve(|| self.pace(committer), |writes| self.commit(committer, writes)),
+            self.loads.serve(|| self.pace(committer), |lookups| self.load(committer, lookups)),
+            self.raises.serve(|| Pace::ONE_AT_A_TIME, |claims| self.raise(committer, claims)),
             self.probe_loop(committer),
-            self.report_loop(),
-            expiry::run(&self.database, cluster, self.dedupe_ttl, &clock),
+            self.report_loop(committer),
+            self.mark_loop(),
+            maintenance.run(),
         );
+    }
+
+    fn pace(&self, committer: &Committer) -> Pace {
+        if committer.is_ready() { self.database.pace() } else { Pace::ONE_AT_A_TIME }
     }
 
     /// Saves the last confirmed batch to the data directory, to be checked on the next start.
     pub(crate) async fn write_mark(&self) {
         if let Some(data_dir) = &self.data_dir
-            && let Some(mark) = self.confirmed()
+            && let Some(mark) = self.database.expected()
         {
-            mark::write(data_dir.clone(), mark).await;
+            mark::write(data_dir.clone(), CommitMarker::clone(&mark)).await;
         }
     }
 
-    /// Returns `true` if the store has been verified, which happens just before the first batch is sent.
-    ///
-    /// Note that this does not wait for the store to accept that batch.
+    /// Returns `true` if the store has accepted a batch from this process.
     pub(crate) fn has_committed(&self) -> bool {
-        self.confirmed().is_some()
+        self.committer.get().is_some_and(Committer::has_committed)
     }
 
-    fn confirmed(&self) -> Option<CommitMarker> {
-        self.committer.get()?.confirmed()
+    /// Commits a batch without any changes. This verifies the store, and resolves the outcome of all earlier batches.
+    pub(super) async fn commit_empty_batch(&self) -> Result<(), StoreError> {
+        self.commits.submit(WriteRequest::default(), 0).await.map(drop)
     }
 
-    async fn raise(&self, raises: Vec<String>) -> GroupResults<()> {
-        self.database.with_timeout(self.database.engine.script(raises.join("; "))).await?;
-        Ok(vec![Ok(()); raises.len()])
-    }
-
-    /// Performs a group of lookups and verifies that the read reflects every confirmed batch.
-    ///
-    /// Without this check, a missing row in a stale database would be mistaken for a nonexistent entity.
-    async fn load(&self, committer: &Committer, lookups: Vec<EntityLookup>) -> GroupResults<LookupResult> {
-        // Read this before the load, since a batch that is confirmed during the load need not be visible to it.
-        let confirmed = committer.confirmed();
-        let started_at = Instant::now();
-        let loading = self.database.engine.load(committer.writer.clone(), lookups.clone());
-        let loaded = self.database.with_timeout(loading).await?;
-        self.database.stats.loads.count(started_at.elapsed());
-        if confirmed.is_none_or(|confirmed| loaded.position < confirmed.position) {
-            // Commit an empty batch to find out whether the store lost data or the read was served by a standby.
-            self.commits.submit(WriteRequest::default(), 0).await?;
-            return Err(StoreError::Unavailable(
-                "stale read: this node's last commit is not visible; check that reads are not routed to a standby"
-                    .to_owned(),
-            ));
+    async fn commit(&self, committer: &Committer, writes: Vec<WriteRequest>) -> GroupResults<bool> {
+        let was_ready = committer.is_ready();
+        let results = committer.attempt(writes).await?;
+        if !was_ready {
+            // Loads depend on a verified store, so their earlier failures say nothing about the present.
+            self.loads.end_outage();
+            self.raises.end_outage();
         }
+        Ok(results)
+    }
+
+    async fn raise(&self, committer: &Committer, claims: Vec<FenceClaim>) -> GroupResults<i64> {
+        if !committer.is_ready() {
+            self.commit_empty_batch().await.map_err(StoreError::into_outage)?;
+        }
+        let statements = fence::raise(self.database.dialect(), &claims);
+        let block = self.checked(|after| self.database.engine.raise(after, statements)).await?;
+        Ok(vec![Ok(block); claims.len()])
+    }
+
+    async fn load(&self, committer: &Committer, lookups: Vec<EntityLookup>) -> GroupResults<LookupResult> {
+        if self.database.expected().is_none() {
+            self.commit_empty_batch().await.map_err(StoreError::into_outage)?;
+        }
+        let started_at = Instant::now();
+        let loaded = self.checked(|after| self.database.engine.load(after, lookups.clone())).await?;
+        self.database.count_load(started_at.elapsed());
         let mut results = Vec::with_capacity(lookups.len());
-        for (lookup, found) in lookups.iter().zip(loaded.found) {
+        for (lookup, found) in lookups.iter().zip(loaded) {
             results.push(committer.check(&lookup.fencing_token).and(Ok(found)));
         }
         Ok(results)
+    }
+
+    /// Runs a request that must see this node's last commit. The store must have been verified before.
+    async fn checked<T, F>(&self, request: impl FnOnce(Arc<CommitMarker>) -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let after = self.database.expected().expect("the store was verified");
+        let result = self.database.with_timeout(request(after)).await;
+        if matches!(result, Err(StoreError::Stale)) {
+            // Find out whether the store failed over or lost data, or whether the request went to the wrong server.
+            self.commit_empty_batch().await.map_err(StoreError::into_outage)?;
+            return Err(StoreError::Stale.into_outage());
+        }
+        result
     }
 
     /// Probes the store periodically, so that outages, recoveries and restores are detected even when no shard is
     /// active.
     async fn probe_loop(&self, committer: &Committer) {
         loop {
-            if committer.confirmed().is_none() || self.commits.outage(Duration::ZERO).is_some() {
-                // The result can be ignored because the queue records the error.
-                let _ = self.commits.submit(WriteRequest::default(), 0).await;
+            // The results can be ignored because the queues record outages.
+            if !committer.is_ready() || self.commits.is_failing() || self.probes_writes.load(Relaxed) {
+                let _ = self.commit_empty_batch().await;
             }
             let era = self.condition.borrow().era;
             let fencing_token = Arc::new(FencingToken { shard: ModuleName::node(), token: String::new(), era });
@@ -178,25 +286,34 @@ impl NodeStore {
                 // The tables may have been dropped, so verify the store again.
                 committer.mark_unverified();
             }
-            sleep(WATCH_INTERVAL).await;
+            // A node that is connected to the wrong database may stay that way for days, so don't hurry it.
+            let is_recovering = self.should_fail_fast() && !committer.is_waiting_for_cluster();
+            let interval = if is_recovering { RECOVERY_INTERVAL } else { PROBE_INTERVAL };
+            let _ = timeout(interval, self.probe_now.notified()).await;
         }
     }
 
-    async fn report_loop(&self) {
-        let mut marked = None;
+    async fn report_loop(&self, committer: &Committer) {
         loop {
-            sleep(WATCH_INTERVAL).await;
-            let outage = self.commits.outage(WATCH_INTERVAL).or_else(|| self.loads.outage(WATCH_INTERVAL));
+            sleep(RECOVERY_INTERVAL).await;
+            let outage = if committer.is_waiting_for_cluster() { None } else { self.outage() };
             self.condition.send_if_modified(|condition| {
                 // Keep the initial connection error until we have connected at least once.
-                if outage.is_none() && condition.id.is_none() {
+                if outage.is_none() && condition.identity.is_none() {
                     return false;
                 }
                 let is_modified = condition.outage != outage;
                 condition.outage = outage;
                 is_modified
             });
-            let confirmed = self.confirmed();
+        }
+    }
+
+    async fn mark_loop(&self) {
+        let mut marked = None;
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let confirmed = self.database.expected();
             if confirmed != marked {
                 marked = confirmed;
                 self.write_mark().await;

@@ -6,7 +6,7 @@ use outpost_proto::{
 };
 
 use super::{
-    database::StoreDatabase,
+    database::{LimitedDelete, StoreDatabase, limited_delete},
     engine::{Columns, StoreError, StoreValue},
     entry::{DEAD_LETTER, EntryId, OutboxEntry},
 };
@@ -15,8 +15,10 @@ use super::{
 const PAGE: i64 = 32;
 /// Total request size in bytes at which a page is considered full.
 const PAGE_BYTES: i64 = 64 << 10;
-/// Maximum number of buckets returned by one query, and of entries deleted by one statement.
+/// Maximum number of entries deleted by one statement.
 const CHUNK: i64 = 2000;
+/// Maximum number of entries summarized by one query.
+const SUMMARY_CHUNK: u64 = 5000;
 
 /// Statistics for a bucket, which is the set of entries with the same receiving module and sender key hash.
 #[derive(Debug, Clone)]
@@ -25,7 +27,6 @@ pub(crate) struct BucketSummary {
     pub(crate) receiver: String,
     pub(crate) entries: u64,
     pub(crate) oldest: Timestamp,
-    pub(crate) last_number: i64,
     pub(crate) dead_letters: u64,
 }
 
@@ -66,20 +67,42 @@ macro_rules! selected {
     };
 }
 
+/// The SQL `WHERE` condition for the entries that match an [`EntryFilter`] and have failed at least once.
+///
+/// Without the casts, SQLite would prefer the primary key to the index of failed entries, and scan the entire backlog.
+/// PostgreSQL ignores them.
+macro_rules! selected_and_failed {
+    () => {
+        "due_ms <> 0 AND CAST(module AS TEXT) = $1 AND CAST(hash AS BIGINT) BETWEEN $2 AND $3 \
+         AND (length($4) = 0 OR key = $4) AND ($5 = '' OR method = $5)"
+    };
+}
+
 macro_rules! columns {
     () => {
         "hash, receiver, stream, number, nonce, method, key, at_ms, request, trace, attempts, due_ms"
     };
 }
 
-fn read_bucket(mut row: Columns) -> BucketSummary {
+fn read_bucket(row: &mut Columns) -> BucketSummary {
     BucketSummary {
         hash: row.number() as u16,
         receiver: row.text(),
         entries: row.number().cast_unsigned(),
         oldest: row.time(),
-        last_number: row.number(),
         dead_letters: row.number().cast_unsigned(),
+    }
+}
+
+/// Appends a summary to the list, or merges it into the last one if the bucket was split between two queries.
+fn append(buckets: &mut Vec<BucketSummary>, bucket: BucketSummary) {
+    match buckets.last_mut() {
+        Some(last) if last.hash == bucket.hash && last.receiver == bucket.receiver => {
+            last.entries += bucket.entries;
+            last.oldest = last.oldest.min(bucket.oldest);
+            last.dead_letters += bucket.dead_letters;
+        }
+        _ => buckets.push(bucket),
     }
 }
 
@@ -106,20 +129,42 @@ fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
 
 impl StoreDatabase {
     /// Returns a summary of every non-empty bucket in the given hash range.
+    ///
+    /// The total time depends on the size of the backlog, but each query reads a limited number of entries.
     pub(crate) async fn scan_buckets(&self, module: &str, range: HashRange) -> Result<Vec<BucketSummary>, StoreError> {
-        const READ: &str = "SELECT hash, receiver, count(*), min(at_ms), max(number), count(CASE WHEN due_ms < 0 THEN 1 END) FROM \
-             outpost_outbox WHERE module = $1 AND (hash, receiver) > ($2, $3) AND hash <= $4 GROUP BY hash, receiver \
-             ORDER BY hash, receiver LIMIT $5";
+        // Each row ends with the stream and number of the last entry in the chunk, where the next query resumes.
+        const READ: &str = "WITH chunk AS MATERIALIZED ( \
+                 SELECT hash, receiver, stream, number, at_ms, due_ms FROM outpost_outbox \
+                 WHERE module = $1 AND (hash, receiver, stream, number) > ($2, $3, $4, $5) AND hash <= $6 \
+                 ORDER BY hash, receiver, stream, number LIMIT $7 \
+             ), final AS MATERIALIZED ( \
+                 SELECT stream, number FROM chunk ORDER BY hash DESC, receiver DESC, stream DESC, number DESC LIMIT 1 \
+             ) \
+             SELECT hash, receiver, count(*), min(at_ms), count(CASE WHEN due_ms < 0 THEN 1 END), \
+                 (SELECT stream FROM final), (SELECT number FROM final) \
+             FROM chunk GROUP BY hash, receiver ORDER BY hash, receiver";
         let mut buckets: Vec<BucketSummary> = Vec::new();
+        let mut stream = Vec::new();
+        let mut number = 0;
         loop {
-            let hash = i64::from(buckets.last().map_or(range.first(), |last| last.hash));
-            let receiver = buckets.last().map_or("", |last| &last.receiver);
-            let values =
-                vec![module.into(), hash.into(), receiver.into(), i64::from(range.last()).into(), CHUNK.into()];
-            let rows = self.query(READ, values).await?;
-            let is_last = rows.len() < CHUNK as usize;
-            buckets.extend(rows.into_iter().map(read_bucket));
-            if is_last {
+            let values = vec![
+                module.into(),
+                i64::from(buckets.last().map_or(range.first(), |last| last.hash)).into(),
+                buckets.last().map_or("", |last| &last.receiver).into(),
+                stream[..].into(),
+                number.into(),
+                i64::from(range.last()).into(),
+                SUMMARY_CHUNK.cast_signed().into(),
+            ];
+            let mut entries = 0;
+            for mut row in self.query(READ, values).await? {
+                let bucket = read_bucket(&mut row);
+                stream = row.bytes();
+                number = row.number();
+                entries += bucket.entries;
+                append(&mut buckets, bucket);
+            }
+            if entries < SUMMARY_CHUNK {
                 return Ok(buckets);
             }
         }
@@ -173,8 +218,8 @@ impl StoreDatabase {
         const READ: &str = concat!(
             "SELECT count(*) OVER (), hash, receiver, stream, number, nonce, method, key, at_ms, \
              substr(request, 1, 0), trace, attempts, due_ms \
-             FROM outpost_outbox WHERE due_ms <> 0 AND due_ms < $6 AND ",
-            selected!(),
+             FROM outpost_outbox WHERE due_ms < $6 AND ",
+            selected_and_failed!(),
             " ORDER BY due_ms, at_ms LIMIT $7"
         );
         let mut values = filter.values();
@@ -193,31 +238,30 @@ impl StoreDatabase {
     /// entries.
     pub(crate) async fn retry_dead_letters(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
         const RETRY: &str = concat!(
-            "UPDATE outpost_outbox SET attempts = substr(attempts, 1, 0), due_ms = 0 WHERE due_ms <> 0 AND due_ms < 0 \
-             AND ",
-            selected!()
+            "UPDATE outpost_outbox SET attempts = substr(attempts, 1, 0), due_ms = 0 WHERE due_ms < 0 AND ",
+            selected_and_failed!()
         );
         self.update(RETRY, filter.values()).await
     }
 
     /// Deletes matching dead letters and returns the number of deleted entries.
     pub(crate) async fn discard_dead_letters(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
-        const DISCARD: &str = concat!("DELETE FROM outpost_outbox WHERE due_ms <> 0 AND due_ms < 0 AND ", selected!());
+        const DISCARD: &str = concat!("DELETE FROM outpost_outbox WHERE due_ms < 0 AND ", selected_and_failed!());
         self.update(DISCARD, filter.values()).await
     }
 
     /// Deletes matching entries sent at or before `until`, including dead letters. Returns the number of deleted
     /// entries.
     pub(crate) async fn discard_entries(&self, filter: &EntryFilter<'_>, until: Timestamp) -> Result<u64, StoreError> {
-        const DISCARD: &str = concat!(
-            "DELETE FROM outpost_outbox WHERE (module, hash, receiver, stream, number) IN \
-             (SELECT module, hash, receiver, stream, number FROM outpost_outbox WHERE ",
+        const DISCARD: LimitedDelete = limited_delete!(
+            "outpost_outbox",
+            "module, hash, receiver, stream, number",
             selected!(),
-            " AND at_ms <= $6 LIMIT $7)"
+            " AND at_ms <= $6 LIMIT $7"
         );
         let mut total = 0;
         loop {
-            let deleted = self.update(DISCARD, [filter.values(), vec![until.into(), CHUNK.into()]].concat()).await?;
+            let deleted = self.delete(DISCARD, [filter.values(), vec![until.into(), CHUNK.into()]].concat()).await?;
             total += deleted;
             // Concurrent deliveries can delete some of the selected rows, so a short chunk doesn't mean we're done.
             if deleted == 0 {

@@ -1,46 +1,101 @@
-//! The PostgreSQL storage engine, which uses at most four connections.
+//! The PostgreSQL storage engine.
 //!
-//! Every request is a single round trip that uses neither named prepared statements nor an open transaction. As a
-//! result, the engine works behind PgBouncer in transaction mode, and a frozen node cannot hold any locks.
+//! ```text
+//! commits ────────────▶ 1 connection, pipelined ─┐
+//! loads ──────────────▶ 1 connection, pipelined ─┤
+//! fences, migrations ─▶ 1 connection ────────────┼─▶ primary ◀─ scout, 1 short-lived connection
+//! all other queries ──▶ pool of 4 ───────────────┘
+//! ```
+//!
+//! Every request is a single round trip that uses neither named prepared statements nor session state. As a result, the
+//! engine works behind PgBouncer in transaction mode, and a frozen node cannot hold on to any locks.
 
 mod commit;
+mod connections;
+mod primary;
 mod server;
 mod session;
+mod throttle;
 
 use std::{sync::Arc, time::Duration};
 
 use outpost_proto::shard::AsKey as _;
-use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{
+    Client, Error, SimpleQueryMessage,
+    error::SqlState,
+    types::{ToSql, Type},
+};
 
 use super::{
-    batch::{BatchPosition, CommitResult, Row, StoredResponse, WriteBatch},
+    batch::{BatchPosition, CommitMarker, CommitResult, Row, StoredResponse, WriteBatch},
+    condition::StoreIdentity,
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LoadResult, LookupResult, StoreEngine, StoreError, StoreValue},
+    engine::{ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue},
 };
+use connections::{ConnectionPool, PipelinedConnection};
+use primary::Primary;
 pub(super) use server::{PgServer, UrlError};
-use session::LazyConnection;
+
+/// Number of connections for scans, checkpoints and operator commands.
+const POOL_SIZE: usize = 4;
 
 type PgParameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-/// The PostgreSQL engine. Each kind of request has its own connection, so that a slow scan cannot delay commits or
-/// loads.
+/// The PostgreSQL engine. Commits, loads and activations each have their own connection, so that they never wait for
+/// a scan.
 #[derive(Debug)]
 pub(super) struct PostgresEngine {
-    commits: LazyConnection,
-    loads: LazyConnection,
-    scripts: LazyConnection,
-    others: LazyConnection,
+    primary: Arc<Primary>,
+    commits: PipelinedConnection,
+    loads: PipelinedConnection,
+    activations: PipelinedConnection,
+    pool: ConnectionPool,
 }
 
 impl PostgresEngine {
     pub(super) fn new(server: PgServer, timeout: Duration) -> Self {
+        let primary = Arc::new(Primary::new(server, timeout));
         Self {
-            commits: LazyConnection::new(server.clone(), timeout),
-            loads: LazyConnection::new(server.clone(), timeout),
-            scripts: LazyConnection::new(server.clone(), timeout),
-            others: LazyConnection::new(server, timeout),
+            commits: PipelinedConnection::new(&primary),
+            loads: PipelinedConnection::new(&primary),
+            activations: PipelinedConnection::new(&primary),
+            pool: ConnectionPool::new(&primary, POOL_SIZE),
+            primary,
         }
     }
+
+    /// Runs `statement` in a transaction that first checks the node's last commit.
+    ///
+    /// The three messages are sent without waiting for a response, so this takes a single round trip.
+    async fn transaction<T>(
+        &self,
+        client: &Client,
+        after: Option<&CommitMarker>,
+        statement: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        // Our statements are all written for a particular index, and must use it even if the statistics claim that the
+        // table is empty. The timeouts apply if the node disappears, in which case the server might never notice.
+        let timeout_ms = self.primary.timeout.as_millis().saturating_mul(2).min(i32::MAX as u128);
+        let begin = format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
+             SET LOCAL enable_sort = off; SET LOCAL jit = off; SET LOCAL statement_timeout = {timeout_ms}; \
+             SET LOCAL idle_in_transaction_session_timeout = {timeout_ms}; {}",
+            after.map(check).unwrap_or_default()
+        );
+        // The driver sends a statement when its future is first polled, so the futures must be polled in order.
+        let (begun, result, committed) =
+            futures_util::future::join3(client.batch_execute(&begin), statement, client.batch_execute("COMMIT")).await;
+        begun?;
+        let result = result?;
+        committed?;
+        Ok(result)
+    }
+}
+
+/// Returns a statement that raises an error unless the marker's commit is visible.
+fn check(CommitMarker { store, writer, position, .. }: &CommitMarker) -> String {
+    // The instance consists of hex digits, and the writer of a cluster ID and a node name, so neither needs escaping.
+    format!("SELECT outpost_check_3('{}', '{writer}', {}, {})", store.instance, position.generation, position.batch)
 }
 
 fn parameters(values: &[StoreValue]) -> Vec<PgParameter<'_>> {
@@ -55,7 +110,7 @@ fn parameters(values: &[StoreValue]) -> Vec<PgParameter<'_>> {
     values.iter().map(parameter).collect()
 }
 
-fn columns(row: &tokio_postgres::Row) -> Result<Columns, tokio_postgres::Error> {
+fn columns(row: &tokio_postgres::Row) -> Result<Columns, Error> {
     let mut values = Vec::with_capacity(row.len());
     for (index, column) in row.columns().iter().enumerate() {
         let value = match *column.type_() {
@@ -78,82 +133,102 @@ impl StoreEngine for PostgresEngine {
         true
     }
 
-    async fn script(&self, statements: String) -> Result<(), StoreError> {
-        let guard = self.scripts.acquire().await?;
-        guard.run(async |client| client.batch_execute(&statements).await).await
+    fn search_for_primary(&self) {
+        self.primary.search();
     }
 
-    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
-        let guard = self.others.acquire().await?;
-        guard
-            .run(async |client| {
-                client.query_typed(statement, &parameters(&values)).await?.iter().map(columns).collect()
-            })
-            .await
+    async fn schema_version(&self) -> Result<i64, StoreError> {
+        let read = self.activations.run(async |client| {
+            match client.query_typed_opt("SELECT format FROM outpost_store", &[]).await {
+                Ok(Some(row)) => row.try_get(0),
+                Ok(None) => Ok(0),
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(0),
+                Err(error) => Err(error),
+            }
+        });
+        read.await
     }
 
-    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
-        let guard = self.others.acquire().await?;
-        guard.run(async |client| client.execute_typed(statement, &parameters(&values)).await).await
+    async fn migrate(&self, script: String) -> Result<(), StoreError> {
+        self.activations.run(async |client| client.batch_execute(&script).await).await
     }
 
-    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError> {
-        let guard = self.commits.acquire().await?;
-        let is_new = guard.is_new();
-        guard
-            .run(async |client| {
-                if is_new {
-                    terminate_stale_session(client, &batch).await?;
-                }
-                commit::run(client, &batch).await
-            })
-            .await
+    async fn identity(&self) -> Result<StoreIdentity, StoreError> {
+        let read = self.activations.run(async |client| {
+            let row = client.query_typed_one("SELECT id, outpost_instance_3() FROM outpost_store", &[]).await?;
+            Ok(StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? })
+        });
+        read.await
     }
 
-    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError> {
-        let guard = self.loads.acquire().await?;
-        guard.run(async |client| load(client, &writer, &lookups).await).await
+    async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        let registered = self.commits.run(async |client| {
+            let row = client.query_typed_one("SELECT * FROM outpost_register_3($1)", &[(&writer, Type::TEXT)]).await?;
+            let identity = StoreIdentity { id: row.try_get(0)?, instance: row.try_get(1)? };
+            Ok((identity, BatchPosition { generation: row.try_get(2)?, batch: row.try_get(3)? }))
+        });
+        registered.await
+    }
+
+    async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError> {
+        // The check can't come first, because `statements` begins by setting the isolation level.
+        let script = format!("{statements}; {}; {ALLOCATE_BLOCK}", check(&after));
+        let messages = self.activations.run(async |client| client.simple_query(&script).await).await?;
+        // The last message ends the last statement, and is preceded by its row.
+        let block = match messages.iter().nth_back(1) {
+            Some(SimpleQueryMessage::Row(row)) => row.get(0).and_then(|block| block.parse().ok()),
+            _ => None,
+        };
+        block.ok_or_else(|| StoreError::Rejected("table `outpost_activations` is empty".to_owned()))
+    }
+
+    async fn query(&self, Statement { sql, values, after }: Statement) -> Result<Vec<Columns>, StoreError> {
+        let rows = self.pool.run(async |client| {
+            let rows =
+                self.transaction(client, after.as_deref(), client.query_typed(sql, &parameters(&values))).await?;
+            rows.iter().map(columns).collect()
+        });
+        rows.await
+    }
+
+    async fn update(&self, Statement { sql, values, after }: Statement) -> Result<u64, StoreError> {
+        let updated = self.pool.run(async |client| {
+            self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
+        });
+        updated.await
+    }
+
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
+        self.commits.run(async |client| commit::run(client, &batch).await).await
+    }
+
+    async fn load(
+        &self,
+        after: Arc<CommitMarker>,
+        lookups: Vec<EntityLookup>,
+    ) -> Result<Vec<LookupResult>, StoreError> {
+        self.loads.run(async |client| load(client, &after, &lookups).await).await
     }
 }
 
-/// Terminates any earlier session from this node that is still in the middle of a batch.
-///
-/// The node has abandoned that connection, but the server might never notice and would keep holding its locks.
-async fn terminate_stale_session(
-    client: &tokio_postgres::Client,
-    batch: &WriteBatch,
-) -> Result<(), tokio_postgres::Error> {
-    // A row's `xmax` is the ID of the transaction that is updating it.
-    const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = session_user \
-                       AND backend_xid = (SELECT xmax FROM outpost_writers WHERE writer = $1 AND generation <= $2)";
-    client
-        .query_typed(TERMINATE, &[(&batch.writer, Type::TEXT), (&batch.position.generation, Type::INT8)])
-        .await
-        .map(drop)
-}
-
-async fn load(
-    client: &tokio_postgres::Client,
-    writer: &str,
-    lookups: &[EntityLookup],
-) -> Result<LoadResult, tokio_postgres::Error> {
+async fn load(client: &Client, after: &CommitMarker, lookups: &[EntityLookup]) -> Result<Vec<LookupResult>, Error> {
     let modules: Vec<&str> = lookups.iter().map(|it| it.fencing_token.shard.module()).collect();
     let hashes: Vec<i64> = lookups.iter().map(|it| it.key.key_hash().into()).collect();
     let keys: Vec<&[u8]> = lookups.iter().map(|it| it.key.as_bytes()).collect();
     let calls: Vec<Option<&[u8]>> = lookups.iter().map(|it| Some(&it.call.as_ref()?[..])).collect();
-    let parameters: [PgParameter<'_>; 5] = [
-        (&writer, Type::TEXT),
+    let parameters: [PgParameter<'_>; 8] = [
+        (&after.store.instance, Type::TEXT),
+        (&after.writer, Type::TEXT),
+        (&after.position.generation, Type::INT8),
+        (&after.position.batch, Type::INT8),
         (&modules, Type::TEXT_ARRAY),
         (&hashes, Type::INT8_ARRAY),
         (&keys, Type::BYTEA_ARRAY),
         (&calls, Type::BYTEA_ARRAY),
     ];
-    let rows = client.query_typed("SELECT * FROM outpost_load($1, $2, $3, $4, $5)", &parameters).await?;
-    let mut loaded = LoadResult { position: BatchPosition::default(), found: Vec::new() };
+    let rows = client.query_typed("SELECT * FROM outpost_load_3($1, $2, $3, $4, $5, $6, $7, $8)", &parameters).await?;
+    let mut loaded = Vec::with_capacity(lookups.len());
     for (lookup, row) in lookups.iter().zip(rows) {
-        if let (Some(generation), Some(batch)) = (row.try_get("generation")?, row.try_get("batch")?) {
-            loaded.position = BatchPosition { generation, batch };
-        }
         let mut found = LookupResult::default();
         if let Some(version) = row.try_get("version")? {
             let state: String = row.try_get("state")?;
@@ -164,7 +239,7 @@ async fn load(
         if has_response && let Some(call) = lookup.call {
             found.response = Some(StoredResponse { call, response: row.try_get("response")? });
         }
-        loaded.found.push(found);
+        loaded.push(found);
     }
     Ok(loaded)
 }

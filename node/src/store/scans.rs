@@ -82,10 +82,11 @@ impl StoreDatabase {
         until: Timestamp,
         limit: usize,
     ) -> Result<Vec<DueEntity>, StoreError> {
-        // `hash + 0` prevents the planner from using the primary key, which would scan the entire shard.
+        // The cast prevents SQLite from using the primary key, which would scan the entire shard. PostgreSQL ignores
+        // the cast, and can therefore skip the entities of other shards in the index, without fetching their rows.
         const READ: &str = "SELECT key, due_ms, reminders FROM outpost_entities \
                             WHERE module = $1 AND (due_ms, hash, key) > ($2, $3, $4) AND due_ms <= $5 \
-                            AND hash + 0 BETWEEN $6 AND $7 ORDER BY due_ms, hash, key LIMIT $8";
+                            AND CAST(hash AS BIGINT) BETWEEN $6 AND $7 ORDER BY due_ms, hash, key LIMIT $8";
         let values = vec![
             module.into(),
             cursor.due.map_or(StoreValue::Number(-1), StoreValue::from),

@@ -4,6 +4,7 @@
 //! that the save either has been applied or never will be.
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
@@ -18,11 +19,14 @@ use super::{
     batch::{CallDigest, EntityChange, FencingToken, Row, StoredResponse, WriteRequest},
     engine::{EntityLookup, LookupResult, StoreError},
     entry::OutboxReport,
+    fence::FenceClaim,
     node_store::NodeStore,
 };
 
 /// Estimated size of an outbox report in bytes.
 const REPORT_SIZE: usize = 256;
+/// Number of outbox sequence numbers in a block. This leaves room for 134 million blocks.
+const BLOCK_SIZE: i64 = 1 << 36;
 
 #[derive(Debug)]
 pub(crate) struct ShardStore {
@@ -49,16 +53,12 @@ impl ShardStore {
 
     /// Raises the shard's fence, which locks out all previous owners.
     ///
-    /// `statements` is the SQL that writes `token` to the fence, and `recorded` is the ID of the cluster's store.
-    pub(crate) async fn raise(
-        &self,
-        recorded: Option<&str>,
-        statements: String,
-        token: String,
-    ) -> Result<(), StoreError> {
-        let fencing_token =
-            Arc::new(FencingToken { shard: self.shard.clone(), token, era: self.node.era_of(recorded)? });
-        self.node.raises.submit(statements, 0).await?;
+    /// `recorded` is the ID of the cluster's store. Returns the sequence numbers that the shard may give to its outbox
+    /// entries, all of which are higher than those used by previous owners.
+    pub(crate) async fn raise(&self, recorded: Option<&str>, claim: FenceClaim) -> Result<Range<i64>, StoreError> {
+        let era = self.node.era_of(recorded)?;
+        let fencing_token = Arc::new(FencingToken { shard: self.shard.clone(), token: claim.token(), era });
+        let block = self.node.raises.submit(claim, 0).await?;
         // Committing an empty batch verifies the token. It also advances our position, so we will notice if the store
         // later loses the fence update.
         self.node
@@ -66,7 +66,7 @@ impl ShardStore {
             .submit(WriteRequest { fencing_token: Some(Arc::clone(&fencing_token)), ..WriteRequest::default() }, 0)
             .await?;
         self.fencing_token.store(Some(fencing_token));
-        Ok(())
+        Ok(block * BLOCK_SIZE..(block + 1) * BLOCK_SIZE)
     }
 
     /// Returns the era in which the fence was raised.
@@ -111,7 +111,7 @@ impl ShardStore {
         // Read the counter first, because the empty batch only resolves saves that ended before it was submitted.
         let unconfirmed_saves = self.unconfirmed_saves.load(SeqCst);
         if unconfirmed_saves > self.settled.load(SeqCst) {
-            self.node.commits.submit(WriteRequest::default(), 0).await?;
+            self.node.commit_empty_batch().await?;
             self.settled.fetch_max(unconfirmed_saves, SeqCst);
         }
         Ok(())

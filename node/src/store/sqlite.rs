@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use outpost_proto::{id::Timestamp, shard::AsKey as _};
@@ -20,9 +20,12 @@ use rusqlite::{
 use tokio::sync::Mutex;
 
 use super::{
-    batch::{BatchPosition, CommitResult, EntityChange, Row, StoredResponse, WriteBatch},
+    batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, StoredResponse, WriteBatch},
+    condition::StoreIdentity,
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LoadResult, LookupResult, StoreEngine, StoreError, StoreValue, sql_time},
+    engine::{
+        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue, sql_time,
+    },
     entry::{EntryId, OutboxEntry, OutboxReport},
 };
 use crate::machine::disk;
@@ -47,6 +50,8 @@ pub(super) struct SqliteEngine {
 #[derive(Debug)]
 struct OpenFile {
     connection: Connection,
+    /// Distinguishes the database from its copies.
+    instance: String,
     /// Inode of the database file when the connection was opened.
     inode: Option<u64>,
     /// Path and inode of the write-ahead log when the connection was opened.
@@ -69,12 +74,49 @@ impl SqliteEngine {
         Some(look(&self.writes.try_lock().ok()?.as_ref()?.connection))
     }
 
-    /// Runs `work` in a transaction on a blocking thread. The transaction is rolled back if an error occurs.
+    /// Returns the position of the writer's last batch.
+    #[cfg(outpost_simulation)]
+    pub(super) fn peek_position(&self, writer: &str) -> Option<BatchPosition> {
+        self.peek(|sql| position(sql, writer).ok())?
+    }
+
+    /// Returns the instance of the store, or `None` if the database has not been opened yet.
+    #[cfg(outpost_simulation)]
+    pub(super) fn peek_instance(&self) -> Option<String> {
+        Some(self.writes.try_lock().ok()?.as_ref()?.instance.clone())
+    }
+
+    /// Changes the instance of the store, as a failover would.
+    #[cfg(outpost_simulation)]
+    pub(super) fn set_instance(&self, instance: String) {
+        let mut slot = self.writes.try_lock().expect("simulated transactions never yield");
+        slot.as_mut().expect("faults are only injected after the database has been opened").instance = instance;
+    }
+
+    /// Runs `work` in a transaction that must see the commit `after`, if given.
+    async fn transact_after<T: Send + 'static>(
+        &self,
+        after: Option<Arc<CommitMarker>>,
+        slot: &LazyFileConnection,
+        behavior: TransactionBehavior,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let result = self.transact(slot, behavior, move |sql, instance| match after {
+            Some(after) if after.store.instance != instance || position(sql, &after.writer)? < after.position => {
+                Ok(None)
+            }
+            _ => work(sql).map(Some),
+        });
+        result.await?.ok_or(StoreError::Stale)
+    }
+
+    /// Runs `work` in a transaction on a blocking thread, and passes it the instance of the store. The transaction is
+    /// rolled back if an error occurs.
     async fn transact<T: Send + 'static>(
         &self,
         slot: &LazyFileConnection,
         behavior: TransactionBehavior,
-        work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T> + Send + 'static,
+        work: impl FnOnce(&Transaction<'_>, &str) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
         // Move the guard to the blocking thread, so that the connection stays locked even if this future is dropped.
         let mut slot = Arc::clone(slot).lock_owned().await;
@@ -89,7 +131,7 @@ fn transact_blocking<T>(
     slot: &mut Option<OpenFile>,
     file: Option<&Path>,
     behavior: TransactionBehavior,
-    work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T>,
+    work: impl FnOnce(&Transaction<'_>, &str) -> rusqlite::Result<T>,
 ) -> Result<T, StoreError> {
     let open = match &mut *slot {
         Some(open) => open,
@@ -107,11 +149,13 @@ fn transact_blocking<T>(
 impl OpenFile {
     fn open(file: Option<&Path>) -> Result<Self, StoreError> {
         let Some(file) = file else {
-            return Ok(Self { connection: Connection::open_in_memory().map_err(error)?, inode: None, log: None });
+            let connection = Connection::open_in_memory().map_err(error)?;
+            return Ok(Self { connection, instance: format!("{:x}", rand::random::<u64>()), inode: None, log: None });
         };
         create(file)
             .map_err(|error| StoreError::Unavailable(format!("failed to create the database file: {error}")))?;
         let inode = inode(file);
+        let instance = instance(file);
         let mut connection = Connection::open(file).map_err(error)?;
         connection.busy_handler(Some(wait_for_lock)).map_err(error)?;
         // Changing the journal mode doesn't invoke the busy handler, so we have to retry manually.
@@ -131,21 +175,35 @@ impl OpenFile {
         // Use the path reported by SQLite, which has symlinks resolved.
         let log = connection.path().map(|path| PathBuf::from(format!("{path}-wal")));
         let log = log.and_then(|log| self::inode(&log).map(|inode| (log, inode)));
-        Ok(Self { connection, inode, log })
+        Ok(Self { connection, instance, inode, log })
     }
 
     fn transact<T>(
         &mut self,
         behavior: TransactionBehavior,
-        work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T>,
+        work: impl FnOnce(&Transaction<'_>, &str) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
         self.check_log()?;
         let transaction = self.connection.transaction_with_behavior(behavior).map_err(error)?;
-        let result = work(&transaction).map_err(error)?;
+        let result = work(&transaction, &self.instance).map_err(error)?;
         transaction.commit().map_err(error)?;
         // Check again, in case the log was deleted while the transaction was running.
         self.check_log()?;
         Ok(result)
+    }
+
+    /// Implements [`StoreEngine::checkpoint_log`].
+    ///
+    /// The size of the file would be misleading, because SQLite only truncates it on a later write.
+    fn checkpoint_log(&self) -> Result<u64, StoreError> {
+        self.check_log()?;
+        let page_size: i64 = self.connection.query_one("PRAGMA page_size", (), |row| row.get(0)).map_err(error)?;
+        let mut row = self.connection.query_one("PRAGMA wal_checkpoint(PASSIVE)", (), columns).map_err(error)?;
+        let is_busy = row.number() != 0;
+        let pages = row.number();
+        let checkpointed = row.number();
+        // If another connection is checkpointing, the log is being dealt with.
+        Ok(if is_busy || checkpointed == pages { 0 } else { (pages * page_size).cast_unsigned() })
     }
 
     /// Checks that the write-ahead log has not been deleted or replaced.
@@ -182,6 +240,13 @@ fn create(file: &Path) -> io::Result<()> {
 
 fn inode(file: &Path) -> Option<u64> {
     file.metadata().ok().map(|metadata| metadata.ino())
+}
+
+/// Identifies a file by its inode and, since inodes are reused, by its creation time if the file system records it.
+fn instance(file: &Path) -> String {
+    let Ok(metadata) = file.metadata() else { return String::new() };
+    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    format!("{:x}-{:x}", created.as_micros(), metadata.ino())
 }
 
 fn wait_for_lock(tries: i32) -> bool {
@@ -246,25 +311,87 @@ impl StoreEngine for SqliteEngine {
         Dialect::Sqlite
     }
 
-    async fn script(&self, statements: String) -> Result<(), StoreError> {
-        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| sql.execute_batch(&statements)).await
+    async fn checkpoint_log(&self) -> Result<u64, StoreError> {
+        let slot = Arc::clone(&self.scans).lock_owned().await;
+        let result = disk::blocking(move || slot.as_ref().map_or(Ok(0), OpenFile::checkpoint_log)).await;
+        result.map_err(|error| StoreError::Unavailable(error.to_string()))?
     }
 
-    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
-        self.transact(&self.scans, TransactionBehavior::Deferred, move |sql| query(sql, statement, values)).await
+    async fn schema_version(&self) -> Result<i64, StoreError> {
+        self.transact(&self.loads, TransactionBehavior::Deferred, |sql, _| schema_version(sql)).await
     }
 
-    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
-        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| update(sql, statement, values)).await
+    async fn migrate(&self, script: String) -> Result<(), StoreError> {
+        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql, _| sql.execute_batch(&script)).await
     }
 
-    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError> {
-        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| commit(sql, &batch)).await
+    async fn identity(&self) -> Result<StoreIdentity, StoreError> {
+        self.transact(&self.loads, TransactionBehavior::Deferred, |sql, instance| identity(sql, instance)).await
     }
 
-    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError> {
-        self.transact(&self.loads, TransactionBehavior::Deferred, move |sql| load(sql, &writer, &lookups)).await
+    async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        let registered = self.transact(&self.writes, TransactionBehavior::Immediate, move |sql, instance| {
+            const INSERT: &str =
+                "INSERT INTO outpost_positions (writer, generation, batch) VALUES (?1, 0, 0) ON CONFLICT DO NOTHING";
+            sql.execute(INSERT, [&writer])?;
+            Ok((identity(sql, instance)?, position(sql, &writer)?))
+        });
+        registered.await
     }
+
+    async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError> {
+        let raised = self.transact_after(Some(after), &self.writes, TransactionBehavior::Immediate, move |sql| {
+            sql.execute_batch(&statements)?;
+            sql.query_one(ALLOCATE_BLOCK, (), |row| row.get(0))
+        });
+        raised.await
+    }
+
+    async fn query(&self, Statement { sql: text, values, after }: Statement) -> Result<Vec<Columns>, StoreError> {
+        self.transact_after(after, &self.scans, TransactionBehavior::Deferred, move |sql| query(sql, text, values))
+            .await
+    }
+
+    async fn update(&self, Statement { sql: text, values, after }: Statement) -> Result<u64, StoreError> {
+        self.transact_after(after, &self.writes, TransactionBehavior::Immediate, move |sql| update(sql, text, values))
+            .await
+    }
+
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
+        let committed = self
+            .transact(&self.writes, TransactionBehavior::Immediate, move |sql, instance| commit(sql, instance, &batch));
+        committed.await?.ok_or(StoreError::Stale)
+    }
+
+    async fn load(
+        &self,
+        after: Arc<CommitMarker>,
+        lookups: Vec<EntityLookup>,
+    ) -> Result<Vec<LookupResult>, StoreError> {
+        let loaded = self.transact_after(Some(after), &self.loads, TransactionBehavior::Deferred, move |sql| {
+            lookups.iter().map(|lookup| look_up(sql, lookup)).collect()
+        });
+        loaded.await
+    }
+}
+
+fn schema_version(sql: &Connection) -> rusqlite::Result<i64> {
+    if !sql.table_exists(None, "outpost_store")? {
+        return Ok(0);
+    }
+    sql.query_one("SELECT format FROM outpost_store", (), |row| row.get(0))
+}
+
+fn identity(sql: &Connection, instance: &str) -> rusqlite::Result<StoreIdentity> {
+    let id = sql.query_one("SELECT id FROM outpost_store", (), |row| row.get(0))?;
+    Ok(StoreIdentity { id, instance: instance.to_owned() })
+}
+
+/// Returns the position of the writer's last batch.
+fn position(sql: &Connection, writer: &str) -> rusqlite::Result<BatchPosition> {
+    let mut own = sql.prepare_cached("SELECT generation, batch FROM outpost_positions WHERE writer = ?1")?;
+    let position = own.query_one([writer], |row| Ok(BatchPosition { generation: row.get(0)?, batch: row.get(1)? }));
+    Ok(position.optional()?.unwrap_or_default())
 }
 
 fn query(sql: &Connection, statement: &str, values: Vec<StoreValue>) -> rusqlite::Result<Vec<Columns>> {
@@ -276,20 +403,15 @@ fn update(sql: &Connection, statement: &str, values: Vec<StoreValue>) -> rusqlit
     Ok(changed as u64)
 }
 
-fn load(sql: &Connection, writer: &str, lookups: &[EntityLookup]) -> rusqlite::Result<LoadResult> {
-    let mut own = sql.prepare_cached("SELECT generation, batch FROM outpost_writers WHERE writer = ?1")?;
-    let position = own.query_one([writer], |row| Ok(BatchPosition { generation: row.get(0)?, batch: row.get(1)? }));
-    let found = lookups.iter().map(|lookup| look_up(sql, lookup)).collect::<Result<_, _>>()?;
-    Ok(LoadResult { position: position.optional()?.unwrap_or_default(), found })
-}
-
-fn commit(sql: &Connection, batch: &WriteBatch) -> rusqlite::Result<Option<CommitResult>> {
-    const ADVANCE_POSITION: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
+/// Applies a batch, or returns `None` if it is out of order or meant for another instance.
+fn commit(sql: &Connection, instance: &str, batch: &WriteBatch) -> rusqlite::Result<Option<CommitResult>> {
+    const ADVANCE_POSITION: &str = "UPDATE outpost_positions SET generation = ?4, batch = ?5 \
                          WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
     const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
-    let WriteBatch { writer, min_position, position, now, fencing_tokens, changes, reports } = batch;
-    let positions = params![writer, min_position.generation, min_position.batch, position.generation, position.batch];
-    if sql.prepare_cached(ADVANCE_POSITION)?.execute(positions)? == 0 {
+    let WriteBatch { after, position, now, fencing_tokens, changes, reports } = batch;
+    let positions =
+        params![after.writer, after.position.generation, after.position.batch, position.generation, position.batch];
+    if after.store.instance != instance || sql.prepare_cached(ADVANCE_POSITION)?.execute(positions)? == 0 {
         return Ok(None);
     }
     let mut fence = sql.prepare_cached(FENCE)?;
@@ -329,12 +451,16 @@ fn apply_report(sql: &Connection, report: &OutboxReport) -> rusqlite::Result<()>
 }
 
 fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) -> rusqlite::Result<()> {
-    const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT), ?6, ?7, ?8, ?9) ON CONFLICT DO UPDATE \
+    const WRITE: &str = "INSERT INTO outpost_entities \
+         (module, hash, key, version, state, changed_ms, reminders, reminder_count, due_ms) \
+         VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT), ?6, ?7, ?8, ?9) ON CONFLICT DO UPDATE \
          SET version = ?4, state = excluded.state, changed_ms = ?6, reminders = ?7, reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
-    const RESPONSE: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
-    const SEND: &str = "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO \
-         NOTHING";
+    const RESPONSE: &str = "INSERT INTO outpost_answers (module, key, call, at_ms, response) \
+         VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
+    const SEND: &str = "INSERT INTO outpost_outbox \
+         (module, hash, receiver, stream, number, nonce, at_ms, request, trace, attempts, due_ms, method, key) \
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO NOTHING";
     let EntityChange { key, row, reminder_count, due, response: stored, sent, .. } = change;
     let now = sql_time(now);
     let hash = key.key_hash();

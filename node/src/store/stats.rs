@@ -29,7 +29,11 @@ impl StoreStats {
     }
 
     pub(super) fn count_error(&self, error: &StoreError) {
-        let count = if matches!(error, StoreError::Unavailable(_)) { &self.no_response } else { &self.rejected };
+        let count = if matches!(error, StoreError::Unavailable(_) | StoreError::Stale) {
+            &self.no_response
+        } else {
+            &self.rejected
+        };
         count.fetch_add(1, Relaxed);
     }
 }

@@ -9,12 +9,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
-    batch::{CommitResult, EntityChange, Row, WriteBatch},
+    batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, WriteBatch},
     checkpoints::CheckpointTable,
+    condition::StoreIdentity,
     database::StoreDatabase,
     dialect::Dialect,
-    engine::{Columns, EntityLookup, LoadResult, StoreEngine, StoreError, StoreValue},
-    expiry,
+    engine::{Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError},
+    expiry::{ExpiryStatus, ResponseExpiry},
+    fence::{Claimant, FenceClaim},
     location::StoreLocation,
     node_store::NodeStore,
     shard_store::ShardStore,
@@ -36,29 +38,49 @@ impl StoreEngine for WithholdingEngine {
         Dialect::Sqlite
     }
 
-    async fn script(&self, statements: String) -> Result<(), StoreError> {
-        self.sqlite.script(statements).await
+    async fn schema_version(&self) -> Result<i64, StoreError> {
+        self.sqlite.schema_version().await
     }
 
-    async fn query(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
-        self.sqlite.query(statement, values).await
+    async fn migrate(&self, script: String) -> Result<(), StoreError> {
+        self.sqlite.migrate(script).await
     }
 
-    async fn update(&self, statement: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
-        self.sqlite.update(statement, values).await
+    async fn identity(&self) -> Result<StoreIdentity, StoreError> {
+        self.sqlite.identity().await
     }
 
-    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<Option<CommitResult>, StoreError> {
+    async fn register(&self, writer: String) -> Result<(StoreIdentity, BatchPosition), StoreError> {
+        self.sqlite.register(writer).await
+    }
+
+    async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError> {
+        self.sqlite.raise(after, statements).await
+    }
+
+    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
+        self.sqlite.query(statement).await
+    }
+
+    async fn update(&self, statement: Statement) -> Result<u64, StoreError> {
+        self.sqlite.update(statement).await
+    }
+
+    async fn load(
+        &self,
+        after: Arc<CommitMarker>,
+        lookups: Vec<EntityLookup>,
+    ) -> Result<Vec<LookupResult>, StoreError> {
+        self.sqlite.load(after, lookups).await
+    }
+
+    async fn commit(&self, batch: Arc<WriteBatch>) -> Result<CommitResult, StoreError> {
         if !batch.changes.iter().any(|(_, change)| change.row == row("late")) {
             return self.sqlite.commit(batch).await;
         }
         self.withheld.lock().push(batch);
         self.has_withheld.notify_one();
         Err(StoreError::Unavailable("simulated connection failure".to_owned()))
-    }
-
-    async fn load(&self, writer: String, lookups: Vec<EntityLookup>) -> Result<LoadResult, StoreError> {
-        self.sqlite.load(writer, lookups).await
     }
 }
 
@@ -95,6 +117,7 @@ async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &WithholdingEngine))
     });
     let node = Arc::new(NodeStore::new(database(Arc::clone(&engine) as _), &Settings::default()));
     node.connect().await;
+    node.set_agreed(node.condition().borrow().identity.clone());
     let me = Incarnation { node: NodeId::parse("n1").unwrap(), generation: 1 };
     tokio::select! {
         () = node.run("blue", &me, ClusterClock::with_skew(Arc::default())) => {}
@@ -104,9 +127,9 @@ async fn with_store(test: impl AsyncFnOnce(&Arc<NodeStore>, &WithholdingEngine))
 
 async fn owner(node: &Arc<NodeStore>, epoch: u64) -> ShardStore {
     let shard = ShardStore::new(Arc::clone(node), ModuleName::parse("cart").unwrap());
-    let id = node.condition().borrow().id.clone();
-    let raise = format!("REPLACE INTO outpost_fence VALUES ('cart', 'cart', 'blue', {epoch}, 'n1')");
-    shard.raise(id.as_deref(), raise, format!("blue {epoch} n1")).await.unwrap();
+    let id = node.condition().borrow().identity.clone().unwrap().id;
+    let claimant = Claimant { owner: "blue".to_owned(), replaces: Vec::new(), holder: "n1".to_owned() };
+    shard.raise(Some(&id), FenceClaim { shard: ModuleName::parse("cart").unwrap(), epoch, claimant }).await.unwrap();
     shard
 }
 
@@ -123,7 +146,7 @@ async fn cancelled_save_cannot_commit_after_next_load() {
         assert_eq!(shard.load(&Key::new("ada")).await.unwrap(), row("first"));
         let withheld = std::mem::take(&mut *engine.withheld.lock());
         for batch in withheld {
-            assert_eq!(engine.sqlite.commit(batch).await.unwrap(), None);
+            assert_eq!(engine.sqlite.commit(batch).await, Err(StoreError::Stale));
         }
     })
     .await;
@@ -149,8 +172,9 @@ async fn expiry_deletes_only_old_responses_of_own_cluster() {
     let rows = "INSERT INTO outpost_fence VALUES ('cart', 'cart', 'blue', 1, 'n1'), ('bank', 'bank', 'green', 1, 'n1'); \
          INSERT INTO outpost_answers VALUES ('cart', x'00', x'01', 5, NULL), ('cart', x'00', x'02', 20, NULL), \
          ('bank', x'00', x'03', 6, NULL)";
-    database.engine.script(rows.to_owned()).await.unwrap();
-    expiry::delete(&database, "blue", Timestamp(10)).await;
+    database.engine.migrate(rows.to_owned()).await.unwrap();
+    let mut expiry = ResponseExpiry::new(&database, "blue", Duration::from_millis(90), Timestamp(100));
+    assert_eq!(expiry.run_pass(Timestamp(100)).await, ExpiryStatus::UpToDate);
     let left = database.query("SELECT at_ms FROM outpost_answers ORDER BY at_ms", Vec::new()).await.unwrap();
     assert_eq!(left.into_iter().map(|mut row| row.number()).collect::<Vec<_>>(), [6, 20]);
 }

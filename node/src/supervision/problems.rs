@@ -38,6 +38,8 @@ pub(crate) enum Problem {
     LargeEntity,
     /// The module is failing its health checks and is not allowed to restart.
     Health,
+    /// The store is growing or slowing down without limit. The module itself is working normally.
+    StoreGrowth,
 }
 
 impl Problem {
@@ -52,6 +54,7 @@ impl Problem {
         Self::Backlog,
         Self::LargeEntity,
         Self::Health,
+        Self::StoreGrowth,
     ];
 
     /// Returns the name used in events and metric labels. These values are stable, since scripts may depend on them.
@@ -67,6 +70,7 @@ impl Problem {
             Self::Backlog => "backlog",
             Self::LargeEntity => "large-entity",
             Self::Health => "health",
+            Self::StoreGrowth => "store-growth",
         }
     }
 
@@ -148,9 +152,10 @@ impl ActiveProblems {
         self.present.keys().map(|problem| problem.bit()).sum()
     }
 
-    /// Returns the names of the active problem kinds.
+    /// Returns the names of the active problem kinds that impair the module.
     pub(super) fn kinds(&self) -> Vec<String> {
-        self.present.keys().map(|problem| problem.kind().to_owned()).collect()
+        let impairing = self.present.keys().filter(|problem| **problem != Problem::StoreGrowth);
+        impairing.map(|problem| problem.kind().to_owned()).collect()
     }
 
     /// Returns one status line per active problem, starting with the most severe.
@@ -166,8 +171,8 @@ impl ActiveProblems {
         let shards = self.present.get(&problem)?;
         let (shard, ProblemReport { text, .. }) = shards.first_key_value()?;
         Some(match shards.len() {
-            // The store is shared by the whole node, so an outage is not specific to any shard.
-            _ if problem == Problem::StoreUnreachable => text.clone(),
+            // The store is shared by the whole node, so these problems are not specific to any shard.
+            _ if matches!(problem, Problem::StoreUnreachable | Problem::StoreGrowth) => text.clone(),
             1 if shard.is_shard() => format!("in shard {shard}: {text}"),
             1 => text.clone(),
             count => format!("in {count} shards, including {shard}: {text}"),

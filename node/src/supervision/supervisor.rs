@@ -493,7 +493,7 @@ impl Supervisor {
         self.module_left(shard);
         self.record().0.history.restarts += 1;
         let how = match self.class {
-            StateClass::None => "",
+            StateClass::None | StateClass::Durable => "",
             StateClass::Fixed => " and lost its in-memory state",
             _ => " with its state intact",
         };

@@ -288,6 +288,7 @@ impl FakeCluster {
                 may_discard_state: false,
                 checkpoints_since: None,
                 store_problem: None,
+                must_release_store: false,
                 is_known: true,
                 modules: std::sync::Arc::new(
                     modules

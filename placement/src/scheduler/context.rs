@@ -266,7 +266,8 @@ impl<'a> SchedulingContext<'a> {
             .map(|problem| FilterReason::Unfit(problem));
         let is_in_store =
             self.assignment(module).is_some_and(|assignment| assignment.state_location == Some(StateLocation::Store));
-        let store = info.store_unavailable_reason(module, is_in_store).map(FilterReason::Store);
+        let is_hosted = present && self.keeps(module, node);
+        let store = info.store_unavailable_reason(module, is_in_store, is_hosted).map(FilterReason::Store);
         self.violated_rule(module, node, info)
             .or(info.condition.filter_reason())
             .or(store)
@@ -437,10 +438,10 @@ impl NodeSchedulingInfo {
     }
 
     /// Returns the reason a module or shard would be unable to load its stored state on this node, if any.
-    fn store_unavailable_reason(&self, name: &ModuleName, is_in_store: bool) -> Option<&str> {
+    fn store_unavailable_reason(&self, name: &ModuleName, is_in_store: bool, is_hosted: bool) -> Option<&str> {
         let declared = self.modules.get(name.module())?;
         if declared.uses_store {
-            return self.store_problem.as_deref();
+            return if is_hosted && !self.must_release_store { None } else { self.store_problem.as_deref() };
         }
         let starts_empty = is_in_store && declared.ignores_store() && !self.leaving_store.contains(name.module());
         starts_empty.then_some(

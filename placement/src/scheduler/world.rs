@@ -55,6 +55,7 @@ pub fn node_record(generation: u64, modules: BTreeMap<ModuleName, ModuleDeclarat
         protocol: ProtocolLevel::CURRENT,
         keeps_checkpoints: false,
         store: None,
+        store_since: Timestamp::MIN,
         build: String::new(),
         overrides: Vec::new(),
         needs_state_check: false,

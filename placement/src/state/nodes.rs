@@ -86,10 +86,10 @@ impl State {
         }
         self.raise_epoch_floor(record.epochs_above);
         self.record_shard_keys(&record);
+        record.store_since = at;
         record.needs_state_check = self.needs_state_check(node, &record);
         let replaced = self.nodes.insert(node.clone(), record);
         self.update_orphans(&replaced.map(|replaced| replaced.modules).unwrap_or_default(), at);
-        self.adopt_first_store(node);
         self.share_programs();
         self.drop_interfaces();
         Ok(EventDraft::new("node-joined", text).on(node))

@@ -42,19 +42,16 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             }
         } else {
             let write = run(quote!(turn.entity()));
-            let recall = options.dedupe.then(|| {
-                quote! {
-                    if let ::std::option::Option::Some(response) = turn.recall(request.metadata()).await? {
-                        return ::std::result::Result::Ok(::tonic::Response::new(response));
-                    }
-                }
-            });
             quote! {
                 let keyed = <Self as ::std::clone::Clone>::clone(&self);
                 ::outpost::KeyedService::run_to_end(&self, async move {
                     #visit
                     let mut turn = visit.write(request.metadata()).await?;
-                    #recall
+                    if turn.needs_recall(request.metadata()) {
+                        if let ::std::option::Option::Some(response) = turn.recall(&request).await? {
+                            return ::std::result::Result::Ok(::tonic::Response::new(response));
+                        }
+                    }
                     let result = #write;
                     turn.end(result).await
                 })
@@ -72,6 +69,8 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         ///
         /// A method that takes `&mut Entity` has exclusive access to the entity and runs to completion even if the
         /// caller cancels the call. Returning `Ok` commits its changes, and returning `Err` rolls them back.
+        /// If the entity is durable, a call with an `Idempotency-Key` or `outpost-call-id` header takes effect only
+        /// once, and a retry receives the original response.
         ///
         /// Methods marked `idempotency_level = NO_SIDE_EFFECTS` take `&Entity` and can run concurrently.
         pub trait #keyed: ::std::marker::Send + ::std::marker::Sync + 'static {
@@ -82,7 +81,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
 
         const OUTPOST_ENTITIES: ::outpost::codegen::EntityService = ::outpost::codegen::EntityService { name: #service, methods: &[#(#names),*] };
 
-        #[allow(clippy::needless_borrow, clippy::unit_arg)]
+        #[allow(clippy::collapsible_if, clippy::needless_borrow, clippy::unit_arg)]
         #[async_trait]
         impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::KeyedService<M, T> {
             #(#served)*

@@ -1,8 +1,14 @@
 //! Tests durable modules on both SQLite and PostgreSQL.
 
 mod events;
+mod failovers;
+mod growth;
 mod histories;
+mod idempotency;
+mod migrations;
+mod plans;
 mod servers;
+mod urls;
 mod values;
 
 use outpost::{Entities, StateClass, Versions};
@@ -72,7 +78,7 @@ impl Engine {
         self.sql(&Self::TABLES.map(restore).join("; ")).await;
     }
 
-    const TABLES: [&str; 3] = ["outpost_writers", "outpost_fence", "outpost_entities"];
+    const TABLES: [&str; 3] = ["outpost_positions", "outpost_fence", "outpost_entities"];
 }
 
 /// Defines each test once for SQLite and once for PostgreSQL.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, ops::Range, time::Duration};
 
+use clap::ValueEnum;
 use outpost::simulation;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde::{Deserialize, Serialize};
@@ -13,13 +14,16 @@ use crate::{
     pulse,
     shards::has_keys,
     site::{PauseKind, SimNode},
+    store::{self, Rollback},
 };
 
 /// The number of shards at which the operator stops splitting.
 const SHARD_LIMIT: usize = 10;
+/// Maximum length of the outage during a store failover, and of the period that a rollback discards, in milliseconds.
+const MAX_FAILOVER_MS: u64 = 2500;
 
 /// A kind of fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
     /// A process is killed, as if by `SIGKILL`, and restarted.
@@ -61,6 +65,12 @@ pub enum Fault {
     Crash,
     /// The store is unreachable from all nodes.
     StoreOutage,
+    /// The store fails over to a new instance after a short outage, without losing any commits.
+    StoreFailover,
+    /// The store goes back to a recent snapshot, with or without a change of instance.
+    StoreRollback,
+    /// One node is partitioned from the store, which the others can still reach.
+    StoreCutOff,
     /// A node's outgoing traffic is held for longer than a short lease, so that its responses arrive after a failover.
     /// This fault is opt-in because it requires clients with long deadlines.
     Mute,
@@ -68,7 +78,7 @@ pub enum Fault {
 
 impl Fault {
     /// Faults that are enabled by default.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 22] = [
         Self::Kill,
         Self::Wipe,
         Self::NewAddress,
@@ -88,6 +98,9 @@ impl Fault {
         Self::Disk,
         Self::Crash,
         Self::StoreOutage,
+        Self::StoreFailover,
+        Self::StoreRollback,
+        Self::StoreCutOff,
     ];
 
     /// Faults that target a single node and can therefore be used in a trap.
@@ -121,6 +134,8 @@ enum Undo {
     Wall(usize),
     Disk(usize),
     StoreOutage,
+    StoreFailover,
+    StoreCutOff(usize),
 }
 
 /// A request from the simulated operator.
@@ -208,6 +223,10 @@ pub struct Chaos {
     sequence: u64,
     /// Traps that have been set but have not fired yet.
     traps: Vec<Trap>,
+    /// Whether moves are disturbed by traps, which inject their own kinds of fault.
+    sets_traps: bool,
+    /// The rollback of the store that is in progress, if any.
+    rollback: Option<Rollback>,
     /// Number of faults injected, by kind.
     pub counts: BTreeMap<String, u64>,
     /// Number of faults injected at a specific step of a move.
@@ -216,8 +235,10 @@ pub struct Chaos {
 
 impl Chaos {
     /// Creates a fault injector, randomly choosing which faults are enabled and how often they occur.
+    ///
+    /// If `only` is not empty, no other faults are injected.
     #[must_use]
-    pub fn new(mut random: StdRng, with: &[Fault]) -> Self {
+    pub fn new(mut random: StdRng, with: &[Fault], only: &[Fault]) -> Self {
         let usual = Fault::ALL.into_iter().filter(|kind| NOT_YET.iter().all(|(not, _)| not != kind));
         let all: Vec<Fault> = usual.chain(with.iter().copied()).collect();
         // Enabling only a few kinds of fault exercises each of them more thoroughly.
@@ -228,7 +249,7 @@ impl Chaos {
                 if some.is_empty() { all.clone() } else { some }
             }
         };
-        let mut kinds = kinds;
+        let mut kinds = if only.is_empty() { kinds } else { only.to_vec() };
         if kinds.contains(&Fault::Wall) && kinds.len() > 1 {
             // A node that lost its data derives its generation from the wall clock. If that clock was ahead earlier,
             // the new process would appear older than its predecessor, so these two faults are never combined.
@@ -247,6 +268,8 @@ impl Chaos {
             undo: BTreeMap::new(),
             sequence: 0,
             traps: Vec::new(),
+            sets_traps: only.is_empty(),
+            rollback: None,
             counts: BTreeMap::new(),
             sprung: 0,
         }
@@ -260,6 +283,12 @@ impl Chaos {
     /// Advances by one millisecond and returns the operator requests that are due.
     pub fn step(&mut self, now: u64, sites: &mut [SimNode], network: &NetworkHandle) -> Vec<OperatorRequest> {
         self.undo_until(now, sites, network);
+        if self.rollback.as_mut().is_some_and(|rollback| rollback.step(now)) {
+            self.rollback = None;
+            simulation::take_store_down(true);
+            let outage_ms: u64 = self.random.random_range(1..=MAX_FAILOVER_MS);
+            self.later(now + outage_ms * MS, Undo::StoreOutage);
+        }
         let mut orders = self.fire_traps(now, sites, network);
         if now >= self.next {
             if self.next > 0 {
@@ -303,7 +332,7 @@ impl Chaos {
         let target = others.get(self.random.random_range(0..others.len()))?.name.clone();
         let at = self.any_that_serves(sites)?;
         let has_trap = self.traps.iter().any(|trap| has_keys(trap.module) == has_keys(module));
-        if !has_trap && self.random.random_bool(if has_keys(module) { 0.3 } else { 0.7 }) {
+        if self.sets_traps && !has_trap && self.random.random_bool(if has_keys(module) { 0.3 } else { 0.7 }) {
             let step = if splits { Step::Started } else { Step::ALL[self.random.random_range(0..Step::ALL.len())] };
             let victim = Victim::ALL[self.random.random_range(0..Victim::ALL.len())];
             let fault = Fault::OF_ONE[self.random.random_range(0..Fault::OF_ONE.len())];
@@ -387,8 +416,16 @@ impl Chaos {
         orders
     }
 
-    fn lasting(&mut self, now: u64) -> u64 {
-        now + self.random.random_range(50..=self.longest_ms) * MS
+    /// Picks the time at which a fault that starts at `now` is reverted.
+    fn end_of(&mut self, fault: Fault, now: u64) -> u64 {
+        let longest_ms = match fault {
+            Fault::StoreFailover | Fault::StoreRollback => MAX_FAILOVER_MS,
+            // Shards only move off a node after it has been cut off for five to six seconds.
+            Fault::StoreCutOff => self.longest_ms + 10_000,
+            _ => self.longest_ms,
+        };
+        let duration_ms: u64 = self.random.random_range(50..=longest_ms);
+        now + duration_ms * MS
     }
 
     fn later(&mut self, at: u64, undo: Undo) {
@@ -407,7 +444,7 @@ impl Chaos {
             Fault::Wipe if !can_lose_data(sites, victim) => Fault::Kill,
             fault => fault,
         };
-        let until = self.lasting(now);
+        let until = self.end_of(fault, now);
         let ips: Vec<IpAddr> = sites.iter().map(SimNode::ip).collect();
         let me = ips[victim];
         let other = (victim + self.random.random_range(1..sites.len())) % sites.len();
@@ -465,6 +502,20 @@ impl Chaos {
             Fault::StoreOutage => {
                 simulation::take_store_down(true);
                 self.later(until, Undo::StoreOutage);
+            }
+            // The instance changes when the outage ends, so late batches can still reach the old one.
+            Fault::StoreFailover => {
+                simulation::take_store_down(true);
+                self.later(until, Undo::StoreFailover);
+            }
+            Fault::StoreRollback => {
+                if self.rollback.is_none() {
+                    self.rollback = Some(Rollback::new(&mut self.random, now, until - now));
+                }
+            }
+            Fault::StoreCutOff => {
+                sites[victim].machine.set_reaches_store(false);
+                self.later(until, Undo::StoreCutOff(victim));
             }
         }
     }
@@ -550,6 +601,7 @@ impl Chaos {
     /// Reverts all active faults.
     pub fn end(&mut self, now: u64, sites: &mut [SimNode], network: &NetworkHandle) {
         self.traps.clear();
+        self.rollback = None;
         for module in MOVED {
             pulse::inject_failures(module, 0, 0);
         }
@@ -610,5 +662,10 @@ fn undo(undo: Undo, sites: &mut [SimNode], network: &NetworkHandle) {
         Undo::Wall(index) => sites[index].machine.set_wall_offset(0),
         Undo::Disk(index) => sites[index].machine.set_disk(Duration::from_millis(1)),
         Undo::StoreOutage => simulation::take_store_down(false),
+        Undo::StoreFailover => {
+            store::fail_over();
+            simulation::take_store_down(false);
+        }
+        Undo::StoreCutOff(index) => sites[index].machine.set_reaches_store(true),
     }
 }

@@ -37,6 +37,7 @@ pub mod shards;
 pub mod site;
 pub mod state;
 pub mod status;
+pub mod store;
 
 /// The generated code.
 #[allow(

@@ -13,7 +13,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -50,6 +50,7 @@ pub struct MachineEnv {
     wrong: AtomicI64,
     /// Maximum disk latency, in microseconds.
     disk: AtomicU64,
+    reaches_store: AtomicBool,
     control: Mutex<Option<Handle>>,
 }
 
@@ -96,6 +97,10 @@ impl simulation::Machine for MachineEnv {
     fn disk(&self) -> Duration {
         let max = self.disk.load(Ordering::Relaxed);
         Duration::from_micros(rand::random_range(0..=max))
+    }
+
+    fn reaches_store(&self) -> bool {
+        self.reaches_store.load(Ordering::Relaxed)
     }
 
     fn control(&self) -> Option<Handle> {
@@ -191,6 +196,7 @@ impl Machine {
             suspended: AtomicU64::new(0),
             wrong: AtomicI64::new(0),
             disk: AtomicU64::new(1000),
+            reaches_store: AtomicBool::new(true),
             control: Mutex::default(),
         };
         Self {
@@ -229,6 +235,11 @@ impl Machine {
     /// Sets the maximum disk latency.
     pub fn set_disk(&self, max: Duration) {
         self.board.disk.store(u64::try_from(max.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Sets whether the machine can reach the store.
+    pub fn set_reaches_store(&self, reaches_store: bool) {
+        self.board.reaches_store.store(reaches_store, Ordering::Relaxed);
     }
 
     /// Returns `true` if a process is running on the machine.

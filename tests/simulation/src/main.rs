@@ -17,6 +17,7 @@ use outpost_simulation::{
     machine::turn,
     paths::Hops,
     run::{Plan, Report, Waits, run},
+    shards::RollbackStats,
     status::Reported,
 };
 use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
@@ -33,6 +34,7 @@ const LONGEST: Duration = Duration::from_secs(300);
   outpost-simulation run --from 5000 --minutes 10  # Run for ten minutes
   outpost-simulation replay 42                     # Replay a seed and print its report
   outpost-simulation replay 42 --trace             # Also print the logs
+  outpost-simulation run --only store-rollback     # Inject a single kind of fault
   outpost-simulation run --break no-lease-check    # Disable a safety rule and expect a violation
 
 Exit codes: 0 if all invariants held, 1 if an invariant was violated, 2 on invalid arguments."
@@ -87,6 +89,9 @@ struct Options {
     /// Enable an additional kind of fault.
     #[arg(long, value_enum)]
     with: Vec<Extra>,
+    /// Inject only this kind of fault. Can be repeated.
+    #[arg(long, value_enum, conflicts_with = "with")]
+    only: Vec<Fault>,
     /// Instead of injecting faults, block all shared worker threads on every node.
     #[arg(long)]
     hog: bool,
@@ -137,6 +142,8 @@ enum Broken {
     OvertakenEvent,
     /// Omit module problems from `status`.
     SilentStatus,
+    /// Keep delivering from memory after the store may have lost commits, instead of reading the outbox again.
+    NoRescan,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -171,12 +178,13 @@ impl Options {
             Broken::DoubledEvent => SafetyRule::ReceiverDeletesEntry,
             Broken::OvertakenEvent => SafetyRule::DeliveryIsOrderedByKey,
             Broken::SilentStatus => SafetyRule::StatusReportsProblems,
+            Broken::NoRescan => SafetyRule::OutboxIsReadAfterFailover,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
             Extra::Mute => Fault::Mute,
         });
-        Plan { seed, seconds: self.seconds, broken, with: with.collect(), hog: self.hog }
+        Plan { seed, seconds: self.seconds, broken, with: with.collect(), only: self.only.clone(), hog: self.hog }
     }
 
     /// Converts the options back into command-line arguments.
@@ -194,6 +202,9 @@ impl Options {
             if let Some(name) = name(&|| extra.to_possible_value()) {
                 written.extend(["--with".to_owned(), name]);
             }
+        }
+        for value in self.only.iter().filter_map(ValueEnum::to_possible_value) {
+            written.extend(["--only".to_owned(), value.get_name().to_owned()]);
         }
         written
     }
@@ -271,6 +282,7 @@ struct Totals {
     moves: u64,
     failovers: u64,
     splits: u64,
+    rollbacks: RollbackStats,
     faults: BTreeMap<String, u64>,
     sprung: u64,
     starts: u64,
@@ -312,6 +324,10 @@ impl Totals {
         self.moves += report.moves;
         self.failovers += report.failovers;
         self.splits += report.splits;
+        self.rollbacks.count += report.rollbacks.count;
+        self.rollbacks.lost_changes += report.rollbacks.lost_changes;
+        self.rollbacks.lost_deliveries += report.rollbacks.lost_deliveries;
+        self.rollbacks.reports += report.rollbacks.reports;
         self.sprung += report.sprung;
         self.starts += report.starts;
         self.slowest_recovery_ms = self.slowest_recovery_ms.max(report.recovered_ms);
@@ -361,6 +377,12 @@ impl fmt::Display for Totals {
         let faults: u64 = self.faults.values().sum();
         let kinds: Vec<String> = self.faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         writeln!(f, "splits        {}", self.splits)?;
+        let RollbackStats { count, lost_changes, lost_deliveries, reports } = self.rollbacks;
+        writeln!(
+            f,
+            "rollbacks     {count}, which undid {lost_changes} changes and {lost_deliveries} deliveries; \
+             {reports} loss reports"
+        )?;
         write!(f, "faults        {faults}, {} of them at a step of a move: {}", self.sprung, kinds.join(", "))
     }
 }

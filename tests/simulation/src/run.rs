@@ -27,8 +27,9 @@ use crate::{
     network::{Counts, MS, NetworkHandle, Quality},
     paths::Hops,
     pulse, replicas, shards,
+    shards::RollbackStats,
     site::{Ended, NodeSample, SimNode},
-    status,
+    status, store,
 };
 
 /// A second, in nanoseconds.
@@ -60,6 +61,8 @@ pub struct Plan {
     pub broken: Option<SafetyRule>,
     /// Faults to enable in addition to the defaults.
     pub with: Vec<Fault>,
+    /// Faults to enable instead of the defaults, unless this is empty.
+    pub only: Vec<Fault>,
     /// Whether the only fault is a module that blocks all workers on every node.
     pub hog: bool,
 }
@@ -104,6 +107,8 @@ pub struct Report {
     pub failovers: u64,
     /// Number of completed splits.
     pub splits: u64,
+    /// Statistics on store rollbacks.
+    pub rollbacks: RollbackStats,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
     /// Number of faults injected at a specific step of a move.
@@ -246,6 +251,7 @@ impl World {
         for site in &mut self.sites {
             let stands = site.pause.is_some_and(|(until, _)| now < until);
             let Some(seen) = site.see() else { continue };
+            store::losses_reported(&site.name, seen.store_losses);
             for (all, own) in hashes.iter_mut().zip(&seen.hashes).filter(|_| !stands) {
                 all.extend(own.iter().map(|(first, last)| (*first, *last, site.index + 1)));
             }
@@ -315,6 +321,9 @@ impl World {
                 return Some(format!("{} is not running or has not joined", site.name));
             };
             live.insert(name, generation);
+            if let Some(problem) = site.look(|seen| seen.store_problem()).flatten() {
+                return Some(format!("{} cannot use the store: {problem}", site.name));
+            }
         }
         let placements: Vec<_> = self.sites.iter_mut().filter_map(|site| site.look(|seen| seen.placement())).collect();
         // Only exclusive modules are compared, because a pool keeps scaling while clients are calling it.
@@ -383,8 +392,8 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     for site in world.sites.iter_mut() {
         site.machine.splits = plan.hog;
     }
-    world.orders.borrow_mut().patient = plan.with.contains(&Fault::Mute);
-    let mut chaos = Chaos::new(StdRng::seed_from_u64(random.random()), &plan.with);
+    world.orders.borrow_mut().patient = plan.with.contains(&Fault::Mute) || plan.only.contains(&Fault::Mute);
+    let mut chaos = Chaos::new(StdRng::seed_from_u64(random.random()), &plan.with, &plan.only);
     let mut report = Report { seed: plan.seed, nodes: world.sites.len(), ..Report::default() };
     let given_up = Rc::new(Cell::new(0_u64));
     scenario(&mut world, &mut chaos, plan, &mut random, &mut report, &given_up);
@@ -407,6 +416,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         moves,
         failovers,
         splits: book::shards().1,
+        rollbacks: store::stats(),
         faults: std::mem::take(&mut chaos.counts),
         sprung: chaos.sprung,
         starts: world.starts,
@@ -494,8 +504,11 @@ fn scenario(
     while fine() && world.now < until && !shards::is_delivered() {
         world.tick();
     }
+    let running: Vec<(String, u64)> =
+        world.sites.iter_mut().filter_map(|site| site.look(|seen| seen.incarnation())).collect();
     book::last_check();
-    shards::last_check();
+    store::last_check(&running);
+    shards::last_check(store::is_rollback_unnoticed());
     if fine() {
         for site in &mut world.sites {
             let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();

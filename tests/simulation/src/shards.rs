@@ -4,6 +4,9 @@
 //! - `vault` is durable and starts with two shards. Its entities have reminders and are evicted quickly. During fault
 //!   injection, its store drops requests and responses and commits batches late. Each list has a twin that is kept in
 //!   sync through events.
+//!
+//! When the store is rolled back, the checks exempt exactly those entries that the rollback removed from a list. An
+//! event whose delivery was undone must be delivered again, but may be overtaken by events that were already underway.
 
 use std::{
     cell::RefCell,
@@ -53,10 +56,15 @@ struct Notes {
     writers: BTreeSet<(String, u64, u32)>,
     /// Acknowledged calls and their epochs, by module and key.
     responded: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
-    /// Reminders set by acknowledged calls.
+    /// Acknowledged calls that set a reminder.
     promised: Vec<KeyedEntry>,
     /// Calls that were dropped outside a move, restart or shutdown, by shard, epoch and key.
     torn: BTreeMap<(String, u64, u32), String>,
+    /// Entries that a rollback of the store removed from a list.
+    lost: BTreeSet<String>,
+    /// Entries whose delivery was undone by a rollback, each with the list position from which later entries must not
+    /// overtake it.
+    undelivered: BTreeMap<String, usize>,
 }
 
 thread_local! {
@@ -256,16 +264,74 @@ fn responded(
 ) {
     // In-memory state may be lost in a failover.
     let kept_since = book::truth(shard).filter(|_| module == TALLY).map_or(0, |record| record.fence);
-    if let Some((lost, at)) = earlier.iter().find(|(id, at)| *at >= kept_since && !ids.contains(id)) {
+    if let Some((lost, at)) = earlier.iter().find(|(id, at)| *at >= kept_since && !ids.contains(id) && !is_lost(id)) {
         book::violation(
             "INV-3, lost update",
             format!("{lost} was acknowledged at epoch {at}, but is missing from `{shard}` at epoch {epoch}"),
         );
     }
     NOTES.with_borrow_mut(|notes| {
+        // A commit that is rolled back before it is confirmed can still succeed when the node retries it.
+        if notes.lost.contains(&entry.id) && stored_list(entry.key).contains(&entry.id) {
+            notes.lost.remove(&entry.id);
+        }
         notes.responded.entry((module, entry.key)).or_default().push((entry.id.clone(), *epoch));
-        notes.promised.extend(entry.reminds.then(|| echo(&entry)));
+        notes.promised.extend(entry.reminds.then_some(entry));
     });
+}
+
+fn is_lost(id: &str) -> bool {
+    NOTES.with_borrow(|notes| notes.lost.contains(id))
+}
+
+fn stored_list(key: u32) -> List {
+    let (state, _) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
+    serde_json::from_slice(&state).unwrap_or_default()
+}
+
+/// Returns the lists and twins that are in the store, by key.
+#[must_use]
+pub fn stored_lists() -> BTreeMap<u32, Vec<String>> {
+    (0..2 * KEYS).map(|key| (key, stored_list(key))).collect()
+}
+
+/// Records the effects of a rollback, given the result of [`stored_lists`] from just `before` it.
+pub fn rolled_back(before: &BTreeMap<u32, Vec<String>>, is_failover: bool, stats: &mut RollbackStats) {
+    NOTES.with_borrow_mut(|notes| {
+        for key in 0..KEYS {
+            let original = stored_list(key);
+            let twin = stored_list(key + KEYS);
+            for id in &before[&key] {
+                if !original.contains(id) {
+                    notes.lost.insert(id.clone());
+                    stats.lost_changes += 1;
+                }
+            }
+            // A sender notices a new instance before it commits anything else. Otherwise, it keeps publishing and
+            // delivering events until another node reports the loss.
+            let limit = if is_failover { original.len() } else { usize::MAX };
+            for id in &before[&(key + KEYS)] {
+                if original.contains(id) && !twin.contains(id) {
+                    let known = notes.undelivered.entry(id.clone()).or_default();
+                    *known = limit.max(*known);
+                    stats.lost_deliveries += 1;
+                }
+            }
+        }
+    });
+}
+
+/// Statistics on the rollbacks of a run.
+#[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
+pub struct RollbackStats {
+    /// Number of times the store was rolled back.
+    pub count: u64,
+    /// Number of list entries that were discarded.
+    pub lost_changes: u64,
+    /// Number of delivered events that were put back into the outbox.
+    pub lost_deliveries: u64,
+    /// Number of losses that were reported to the cluster.
+    pub reports: u64,
 }
 
 /// Returns `true` if every event has been delivered or is blocked by a dead letter.
@@ -274,43 +340,58 @@ pub fn is_delivered() -> bool {
     (0..KEYS).all(|key| simulation::first_entry(VAULT, &Key::new(&key)) != Some(simulation::FirstEntry::Due))
 }
 
-/// Checks that each twin contains the entries of its list exactly once and in order.
-fn check_twins() {
-    let list = |key: u32| -> List {
-        let (state, _) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
-        serde_json::from_slice(&state).unwrap_or_default()
-    };
-    for key in 0..KEYS {
-        let original = list(key);
-        let twin = list(key + KEYS);
-        check_committed(&original);
-        check_committed(&twin);
-        let is_dead_letter =
-            simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::FirstEntry::DeadLetter);
-        if twin != original && !(is_dead_letter && original.starts_with(&twin)) {
-            let same = original.iter().zip(&twin).take_while(|(one, other)| one == other).count();
-            let entries = [&original, &twin].map(|list| list.get(same));
-            book::violation("INV-13", format!("key {key} and its twin differ after {same} entries: {entries:?}"));
+/// Checks that the twin of `key` contains the entries of its list exactly once and in order.
+fn check_twin(key: u32, undelivered: &BTreeMap<String, usize>, is_rollback_unnoticed: bool) {
+    let original = stored_list(key);
+    let twin = stored_list(key + KEYS);
+    check_committed(&original);
+    check_committed(&twin);
+    // Positions in `original` of the entries that have not been found in the twin yet.
+    let mut pending: Vec<usize> = (0..original.len()).collect();
+    for id in &twin {
+        let Some(index) = pending.iter().position(|position| original[*position] == *id) else {
+            let text = format!("the twin of key {key} contains {id} more often than the list does");
+            return book::violation("INV-13, duplicate", text);
+        };
+        let position = pending.remove(index);
+        for overtaken in pending[..index].iter().map(|earlier| &original[*earlier]) {
+            if position >= undelivered.get(overtaken).copied().unwrap_or(0) {
+                return book::violation("INV-13, order", format!("{id} overtook {overtaken} in the twin of key {key}"));
+            }
+        }
+    }
+    if simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::FirstEntry::DeadLetter) {
+        return;
+    }
+    for id in pending.iter().map(|position| &original[*position]) {
+        // A sender only looks for undone deliveries if it knows about the rollback.
+        if !(undelivered.contains_key(id) && is_rollback_unnoticed) {
+            return book::violation("INV-13, stuck", format!("{id} never reached the twin of key {key}"));
         }
     }
 }
 
 /// Checks the twins, and that every reminder either fired or was dead-lettered after being interrupted by two crashes.
-pub fn last_check() {
-    check_twins();
+pub fn last_check(is_rollback_unnoticed: bool) {
     NOTES.with_borrow(|notes| {
-        for KeyedEntry { key, id, .. } in &notes.promised {
-            let (state, reminders) = simulation::stored_entity(VAULT, &Key::new(key)).unwrap_or_default();
-            let is_dead_letter = || {
-                let reminders = String::from_utf8_lossy(&reminders);
-                // In the encoded list, a reminder's error comes after its request and before the next reminder's method
-                // name. The text comes from `count_crash` in `node/src/delivery/attempts.rs`.
-                let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
-                own.is_some_and(|own| own.contains("two crashes"))
-            };
-            if !serde_json::from_slice::<List>(&state).unwrap_or_default().contains(id) && !is_dead_letter() {
+        for key in 0..KEYS {
+            check_twin(key, &notes.undelivered, is_rollback_unnoticed);
+        }
+        for entry in notes.promised.iter().filter(|entry| !notes.lost.contains(&entry.id)) {
+            let KeyedEntry { key, id, .. } = echo(entry);
+            if !stored_list(key).contains(&id) && !is_dead_reminder(key, &id) {
                 book::violation("reminders fire", format!("key {key} is missing {id}"));
             }
         }
     });
+}
+
+/// Returns `true` if the reminder that appends `id` was dead-lettered after being interrupted by two crashes.
+fn is_dead_reminder(key: u32, id: &str) -> bool {
+    let (_, reminders) = simulation::stored_entity(VAULT, &Key::new(&key)).unwrap_or_default();
+    let reminders = String::from_utf8_lossy(&reminders);
+    // In the encoded list, a reminder's error comes after its request and before the next reminder's method name. The
+    // text comes from `count_crash` in `node/src/delivery/attempts.rs`.
+    let own = reminders.split_once(id).and_then(|(_, rest)| rest.split(SERVICES[1]).next());
+    own.is_some_and(|own| own.contains("two crashes"))
 }

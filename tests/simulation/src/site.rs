@@ -62,6 +62,8 @@ pub struct NodeSample {
     pub waiting: usize,
     /// Longest wait among ordinary queued calls, and among calls waiting for a local module to start.
     pub waited: [Duration; 2],
+    /// Number of reports in the placement log that the store has lost commits.
+    pub store_losses: u64,
 }
 
 #[derive(Debug, Default)]
@@ -292,7 +294,9 @@ impl SimNode {
             let admits = app::SERVICES.map(|service| observer.admits(service));
             let leads_in = observer.is_leader().then(|| observer.term());
             let hashes = shards::SERVICES.map(|service| observer.admitted_hashes(service));
-            let mut seen = NodeSample { hashes, admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2] };
+            let store_losses = observer.store_losses();
+            let mut seen =
+                NodeSample { hashes, admits, leads_in, waiting: 0, waited: [Duration::ZERO; 2], store_losses };
             for waits in app::SERVICES.map(|service| observer.waits(service)) {
                 seen.waiting = seen.waiting.max(waits.len());
                 for (waited, starts) in waits {

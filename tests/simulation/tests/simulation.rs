@@ -19,6 +19,20 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
+/// Returns `true` if the output of `run` reports a violation of `invariant` or of one of its subcategories.
+fn violates(output: &str, invariant: &str) -> bool {
+    let Some((_, violation)) = output.split_once(" failed: ") else { return false };
+    violation.strip_prefix(invariant).is_some_and(|rest| rest.starts_with([':', ',', ' ']))
+}
+
+#[test]
+fn invariants_are_matched_by_their_whole_number() {
+    assert!(violates("seed 3 failed: INV-1, two owners: text", "INV-1"));
+    assert!(violates("seed 3 failed: INV-6: text", "INV-6"));
+    assert!(!violates("seed 3 failed: INV-13, order: text", "INV-1"));
+    assert!(!violates("seed 3 failed: INV-6: the task is not running (INV-9)", "INV-9"));
+}
+
 /// Every other simulation test depends on runs being deterministic.
 #[test]
 fn same_seed_replays_the_same_run() {
@@ -37,6 +51,17 @@ fn invariants_hold_under_random_faults() {
     let output = simulate(&["run", "--seeds", FEW]);
     println!("{}", text(&output));
     assert!(output.status.success(), "{}", text(&output));
+}
+
+/// The default mix contains too few store faults for them to overlap.
+#[test]
+fn invariants_hold_under_store_faults() {
+    let lossless = ["--only", "store-failover", "--only", "store-cut-off"];
+    let lossy = ["--only", "store-rollback", "--only", "kill"];
+    for faults in [lossless, lossy] {
+        let output = simulate(&[["run", "--seeds", "4"].as_slice(), faults.as_slice()].concat());
+        assert!(output.status.success(), "{}", text(&output));
+    }
 }
 
 /// `.ci/slow hog` runs the same scenario for an hour.
@@ -91,6 +116,8 @@ fn simulation_detects_each_broken_rule() {
         ("doubled-event", SEEDS, ["INV-13"; 2]),
         ("overtaken-event", SEEDS, ["INV-13"; 2]),
         ("silent-status", FEW, ["INV-17"; 2]),
+        // An event whose delivery was undone is either overtaken by new events or never delivered again.
+        ("no-rescan --only store-rollback", SEEDS, ["INV-13, order", "INV-13, stuck"]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();
@@ -98,7 +125,7 @@ fn simulation_detects_each_broken_rule() {
         assert_eq!(output.status.code(), Some(1), "{broken} was not detected: {}", text(&output));
         let found = text(&output);
         assert!(
-            noticed.iter().any(|noticed| found.contains(noticed)),
+            noticed.iter().any(|noticed| violates(&found, noticed)),
             "{broken} violated an unexpected invariant: {found}"
         );
         assert!(found.contains(&format!("--break {broken}")), "the replay command is missing the flag: {found}");

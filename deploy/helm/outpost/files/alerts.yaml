@@ -74,7 +74,7 @@ groups:
             Module {{ $labels.module }} has been failing to start on {{ $labels.instance }} for more than 5 minutes.
             Check the node logs or run `outpost status` to see the error from its factory.
       - alert: OutpostModuleImpaired
-        expr: max by (job, namespace, module, kind) (outpost_module_problems{kind!~"dead-letters|backlog"}) > 0
+        expr: max by (job, namespace, module, kind) (outpost_module_problems{kind!~"dead-letters|backlog|store-growth"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -82,6 +82,15 @@ groups:
           description: >-
             Module {{ $labels.module }} has been reporting a problem of kind {{ $labels.kind }} for more than 2 minutes
             and may be unable to save or load its state. Run `outpost status` to see the error.
+      - alert: OutpostStoreGrowing
+        expr: max by (job, namespace) (outpost_module_problems{kind="store-growth"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Store is growing without limit.
+          description: >-
+            Obsolete data is not being removed from the store, which will eventually slow it down or fill its disk. Run
+            `outpost status` to see the cause and how to fix it.
       - alert: OutpostDeadLetters
         expr: max by (job, namespace, module, kind, target) (outpost_deliveries_dead_letters) > 0
         for: 2m

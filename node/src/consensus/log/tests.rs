@@ -263,6 +263,7 @@ impl TestNode {
             protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: false,
             store: None,
+            store_since: outpost_proto::id::Timestamp::MIN,
             build: String::new(),
             overrides: Vec::new(),
             needs_state_check: false,

@@ -100,7 +100,7 @@ impl DeliveryBatch {
         }
     }
 
-    /// Returns `true` if an operator command may have discarded the entries since the batch was created.
+    /// Returns `true` if an operator command or a failover may have changed the outbox since the batch was created.
     fn is_stale(&self) -> bool {
         self.dispatcher.revision() != self.revision
     }

@@ -23,6 +23,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -48,6 +49,8 @@ pub(super) struct Lanes {
     buffer_bytes: usize,
     /// Sequence number to assign to the next entry.
     next_number: i64,
+    /// Sequence number at which half of the available ones have been used.
+    halfway_number: i64,
 }
 
 #[derive(Debug, Default)]
@@ -143,7 +146,7 @@ impl ReceiverLane {
 
 impl Lanes {
     pub(super) fn new(concurrency: usize, buffer_bytes: usize) -> Self {
-        Self { lanes: BTreeMap::new(), concurrency, buffer_bytes, next_number: 0 }
+        Self { lanes: BTreeMap::new(), concurrency, buffer_bytes, next_number: 0, halfway_number: i64::MAX }
     }
 
     /// Creates lanes for entries that the module writes in its own database transactions.
@@ -152,6 +155,17 @@ impl Lanes {
     /// the store.
     pub(super) fn for_own_tables(concurrency: usize) -> Self {
         Self { next_number: i64::MAX, ..Self::new(concurrency, 0) }
+    }
+
+    /// Sets the sequence numbers to assign to new entries. They must be higher than those of all stored entries.
+    pub(super) fn use_numbers(&mut self, numbers: Range<i64>) {
+        self.next_number = self.next_number.max(numbers.start);
+        self.halfway_number = numbers.start.midpoint(numbers.end);
+    }
+
+    /// Returns `true` if the shard should be activated again to get more sequence numbers.
+    pub(super) fn is_low_on_numbers(&self) -> bool {
+        self.next_number > self.halfway_number
     }
 
     fn lane(&mut self, receiver: &str) -> &mut ReceiverLane {
@@ -210,8 +224,6 @@ impl Lanes {
             lane.waiting = 0;
         }
         for summary in buckets {
-            // Continue numbering after the stored entries, so that new entries sort after them in their streams.
-            self.next_number = self.next_number.max(summary.last_number.saturating_add(1));
             let lane = self.lane(&summary.receiver);
             lane.waiting += summary.entries;
             lane.change(summary.hash, |bucket| {

@@ -16,12 +16,14 @@ use outpost_proto::{
 };
 use prost::Message as _;
 
-use crate::context::{delivery, headers, message::Reply};
+use crate::context::{delivery, headers, idempotency, message::Reply};
 
 /// Format version, stored as the first byte of the encoding. Nodes reject versions that they do not recognize.
 const VERSION: u8 = 1;
 /// Estimated per-entry bookkeeping overhead in bytes, covering the map and queue entries, pointers and lengths.
 const OVERHEAD: usize = 256;
+/// Header that carries a request's fingerprint in the encoded cache. It is never sent to a caller.
+const FINGERPRINT: HeaderName = HeaderName::from_static("outpost-fingerprint");
 
 /// A cache key that uniquely identifies a call.
 #[derive(Debug, Clone, Eq)]
@@ -35,11 +37,23 @@ pub(crate) struct DedupeKey {
     /// Hash of the request's shard key. Ignored by `Eq` and `Hash`, because the response may have been cached by a
     /// version of the application that was not sharded yet.
     pub(crate) hash: Option<u16>,
+    /// Fingerprint of the request, if the call has an idempotency key. Ignored by `Eq` and `Hash`.
+    pub(crate) fingerprint: Option<u64>,
 }
 
 impl DedupeKey {
     pub(crate) fn with_hash(self, hash: Option<u16>) -> Self {
         Self { hash, ..self }
+    }
+
+    /// Identifies the call by an idempotency key instead of its call ID.
+    ///
+    /// `entity` is the request's shard or entity key, or empty if the method has no key.
+    pub(crate) fn with_idempotency_key(self, key: &str, entity: &[u8], message: &[u8]) -> Self {
+        // An idempotency key can be longer than a call ID, which is all that older nodes can decode. The digest has 64
+        // characters, and the space is an unambiguous separator because the key cannot contain one.
+        let digest = blake3::Hasher::new().update(key.as_bytes()).update(b" ").update(entity).finalize();
+        Self { call_id: digest.to_hex().to_string(), fingerprint: Some(idempotency::fingerprint(message)), ..self }
     }
 
     /// Returns an error indicating that `field` is invalid in an encoded response.
@@ -132,6 +146,14 @@ impl<R> ResponseCache<R> {
         self.responses.get(key).map(|(response, _)| CacheEntry::Completed(response))
     }
 
+    /// Returns `true` if a different request is running or cached under the same idempotency key.
+    pub(crate) fn conflicts_with(&self, key: &DedupeKey) -> bool {
+        let Some(fingerprint) = key.fingerprint else { return false };
+        let running = self.running.get_key_value(key).map(|(known, _)| known);
+        let known = running.or_else(|| self.responses.get_key_value(key).map(|(known, _)| known));
+        known.and_then(|known| known.fingerprint).is_some_and(|original| original != fingerprint)
+    }
+
     /// Records that a call has started, evicting old responses if necessary.
     ///
     /// When the call finishes, its response replaces any response already cached under the same key.
@@ -150,6 +172,20 @@ impl<R> ResponseCache<R> {
     /// Caches the response of a completed call.
     pub(crate) fn finish(&mut self, key: DedupeKey, response: Arc<Reply>) {
         self.running.remove(&key);
+        self.insert(key, response);
+    }
+
+    /// Replaces every cached response with `response`.
+    pub(crate) fn replace_all(&mut self, response: &Arc<Reply>) {
+        for key in self.order.clone() {
+            // An earlier replacement may have evicted the key.
+            if self.responses.contains_key(&key) {
+                self.insert(key, Arc::clone(response));
+            }
+        }
+    }
+
+    fn insert(&mut self, key: DedupeKey, response: Arc<Reply>) {
         // The key is stored twice, in `responses` and in `order`.
         let size = OVERHEAD + 2 * (key.method.len() + key.call_id.len() + key.client.len()) + response.size();
         match self.responses.insert(key.clone(), (response, size)) {
@@ -229,13 +265,17 @@ impl Reply {
 }
 
 fn to_proto(key: &DedupeKey, reply: &Reply) -> CachedResponse {
+    let mut headers = fields(&reply.headers);
+    if let Some(fingerprint) = key.fingerprint {
+        headers.push(CachedHeader { name: FINGERPRINT.to_string(), value: fingerprint.to_string().into_bytes() });
+    }
     CachedResponse {
         method: key.method.clone(),
         call_id: key.call_id.clone(),
         client: key.client.clone(),
         key_hash: key.hash.map(u32::from),
         http_status: u32::from(reply.status.as_u16()),
-        headers: fields(&reply.headers),
+        headers,
         body: reply.body.to_vec(),
         trailers: reply.trailers.as_ref().map(fields).unwrap_or_default(),
         has_trailers: reply.trailers.is_some(),
@@ -252,12 +292,13 @@ fn fields(headers: &HeaderMap) -> Vec<CachedHeader> {
 fn from_proto(response: CachedResponse) -> Result<(DedupeKey, Reply), DecodeCacheError> {
     let CachedResponse { method, call_id, http_status, headers, body, trailers, has_trailers, client, key_hash } =
         response;
-    let key = DedupeKey { method, call_id, client, hash: key_hash.and_then(|hash| hash.try_into().ok()) };
+    let hash = key_hash.and_then(|hash| hash.try_into().ok());
+    let mut key = DedupeKey { method, call_id, client, hash, fingerprint: None };
     if !delivery::is_valid(key.call_id.as_bytes()) {
         return Err(key.invalid("call ID"));
     }
     let status = u16::try_from(http_status).ok().and_then(|status| StatusCode::from_u16(status).ok());
-    let reply = Reply {
+    let mut reply = Reply {
         status: status.ok_or_else(|| key.invalid("HTTP status"))?,
         headers: decode_headers(headers).ok_or_else(|| key.invalid("header"))?,
         body: body.into(),
@@ -267,6 +308,7 @@ fn from_proto(response: CachedResponse) -> Result<(DedupeKey, Reply), DecodeCach
             None
         },
     };
+    key.fingerprint = reply.headers.remove(FINGERPRINT).and_then(|value| value.to_str().ok()?.parse().ok());
     Ok((key, reply))
 }
 
@@ -294,6 +336,7 @@ mod tests {
             call_id: call_id.to_owned(),
             client: String::new(),
             hash: None,
+            fingerprint: None,
         }
     }
 

@@ -28,6 +28,8 @@ use crate::{
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Minimum interval between checkpoints.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// Number of checkpoints at which a failure to delete the old ones is reported as a problem.
+const MAX_STORED_CHECKPOINTS: usize = 10;
 
 /// Writes checkpoints for a single module instance.
 #[derive(Debug)]
@@ -213,9 +215,22 @@ impl CheckpointWriter {
     async fn delete_old(&self) -> Result<(), BoxError> {
         let checkpoints = &self.checkpoints;
         let dir = checkpoints.of(&self.shard);
-        for old in checkpoints.list(&self.shard).await?.into_iter().skip(RETAINED_CHECKPOINTS) {
-            checkpoints.with_timeout("deleting a checkpoint", checkpoints.backend.delete(&dir, &old.file())).await?;
+        let stored = checkpoints.list(&self.shard).await?;
+        for old in stored.iter().skip(RETAINED_CHECKPOINTS) {
+            let deleted =
+                checkpoints.with_timeout("deleting a checkpoint", checkpoints.backend.delete(&dir, &old.file())).await;
+            if let Err(error) = &deleted
+                && stored.len() >= MAX_STORED_CHECKPOINTS
+            {
+                let text = format!(
+                    "old checkpoints are accumulating because deleting them is failing: {error}; check that the node \
+                     has permission to delete checkpoints"
+                );
+                self.supervisor.report_problem(Problem::StoreGrowth, &self.shard, &text);
+            }
+            deleted?;
         }
+        self.supervisor.resolve_problem(Problem::StoreGrowth, &self.shard);
         Ok(())
     }
 }

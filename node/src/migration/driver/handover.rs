@@ -21,7 +21,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{CANCEL_GRACE_PERIOD, ClosedGate, ModuleDriver, OpenParams};
+use super::{CANCEL_GRACE_PERIOD, ClosedGate, ModuleDriver, OpenParams, instance::Instance};
 use crate::{
     context::call_path::CallPath,
     host::deliveries::DeliverySources,
@@ -90,7 +90,7 @@ impl ModuleDriver {
         let checkpoints = self.deps.checkpoints.clone();
         let ownership = instance.running.ownership.clone();
         let limit = self.deps.start_timeout;
-        let permit = self.activation_permit(&module);
+        let permit = self.activation_permit(instance, restore);
         self.spawn_job(module.clone(), id, async move {
             let _permit = permit.await;
             let activated = timeout(limit, async {
@@ -120,12 +120,16 @@ impl ModuleDriver {
 
     /// Waits for a permit to activate a shard.
     ///
-    /// Time spent waiting for the permit does not count toward the activation timeout.
+    /// Time spent waiting for the permit does not count toward the activation timeout. A shard that only raises its
+    /// fence in the store needs no permit, because the store raises all pending fences in one request.
     pub(super) fn activation_permit(
         &self,
-        shard: &ModuleName,
+        instance: &Instance,
+        restores_checkpoint: bool,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        let semaphore = self.modules.get(shard).map(|runtime| Arc::clone(&runtime.activations));
+        let does_other_work = restores_checkpoint || instance.running.ownership.has_application_hooks();
+        let runtime = self.modules.get(&instance.module).filter(|runtime| runtime.store.is_none() || does_other_work);
+        let semaphore = runtime.map(|runtime| Arc::clone(&runtime.activations));
         async move { semaphore?.acquire_owned().await.ok() }
     }
 

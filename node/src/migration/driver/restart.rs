@@ -92,6 +92,21 @@ impl ModuleDriver {
         }
     }
 
+    /// Invalidates the cached responses of durable modules if the store has lost commits since the last call.
+    pub(super) fn invalidate_lost_responses(&mut self) {
+        let Some(store) = &self.deps.store else { return };
+        // Shards bring their caches along when they move, so the losses of other nodes count too.
+        let losses = store.condition().borrow().losses + self.state.borrow().store_losses;
+        if std::mem::replace(&mut self.store_losses, losses) == losses {
+            return;
+        }
+        for instance in self.instances.values() {
+            if self.modules.get(&instance.module).is_some_and(|runtime| runtime.store.is_some()) {
+                instance.dedupe_cache.invalidate();
+            }
+        }
+    }
+
     /// Advances every pending restart by one step.
     pub(super) fn restart_failed(&mut self) {
         let failed = self.instances.iter().filter(|(_, instance)| instance.running.tasks.replacement().is_some());
@@ -200,7 +215,7 @@ impl ModuleDriver {
         let module = module.clone();
         let seal_timeout = self.deps.seal_timeout;
         let start_timeout = self.deps.start_timeout;
-        let permit = self.activation_permit(&module);
+        let permit = self.activation_permit(instance, false);
         async move {
             // Callers are already blocked, so streams are closed without a grace period.
             let calls = finish_calls(&module, &gate, &dedupe_cache, seal_timeout, Duration::ZERO);

@@ -340,6 +340,7 @@ impl Joiner<'_> {
             protocol: ProtocolLevel::CURRENT,
             keeps_checkpoints: node.data_dir.is_some() && checkpoints.url.is_empty() && store.url.expose().is_empty(),
             store: self.store.clone(),
+            store_since: Timestamp::MIN,
             build,
             overrides: cluster.allow_incompatible.clone(),
             needs_state_check: false,

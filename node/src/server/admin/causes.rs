@@ -37,10 +37,15 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule],
             causes.add_lease(state, node, member.lease);
         }
         if let Some(problem) = state.store_problem(record) {
-            let text =
-                separate_files(state, record).unwrap_or_else(|| format!("durable modules cannot run: {problem}"));
+            let is_outage = matches!(record.store, Some(Err(_)));
+            let text = match separate_files(state, record) {
+                Some(text) => text,
+                None if is_outage => problem.clone(),
+                None => format!("durable modules cannot run: {problem}"),
+            };
+            let key = if is_outage { CauseKey::StoreOutage } else { CauseKey::text(&text) };
             for (module, _) in record.modules.iter().filter(|(_, declared)| declared.uses_store) {
-                causes.add(Some(module.as_str()), Some(node), CauseKey::text(&text), &text);
+                causes.add(Some(module.as_str()), Some(node), key.clone(), &text);
             }
             store_problems.push(problem);
         } else if let Some(unready) = &member.unready {
@@ -74,7 +79,7 @@ fn separate_files(state: &State, record: &Node) -> Option<String> {
     let recorded = state.store.as_ref()?;
     let mut present = state.nodes.values().filter(|other| !other.left);
     let is_in_use = present.any(|other| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id));
-    (own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
+    (own.id != recorded.id && own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
         format!(
             "durable modules cannot run because each node has a separate SQLite file and the data is in {}; to enable \
              failover, set `store.url` to a PostgreSQL database that all nodes can reach",
@@ -93,6 +98,7 @@ enum CauseKey {
         kind: String,
     },
     StoreOutage,
+    StoreGrowth,
 }
 
 impl CauseKey {
@@ -108,6 +114,7 @@ impl CauseKey {
         match symptom.kind.as_str() {
             "" => Self::text(&symptom.text),
             kind if kind == Problem::StoreUnreachable.kind() => Self::StoreOutage,
+            kind if kind == Problem::StoreGrowth.kind() => Self::StoreGrowth,
             kind => Self::kind(module.module(), kind),
         }
     }
@@ -341,6 +348,12 @@ mod tests {
         ];
         assert_eq!(merged(&reports[3..]), ["site: on b, avoids a"]);
         assert_eq!(merged(&reports), ["cart, orders: on a, b, no connection"]);
+    }
+
+    #[test]
+    fn store_growth_is_one_line() {
+        let reports = [["a", "cart", "store-growth", "no vacuum"], ["b", "orders", "store-growth", "no vacuum"]];
+        assert_eq!(merged(&reports), ["cart, orders: on a, b, no vacuum"]);
     }
 
     #[test]

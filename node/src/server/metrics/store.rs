@@ -8,7 +8,7 @@ use crate::store::{node_store::NodeStore, stats::BATCH_BOUNDS};
 pub(super) fn write(page: &mut MetricsEncoder<'_>, store: &NodeStore) -> fmt::Result {
     let stats = &store.database.stats;
     let condition = store.condition().borrow().clone();
-    let is_up = condition.id.is_some() && condition.outage.is_none();
+    let is_up = condition.identity.is_some() && condition.outage.is_none();
     page.flag(MetricDescriptor("store_up", "Whether the store is reachable from this node."), is_up)?;
     let descriptor = MetricDescriptor(
         "store_request_duration",

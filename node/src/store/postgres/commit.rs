@@ -1,4 +1,4 @@
-//! Encodes a batch as arguments to the `outpost_commit_2` SQL function, using one array per column.
+//! Encodes a batch as arguments to the `outpost_commit_3` SQL function, using one array per column.
 
 use std::sync::LazyLock;
 
@@ -14,12 +14,12 @@ use crate::store::{
     entry::{EntryId, OutboxEntry},
 };
 
-/// Number of parameters that `outpost_commit_2` takes.
-const PARAMETERS: usize = 41;
+/// Number of parameters that `outpost_commit_3` takes.
+const PARAMETERS: usize = 42;
 
 static COMMIT: LazyLock<String> = LazyLock::new(|| {
     let parameters: Vec<String> = (1..=PARAMETERS).map(|number| format!("${number}")).collect();
-    format!("SELECT * FROM outpost_commit_2({})", parameters.join(", "))
+    format!("SELECT * FROM outpost_commit_3({})", parameters.join(", "))
 });
 
 /// The function arguments, in positional order.
@@ -60,11 +60,13 @@ fn sql_index(index: usize) -> i64 {
     index as i64 + 1
 }
 
-pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<Option<CommitResult>, Error> {
-    let WriteBatch { writer, min_position, position, now, fencing_tokens, .. } = batch;
+pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitResult, Error> {
+    let WriteBatch { after, position, now, fencing_tokens, .. } = batch;
     let mut arguments = CommitArguments::default();
-    arguments.add(Type::TEXT, writer);
-    for number in [min_position.generation, min_position.batch, position.generation, position.batch, sql_time(*now)] {
+    arguments.add(Type::TEXT, &after.store.instance);
+    arguments.add(Type::TEXT, &after.writer);
+    for number in [after.position.generation, after.position.batch, position.generation, position.batch, sql_time(*now)]
+    {
         arguments.add(Type::INT8, number);
     }
     let tokens: Vec<_> = fencing_tokens.iter().map(AsRef::as_ref).collect();
@@ -79,12 +81,12 @@ pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<Option<Co
     // The server sends the result row before it commits. This method waits for the complete response, which includes
     // the commit.
     let row = client.query_typed_one(&COMMIT, &parameters).await?;
-    let Some(held) = row.try_get::<_, Option<Vec<i64>>>(0)? else { return Ok(None) };
+    let held: Vec<i64> = row.try_get(0)?;
     let duplicates: Vec<i64> = row.try_get(1)?;
-    Ok(Some(CommitResult {
+    Ok(CommitResult {
         held: (0..fencing_tokens.len()).map(|index| held.contains(&sql_index(index))).collect(),
         duplicates: duplicates.into_iter().map(|sql_index| sql_index as usize - 1).collect(),
-    }))
+    })
 }
 
 fn add_changes<'a>(arguments: &mut CommitArguments<'a>, WriteBatch { fencing_tokens, changes, .. }: &'a WriteBatch) {

@@ -1,233 +1,243 @@
-//! Parses PostgreSQL connection URLs and establishes connections.
+//! Establishes connections to the servers in a PostgreSQL URL.
 
-use std::{io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+mod options;
+mod tls;
+mod url;
+
+use std::{error::Error as _, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use outpost_proto::text::with_causes;
-use percent_encoding::percent_decode_str;
-use tokio::task::JoinError;
+use tokio::{task::JoinError, time::timeout};
 use tokio_postgres::{
     Client, Config, Connection, Socket,
-    config::{Host, SslMode, TargetSessionAttrs},
+    config::{SslMode, SslNegotiation},
+    error::SqlState,
     tls::MakeTlsConnect,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
-use tokio_rustls::rustls::{
-    self, ClientConfig, RootCertStore,
-    crypto::aws_lc_rs,
-    pki_types::{
-        CertificateDer,
-        pem::{self, PemObject as _},
-    },
+use tokio_rustls::rustls::{self, CertificateError};
+
+pub(crate) use self::url::UrlError;
+use self::{
+    tls::{TlsError, TlsMode, TlsSettings},
+    url::{PgHost, PgUrl},
+};
+use crate::{
+    config::StoreSettings,
+    machine::{disk, net::lookup_host},
 };
 
-use crate::{config::StoreSettings, machine::disk};
-
 type TlsStream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
-
-/// Idle time after which the kernel starts sending TCP keepalive probes.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
-/// Error returned when a PostgreSQL URL is invalid. The messages never include the password.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum UrlError {
-    #[error(
-        "special characters in the username or password must be percent-encoded; use `%40` for `@` and `%3F` for `?`"
-    )]
-    UnescapedCredentials,
-    /// The URL has an unknown option. Its name is omitted because it could be part of a password that contains `&`.
-    #[error("unknown connection option in URL; check the option names and encode any `&` in a value as `%26`")]
-    UnknownOption,
-    #[error("{}", with_causes(.0))]
-    Syntax(tokio_postgres::Error),
-    #[error("connection options must be separated from the database name by `?`")]
-    OptionsInPath,
-    #[error("missing user or host in URL; expected `postgres://USER@HOST/DATABASE`")]
-    MissingUserOrHost,
-    #[error("`sslmode={0}` is not supported; use `verify-full` or `disable`")]
-    UnsupportedSslMode(String),
-}
-
-impl From<tokio_postgres::Error> for UrlError {
-    fn from(error: tokio_postgres::Error) -> Self {
-        if with_causes(&error).contains("unknown option") { Self::UnknownOption } else { Self::Syntax(error) }
-    }
-}
+pub(super) type PgConnection = (Client, Connection<Socket, TlsStream>);
 
 /// Error returned when connecting to the server fails.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PgConnectError {
+    #[error("failed to resolve `{name}`: {error}")]
+    Resolve { name: String, error: io::Error },
     #[error("failed to read `{}` (`store.password_file`): {error}", file.display())]
     PasswordFile { file: PathBuf, error: io::Error },
-    #[error("failed to read `{}` (`sslrootcert`): {error}", file.display())]
-    RootCertificates { file: PathBuf, error: pem::Error },
     #[error(transparent)]
-    TlsConfig(#[from] rustls::Error),
+    Tls(#[from] TlsError),
     #[error(transparent)]
     Task(#[from] JoinError),
-    #[error("{}; specify the server's CA certificate with `sslrootcert=FILE` in `store.url`", with_causes(.0))]
-    UntrustedCertificate(tokio_postgres::Error),
-    #[error("{}; to connect without TLS, add `sslmode=disable` to `store.url`", with_causes(.0))]
-    TlsUnsupported(tokio_postgres::Error),
+    #[error("connection attempt timed out after {0:?} (`connect_timeout`)")]
+    TimedOut(Duration),
+    #[error(
+        "the server's certificate is not signed by a trusted CA; specify the CA certificate with `sslrootcert=FILE` in \
+         `store.url`, or use `sslmode=require` to encrypt the connection without verifying the server"
+    )]
+    UnknownIssuer,
+    #[error("the server's certificate is not signed by a CA in `{}` (`sslrootcert`)", .0.display())]
+    WrongIssuer(PathBuf),
+    #[error(
+        "{0}; use a matching host name in `store.url`, or `sslmode=verify-ca` with `sslrootcert=FILE` to only verify \
+         the issuer"
+    )]
+    WrongName(CertificateError),
+    // The message from rustls includes the current time, so every attempt would be reported as a new error.
+    #[error("the server's certificate has expired or is not valid yet")]
+    OutsideValidity,
+    #[error("the server does not support TLS; to connect without TLS, use `sslmode=disable` in `store.url`")]
+    TlsUnsupported,
+    #[error("{}; note that `sslnegotiation=direct` requires PostgreSQL 17 or later", with_causes(.0))]
+    DirectHandshake(tokio_postgres::Error),
+    /// Both attempts of `sslmode=allow` or `sslmode=prefer` failed, for different reasons.
+    #[error("{0}; {1}")]
+    BothAttempts(Box<Self>, Box<Self>),
     #[error("{}", with_causes(.0))]
     Driver(tokio_postgres::Error),
 }
 
-impl From<tokio_postgres::Error> for PgConnectError {
-    fn from(error: tokio_postgres::Error) -> Self {
-        // The driver doesn't expose the error kind, so we have to match on the message.
-        let message = with_causes(&error);
-        if message.contains("certificate") {
-            Self::UntrustedCertificate(error)
-        } else if message.contains("does not support TLS") {
-            Self::TlsUnsupported(error)
-        } else {
-            Self::Driver(error)
-        }
-    }
-}
-
-/// Connection settings for a PostgreSQL server.
+/// Connection settings for a PostgreSQL server and its standbys.
 #[derive(Debug, Clone)]
 pub(in crate::store) struct PgServer {
-    config: Config,
-    /// Path to the CA certificates used to verify the server. If `None`, the system roots are used.
-    ca_file: Option<PathBuf>,
+    url: Arc<PgUrl>,
     password_file: Option<PathBuf>,
 }
 
+/// One address of a host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum PgAddress {
+    /// A TCP endpoint, along with the name to use for SNI and certificate verification.
+    Tcp { name: String, ip: IpAddr, port: u16 },
+    /// A Unix socket. The port is part of its file name.
+    Unix { dir: PathBuf, port: u16 },
+}
+
 impl PgServer {
-    /// Parses a libpq-style URL. When TLS is used, the server's certificate and hostname are always verified.
+    /// Parses a libpq connection URL.
     pub(in crate::store) fn new(settings: &StoreSettings) -> Result<Self, UrlError> {
-        let url = settings.url.expose();
-        let (start, query) = url.split_once('?').unwrap_or((url, ""));
-        // Part of such a password would be parsed as a host or an option, and could then leak into error messages.
-        if start.matches('@').count() > 1 || query.contains('@') {
-            return Err(UrlError::UnescapedCredentials);
-        }
-        // The driver doesn't support `sslrootcert` or most `sslmode` values, so we handle those ourselves.
-        let (tls_options, others): (Vec<&str>, Vec<&str>) =
-            query.split('&').partition(|pair| pair.starts_with("sslmode=") || pair.starts_with("sslrootcert="));
-        let ssl_mode = tls_options.iter().find_map(|pair| pair.strip_prefix("sslmode="));
-        let root_certificate = tls_options.iter().find_map(|pair| pair.strip_prefix("sslrootcert="));
-        let mut config: Config = format!("{start}?{}", others.join("&")).parse()?;
-        if config.get_dbname().is_some_and(|name| name.contains('=')) {
-            return Err(UrlError::OptionsInPath);
-        }
-        if config.get_hosts().is_empty() || config.get_user().is_none() {
-            return Err(UrlError::MissingUserOrHost);
-        }
-        let ca_file = root_certificate.map(|path| percent_decode_str(path).decode_utf8_lossy().into_owned());
-        let is_local = config.get_hosts().iter().all(is_local) && ca_file.is_none();
-        config.ssl_mode(match ssl_mode {
-            None if is_local => SslMode::Disable,
-            Some("disable") => SslMode::Disable,
-            None | Some("require" | "verify-full") => SslMode::Require,
-            Some(other) => return Err(UrlError::UnsupportedSslMode(other.to_owned())),
-        });
-        // If multiple hosts are listed, only connect to the primary.
-        config.target_session_attrs(TargetSessionAttrs::ReadWrite).keepalives_idle(KEEPALIVE);
-        // Split the timeout between the hosts, so that an unresponsive one leaves time to try the next.
-        let share = settings.timeout.get() / (config.get_hosts().len() as u32 + 1);
-        config.connect_timeout(config.get_connect_timeout().copied().unwrap_or(share));
-        config.tcp_user_timeout(config.get_tcp_user_timeout().copied().unwrap_or(2 * KEEPALIVE));
-        if config.get_application_name().is_none() {
-            config.application_name("outpost");
-        }
-        let ca_file = ca_file.filter(|path| path != "system").map(PathBuf::from);
-        Ok(Self { config, ca_file, password_file: settings.password_file.clone() })
+        let url = Arc::new(PgUrl::parse(settings.url.expose())?);
+        Ok(Self { url, password_file: settings.password_file.clone() })
     }
 
     /// Returns a human-readable URL containing only the hosts and database name.
     pub(in crate::store) fn display_url(&self) -> String {
-        let ports = self.config.get_ports();
-        let hosts = self.config.get_hosts().iter().enumerate().map(|(index, host)| match host {
-            Host::Tcp(name) => format!("{name}:{}", ports.get(index).or(ports.first()).unwrap_or(&5432)),
-            Host::Unix(dir) => dir.display().to_string(),
-        });
-        format!("postgres://{}/{}", hosts.collect::<Vec<_>>().join(","), self.config.get_dbname().unwrap_or_default())
+        self.url.to_string()
     }
 
-    /// Opens a new connection.
+    /// Returns the number of hosts in the URL, which is at least 1.
+    pub(super) fn hosts(&self) -> usize {
+        self.url.hosts.len()
+    }
+
+    /// Returns the name and port of a host, for use in messages.
+    pub(super) fn display_host(&self, host: usize) -> String {
+        self.url.hosts[host].to_string()
+    }
+
+    /// Looks up the addresses of a host. The list is never empty.
+    pub(super) async fn resolve(&self, host: usize) -> Result<Vec<PgAddress>, PgConnectError> {
+        match self.url.hosts[host].clone() {
+            PgHost::Unix { dir, port } => Ok(vec![PgAddress::Unix { dir, port }]),
+            PgHost::Tcp { name, ip: Some(ip), port } => Ok(vec![PgAddress::Tcp { name, ip, port }]),
+            PgHost::Tcp { name, ip: None, port } => {
+                look_up(&name, port).await.map_err(|error| PgConnectError::Resolve { name, error })
+            }
+        }
+    }
+
+    /// Opens a new connection to one address. The server may turn out to be a standby.
     ///
-    /// The password and CA files are reread on every call, so they can be rotated without a restart.
-    pub(super) async fn connect(&self) -> Result<(Client, Connection<Socket, TlsStream>), PgConnectError> {
-        let server = self.clone();
-        let (config, tls) = disk::blocking(move || server.load_files()).await??;
-        Ok(config.connect(MakeRustlsConnect::new(tls)).await?)
+    /// The password, certificate and key files are reread on every call, so they can be rotated without a restart.
+    pub(super) async fn connect(&self, address: &PgAddress) -> Result<PgConnection, PgConnectError> {
+        // The driver's own `connect_timeout` would only cover the TCP handshake.
+        match self.url.connect_timeout {
+            Some(limit) => {
+                timeout(limit, self.negotiate(address)).await.map_err(|_| PgConnectError::TimedOut(limit))?
+            }
+            None => self.negotiate(address).await,
+        }
     }
 
-    fn load_files(self) -> Result<(Config, ClientConfig), PgConnectError> {
-        let Self { mut config, ca_file, password_file } = self;
-        if let Some(file) = password_file {
-            let password =
-                std::fs::read_to_string(&file).map_err(|error| PgConnectError::PasswordFile { file, error })?;
-            config.password(password.trim_end_matches(['\r', '\n']));
+    /// Connects with or without TLS, and tries the other way if the mode allows it.
+    async fn negotiate(&self, address: &PgAddress) -> Result<PgConnection, PgConnectError> {
+        let mut config = self.url.config.clone();
+        let tls = match address {
+            PgAddress::Tcp { name, ip, port } => {
+                config.host(name).hostaddr(*ip).port(*port);
+                self.url.tls.clone()
+            }
+            // Like libpq, ignore `sslmode` for Unix sockets, on which the server never offers TLS.
+            PgAddress::Unix { dir, port } => {
+                config.host_path(dir).port(*port);
+                TlsSettings::default()
+            }
+        };
+        let mode = tls.mode;
+        let password_file = self.password_file.clone();
+        let (mut config, connector) = disk::blocking(move || load_files(config, password_file, &tls)).await??;
+
+        config.ssl_mode(match mode {
+            TlsMode::Disable | TlsMode::Allow => SslMode::Disable,
+            TlsMode::Prefer => SslMode::Prefer,
+            TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => SslMode::Require,
+        });
+        let first = match config.connect(connector.clone()).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
+        };
+        config.ssl_mode(match mode {
+            TlsMode::Allow if first.as_db_error().is_some() => SslMode::Prefer,
+            // libpq also falls back if the password is wrong, but that would expose it for no good reason.
+            TlsMode::Prefer if is_tls_failure(&first) || is_rejected_by_host_rules(&first) => SslMode::Disable,
+            _ => return Err(self.explain(first)),
+        });
+        match config.connect(connector).await {
+            Ok(connection) => Ok(connection),
+            Err(second) if with_causes(&second) == with_causes(&first) => Err(self.explain(first)),
+            Err(second) => Err(PgConnectError::BothAttempts(self.explain(first).into(), self.explain(second).into())),
         }
-        let mut roots = RootCertStore::empty();
-        if config.get_ssl_mode() != SslMode::Disable {
-            roots.add_parsable_certificates(root_certificates(ca_file)?);
+    }
+
+    /// Adds a remedy to the errors that can be fixed in the URL.
+    fn explain(&self, error: tokio_postgres::Error) -> PgConnectError {
+        if let Some(rustls::Error::InvalidCertificate(problem)) = rustls_error(&error) {
+            return match problem {
+                CertificateError::UnknownIssuer => match &self.url.tls.root_file {
+                    Some(file) => PgConnectError::WrongIssuer(file.clone()),
+                    None => PgConnectError::UnknownIssuer,
+                },
+                CertificateError::NotValidForNameContext { .. } => PgConnectError::WrongName(problem.clone()),
+                CertificateError::Expired
+                | CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYet
+                | CertificateError::NotValidYetContext { .. } => PgConnectError::OutsideValidity,
+                _ => PgConnectError::Driver(error),
+            };
         }
-        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-        let tls = tls.with_safe_default_protocol_versions()?;
-        Ok((config, tls.with_root_certificates(roots).with_no_client_auth()))
+        if with_causes(&error).contains("server does not support TLS") {
+            PgConnectError::TlsUnsupported
+        } else if self.url.config.get_ssl_negotiation() == SslNegotiation::Direct && is_handshake_error(&error) {
+            PgConnectError::DirectHandshake(error)
+        } else {
+            PgConnectError::Driver(error)
+        }
     }
 }
 
-/// Loads certificates from a PEM file, or the system root certificates if `file` is `None`.
-fn root_certificates(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>, PgConnectError> {
-    let Some(file) = file else { return Ok(rustls_native_certs::load_native_certs().certs) };
-    let certificates = CertificateDer::pem_file_iter(&file).and_then(Iterator::collect);
-    certificates.map_err(|error| PgConnectError::RootCertificates { file, error })
-}
-
-fn is_local(host: &Host) -> bool {
-    match host {
-        Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
-        Host::Unix(_) => true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Secret;
-
-    fn server(url: &str) -> Result<PgServer, UrlError> {
-        PgServer::new(&StoreSettings { url: Secret::new(url), ..StoreSettings::default() })
-    }
-
-    #[test]
-    fn tls_is_required_unless_loopback_or_disabled() {
-        for (url, mode) in [
-            ("postgres://shop@localhost/shop", SslMode::Disable),
-            ("postgres://shop@127.0.0.1:1,[::1]:2/shop?application_name=x", SslMode::Disable),
-            ("postgres://shop@localhost,db/shop", SslMode::Require),
-            ("postgres://shop@localhost/shop?sslrootcert=ca.pem", SslMode::Require),
-            ("postgresql://shop@db/shop?sslmode=disable", SslMode::Disable),
-        ] {
-            assert_eq!(server(url).unwrap().config.get_ssl_mode(), mode, "{url}");
-        }
-        assert!(
-            server("postgres://shop@db/shop?sslmode=prefer")
-                .unwrap_err()
-                .to_string()
-                .contains("`verify-full` or `disable`")
-        );
-    }
-
-    #[test]
-    fn password_is_never_exposed() {
-        let good = server("postgres://shop:sesame@a,b:6432/shop").unwrap();
-        assert_eq!(good.display_url(), "postgres://a:5432,b:6432/shop");
-        assert!(!format!("{good:?}").contains("sesame"));
-        for url in [
-            "postgres://shop:sesame@a:port/shop",
-            "postgres://shop:open@sesame@a/shop",
-            "postgres://shop:open?sesame=x@a/shop",
-            "postgres://shop@a/shop&password=sesame",
-            "postgres://shop@a/shop?password=open&sesame=x",
-        ] {
-            assert!(!server(url).unwrap_err().to_string().contains("sesame"), "{url}");
+async fn look_up(name: &str, port: u16) -> io::Result<Vec<PgAddress>> {
+    let mut addresses = Vec::new();
+    for found in lookup_host(&format!("{name}:{port}")).await? {
+        let address = PgAddress::Tcp { name: name.to_owned(), ip: found.ip(), port };
+        if !addresses.contains(&address) {
+            addresses.push(address);
         }
     }
+    if addresses.is_empty() {
+        return Err(io::Error::other("no addresses found"));
+    }
+    Ok(addresses)
+}
+
+fn load_files(
+    mut config: Config,
+    password_file: Option<PathBuf>,
+    tls: &TlsSettings,
+) -> Result<(Config, MakeRustlsConnect), PgConnectError> {
+    if let Some(file) = password_file {
+        let password = std::fs::read_to_string(&file).map_err(|error| PgConnectError::PasswordFile { file, error })?;
+        config.password(password.trim_end_matches(['\r', '\n']));
+    }
+    Ok((config, MakeRustlsConnect::new(tls.load()?)))
+}
+
+fn rustls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {
+    error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
+}
+
+fn is_handshake_error(error: &tokio_postgres::Error) -> bool {
+    // The driver doesn't expose the error kind, so we have to match on the message.
+    error.to_string().contains("TLS handshake")
+}
+
+fn is_tls_failure(error: &tokio_postgres::Error) -> bool {
+    // In TLS 1.3, the client only learns that its certificate was rejected after it has completed the handshake.
+    is_handshake_error(error) || rustls_error(error).is_some()
+}
+
+/// Returns `true` if the error may come from `pg_hba.conf`, which can have different rules for TLS connections.
+fn is_rejected_by_host_rules(error: &tokio_postgres::Error) -> bool {
+    error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
 }

@@ -1,12 +1,7 @@
-//! Manages a single PostgreSQL connection and classifies statement errors.
-//!
-//! Waiting for the connection, performing the handshake and executing the statement each have a separate timeout. With
-//! one overall timeout, a request to a slow server might never succeed, because every timeout closes the connection and
-//! forces the next request to start with a new handshake.
+//! Runs statements on a single PostgreSQL connection, and classifies their errors.
 
 use std::{
     future::poll_fn,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -15,128 +10,59 @@ use std::{
 };
 
 use outpost_proto::text::with_causes;
-use tokio::{
-    runtime::Handle,
-    sync::{Mutex, MutexGuard},
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::{runtime::Handle, time::timeout};
 use tokio_postgres::{
     AsyncMessage, Client,
     error::{DbError, Severity, SqlState},
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::server::PgServer;
-use crate::store::engine::StoreError;
+use super::server::{PgAddress, PgConnectError, PgConnection, PgServer};
+use crate::{machine::disk, store::engine::StoreError};
 
-/// Handshake timeout, as a multiple of `store.timeout`. A handshake with TLS and a password takes seven round trips.
-const HANDSHAKE_TIMEOUTS: u32 = 3;
-/// Maximum time to wait for a connection that is busy but making progress, as a multiple of `store.timeout`.
-const QUEUE_TIMEOUTS: u32 = 12;
+/// The SQLSTATE that our functions raise for [`StoreError::Stale`].
+const STALE: &str = "OP001";
 
-/// A lazily opened connection that executes one statement at a time.
+/// An open connection to a writable server.
 #[derive(Debug)]
-pub(super) struct LazyConnection {
-    server: PgServer,
-    timeout: Duration,
-    connection: Mutex<SessionState>,
-    /// Time at which a handshake or statement last completed.
-    last_progress: parking_lot::Mutex<Instant>,
-}
-
-#[derive(Debug, Default)]
-enum SessionState {
-    #[default]
-    Closed,
-    /// A handshake is in progress. It keeps running if its request times out, so that the next request can use it.
-    Opening(AbortOnDropHandle<Result<PgSession, StoreError>>),
-    Open(PgSession),
-}
-
-#[derive(Debug)]
-struct PgSession {
+pub(super) struct PgSession {
     client: Client,
+    /// The server's timeline, or `None` if the server doesn't reveal it.
+    pub(super) timeline: Option<Timeline>,
+    /// See [`Primary::is_current`](super::primary::Primary::is_current).
+    pub(super) generation: u64,
     /// Whether the server gave up waiting for a synchronous standby. When that happens, PostgreSQL emits a warning but
     /// still reports success.
     is_unreplicated: Arc<AtomicBool>,
-    _connection: AbortOnDropHandle<()>,
+    /// Closes the socket when cancelled. Dropping the client would wait for the outstanding responses first.
+    closed: CancellationToken,
 }
 
-/// Exclusive access to a connection for one request.
-///
-/// Dropping the guard closes the connection, because the server would otherwise keep executing the abandoned statement.
-pub(super) struct SessionGuard<'a> {
-    owner: &'a LazyConnection,
-    connection: MutexGuard<'a, SessionState>,
-    session: PgSession,
-    is_new: bool,
+/// A server's place in the history of its database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Timeline {
+    /// The system identifier, which a primary shares with its standbys.
+    origin: i64,
+    pub(super) number: u32,
 }
 
-impl LazyConnection {
-    pub(super) fn new(server: PgServer, timeout: Duration) -> Self {
-        Self { server, timeout, connection: Mutex::default(), last_progress: Instant::now().into() }
+impl Timeline {
+    /// Returns `true` if a server on this timeline was promoted after `other` had begun.
+    pub(super) fn supersedes(self, other: Self) -> bool {
+        self.origin == other.origin && self.number > other.number
     }
+}
 
-    /// Waits for exclusive access to the connection, opening it if necessary.
-    ///
-    /// Times out if the connection makes no progress for `store.timeout`.
-    pub(super) async fn acquire(&self) -> Result<SessionGuard<'_>, StoreError> {
-        let limit = Instant::now() + self.timeout * QUEUE_TIMEOUTS;
-        let mut deadline = Instant::now() + self.timeout;
-        let mut guard = pin!(self.connected());
-        loop {
-            if let Ok(guard) = timeout_at(deadline, &mut guard).await {
-                return guard;
-            }
-            // Extend the deadline as long as the requests ahead of us are completing, up to the overall limit.
-            let extended = limit.min(*self.last_progress.lock() + self.timeout);
-            if extended <= deadline {
-                return Err(StoreError::timed_out(self.timeout));
-            }
-            deadline = extended;
-        }
-    }
-
-    async fn connected(&self) -> Result<SessionGuard<'_>, StoreError> {
-        let mut connection = self.connection.lock().await;
-        // If the handshake finished while no request was waiting for it, its result may be stale.
-        let mut is_stale = matches!(&*connection, SessionState::Opening(handshake) if handshake.is_finished());
-        loop {
-            if let SessionState::Opening(handshake) = &mut *connection {
-                let opened = handshake.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())));
-                // The guard takes ownership of the session, so the state stays `Closed` unless the request completes
-                // and puts it back.
-                *connection = SessionState::Closed;
-                if !is_stale || opened.as_ref().is_ok_and(|session| !session.client.is_closed()) {
-                    let session = opened?;
-                    *self.last_progress.lock() = Instant::now();
-                    return Ok(SessionGuard { owner: self, connection, session, is_new: true });
-                }
-            }
-            if let SessionState::Open(session) = std::mem::take(&mut *connection)
-                && !session.client.is_closed()
-            {
-                return Ok(SessionGuard { owner: self, connection, session, is_new: false });
-            }
-            *connection = SessionState::Opening(self.begin_handshake());
-            is_stale = false;
-        }
-    }
-
-    fn begin_handshake(&self) -> AbortOnDropHandle<Result<PgSession, StoreError>> {
-        let server = self.server.clone();
-        let limit = self.timeout;
-        AbortOnDropHandle::new(Handle::current().spawn(async move {
-            let opened = timeout(limit * HANDSHAKE_TIMEOUTS, PgSession::open(&server)).await;
-            opened.unwrap_or_else(|_| Err(StoreError::timed_out(limit)))
-        }))
+impl From<PgConnectError> for StoreError {
+    fn from(error: PgConnectError) -> Self {
+        Self::Unavailable(error.to_string())
     }
 }
 
 impl PgSession {
-    async fn open(server: &PgServer) -> Result<Self, StoreError> {
-        let (client, mut connection) =
-            server.connect().await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+    /// Connects to a server, and fails unless it accepts writes.
+    pub(super) async fn open(server: &PgServer, address: &PgAddress) -> Result<Self, StoreError> {
+        let (client, mut connection) = connect_off_workers(server, address).await?;
         let is_unreplicated = Arc::new(AtomicBool::new(false));
         let warned = Arc::clone(&is_unreplicated);
         // The connection yields a notice before the result that follows it, so the flag is always set in time.
@@ -148,46 +74,86 @@ impl PgSession {
                 }
             }
         };
-        Ok(Self { client, is_unreplicated, _connection: AbortOnDropHandle::new(Handle::current().spawn(drive)) })
-    }
-}
-
-impl SessionGuard<'_> {
-    /// Returns `true` if the connection was newly opened for this request.
-    pub(super) fn is_new(&self) -> bool {
-        self.is_new
+        // The task ends once the session has been dropped and the server has been told, or when the token is cancelled.
+        let closed = CancellationToken::new();
+        Handle::current().spawn(closed.clone().run_until_cancelled_owned(drive));
+        let mut session = Self { client, timeline: None, generation: 0, is_unreplicated, closed };
+        session.timeline = session.inspect().await?;
+        Ok(session)
     }
 
-    /// Executes a statement, waiting up to `store.timeout`, and then releases the connection.
+    async fn inspect(&self) -> Result<Option<Timeline>, StoreError> {
+        const READ_ONLY: &str = "SELECT current_setting('transaction_read_only')";
+        // A WAL file name starts with the timeline. Calling these functions on a standby would log an error.
+        const TIMELINE: &str = "SELECT system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8) \
+                                FROM pg_control_system() WHERE NOT pg_is_in_recovery()";
+        let guard = self.close_on_drop();
+        let (read_only, timeline) =
+            tokio::join!(self.client.query_typed_one(READ_ONLY, &[]), self.client.query_typed_one(TIMELINE, &[]));
+        let read_only: String = read_only.and_then(|row| row.try_get(0)).map_err(|error| classify(&error))?;
+        guard.disarm();
+        if read_only != "off" {
+            return Err(StoreError::Unavailable("the server is read-only".to_owned()));
+        }
+        // Some managed services don't offer these functions. They stop a former primary themselves.
+        let Ok(row) = timeline else { return Ok(None) };
+        let number = row.try_get(1).ok().and_then(|hex| u32::from_str_radix(hex, 16).ok());
+        Ok(row.try_get(0).ok().zip(number).map(|(origin, number)| Timeline { origin, number }))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.is_cancelled() || self.client.is_closed()
+    }
+
+    fn close_on_drop(&self) -> DropGuard {
+        self.closed.clone().drop_guard()
+    }
+
+    /// Executes a statement, waiting up to `limit`.
+    ///
+    /// The connection is closed if the outcome is unknown or the future is dropped, because later statements would
+    /// otherwise queue up behind the abandoned one.
     pub(super) async fn run<T>(
-        self,
+        &self,
+        limit: Duration,
         statement: impl AsyncFnOnce(&Client) -> Result<T, tokio_postgres::Error>,
     ) -> Result<T, StoreError> {
-        let limit = self.owner.timeout;
-        let result = timeout(limit, statement(&self.session.client)).await.map_err(|_| StoreError::timed_out(limit))?;
-        self.end(result)
-    }
-
-    /// Classifies the result of a statement. The connection is only reused if the outcome is known.
-    fn end<T>(mut self, result: Result<T, tokio_postgres::Error>) -> Result<T, StoreError> {
-        if self.session.is_unreplicated.load(SeqCst) {
+        let guard = self.close_on_drop();
+        let result = timeout(limit, statement(&self.client)).await.map_err(|_| StoreError::timed_out(limit))?;
+        if self.is_unreplicated.load(SeqCst) {
             return Err(StoreError::Unavailable(
                 "commit may not be replicated: the server stopped waiting for its synchronous standby".to_owned(),
             ));
         }
-        let result = result.map_err(|error| match error.as_db_error() {
-            Some(lock) if *lock.code() == SqlState::LOCK_NOT_AVAILABLE => {
-                StoreError::Locked(format!("blocked by a lock held by another database session: {}", describe(lock)))
-            }
-            Some(rejection) if is_rejection(rejection) => StoreError::Rejected(describe(rejection)),
-            Some(other) => StoreError::Unavailable(describe(other)),
-            None => StoreError::Unavailable(with_causes(&error)),
-        });
+        let result = result.map_err(|error| classify(&error));
         if !matches!(result, Err(StoreError::Unavailable(_))) {
-            *self.owner.last_progress.lock() = Instant::now();
-            *self.connection = SessionState::Open(self.session);
+            guard.disarm();
         }
         result
+    }
+}
+
+/// Connects on a blocking thread, because SCRAM derives a key from the password. That takes milliseconds by design, and
+/// long enough in a debug build to stall the node.
+async fn connect_off_workers(server: &PgServer, address: &PgAddress) -> Result<PgConnection, PgConnectError> {
+    let server = server.clone();
+    let address = address.clone();
+    let runtime = Handle::current();
+    let abandoned = CancellationToken::new();
+    let _guard = abandoned.clone().drop_guard();
+    let connected = disk::blocking(move || runtime.block_on(abandoned.run_until_cancelled(server.connect(&address))));
+    connected.await?.expect("the attempt is only abandoned when this future is dropped")
+}
+
+fn classify(error: &tokio_postgres::Error) -> StoreError {
+    match error.as_db_error() {
+        Some(stale) if stale.code().code() == STALE => StoreError::Stale,
+        Some(lock) if *lock.code() == SqlState::LOCK_NOT_AVAILABLE => {
+            StoreError::Locked(format!("blocked by a lock held by another database session: {}", describe(lock)))
+        }
+        Some(rejection) if is_rejection(rejection) => StoreError::Rejected(describe(rejection)),
+        Some(other) => StoreError::Unavailable(describe(other)),
+        None => StoreError::Unavailable(with_causes(error)),
     }
 }
 
@@ -201,8 +167,13 @@ fn is_rejection(error: &DbError) -> bool {
     // SQLSTATE classes for data exceptions, constraint violations, syntax and access errors, limits and PL/pgSQL
     // errors.
     const CLASSES: [&str; 5] = ["22", "23", "42", "54", "P0"];
-    const CODES: [SqlState; 4] =
-        [SqlState::DISK_FULL, SqlState::CARDINALITY_VIOLATION, SqlState::DATA_CORRUPTED, SqlState::INDEX_CORRUPTED];
+    const CODES: [SqlState; 5] = [
+        SqlState::DISK_FULL,
+        SqlState::CARDINALITY_VIOLATION,
+        SqlState::DATA_CORRUPTED,
+        SqlState::INDEX_CORRUPTED,
+        SqlState::INVALID_SCHEMA_NAME,
+    ];
     let code = error.code();
     error.parsed_severity() == Some(Severity::Error)
         && (CODES.contains(code) || CLASSES.iter().any(|class| code.code().starts_with(class)))

@@ -28,6 +28,7 @@ on_both_engines!(
     dead_letter_blocks_only_the_later_events_of_its_key,
     stuck_subscriber_is_isolated_and_bounded,
     repeated_delivery_changes_no_durable_entity,
+    delivery_that_the_store_lost_is_repeated_by_a_node_that_lost_nothing,
     #[ignore = "slow"]
     transfers_in_all_directions_keep_the_sum,
 );
@@ -136,6 +137,36 @@ async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engin
         assert_eq!(post.journal(&key).into_iter().try_fold(0, next), Some(last), "{:?}", post.journal(&key));
     }
     assert_eq!(engine.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
+}
+
+/// INV-13.
+async fn delivery_that_the_store_lost_is_repeated_by_a_node_that_lost_nothing(engine: Engine) {
+    let post = Post::start(engine.nodes(2)).await;
+    post.cluster.move_module("source", "n1").await;
+    post.cluster.move_module("sink", "n2").await;
+    post.desk.refused().extend([("ada".to_owned(), 1)]);
+    post.publish("ada", 1).await;
+    engine.back_up().await;
+    engine.sql("CREATE TABLE old_outbox AS SELECT * FROM outpost_outbox WHERE receiver = 'sink'").await;
+    post.desk.refused().clear();
+    post.cluster.advance(Duration::from_secs(60)).await;
+    assert_eq!(post.sunk("ada").await, 1);
+
+    // Roll back only the commit in which n2 handled the event.
+    let rollback = "INSERT INTO outpost_outbox SELECT * FROM old_outbox; \
+                    DELETE FROM outpost_entities WHERE module = 'sink'; \
+                    DELETE FROM outpost_positions WHERE writer LIKE '%/n2'; \
+                    INSERT INTO outpost_positions SELECT * FROM old_outpost_positions WHERE writer LIKE '%/n2'";
+    engine.sql(rollback).await;
+    let is_empty = async || {
+        let left = engine.sql("SELECT count(*) FROM outpost_outbox").await.remove(0);
+        if left == "0" { Ok(()) } else { Err(left) }
+    };
+    until("the second delivery", is_empty).await;
+    post.publish("ada", 1).await;
+    post.cluster.wait_idle().await;
+    assert_eq!(post.sunk("ada").await, 2);
+    post.cluster.wait_until("the loss", |view| module(view, "sink")?.state_loss.clone().ok_or_else(String::new)).await;
 }
 
 async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {

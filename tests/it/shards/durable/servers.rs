@@ -30,7 +30,7 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
     let password = authority.write("password", "wrong\n");
     let setup = nodes(2)
         .set("store.password_file", password.to_str().unwrap())
-        .set_on("n1", "store.url", &format!("{url}?sslmode=require"))
+        .set_on("n1", "store.url", &format!("{url}?sslmode=verify-full"))
         .set_on(
             "n2",
             "store.url",
@@ -45,7 +45,7 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
     wait_serving(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
     many_changes(&cluster.handle("n1")).await;
     let sessions = server.sql("SELECT pid FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE ssl").await;
-    assert!((2..=4).contains(&sessions.len()), "{sessions:?}");
+    assert!((2..=8).contains(&sessions.len()), "{sessions:?}");
 }
 
 /// `store.timeout` is long enough for one statement, but not for a handshake plus a statement, or for several

@@ -1,0 +1,78 @@
+//! Runs the store's periodic background work: expiring cached responses and checking for unlimited growth.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::Instant};
+
+use super::{
+    condition::StoreCondition,
+    database::StoreDatabase,
+    expiry::{ExpiryStatus, ResponseExpiry},
+    growth::{self, Finding, GrowthDetector},
+};
+use crate::machine::ClusterClock;
+
+/// Interval between expiry passes.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Minimum interval between growth checks. A check follows an expiry pass, so it sees a current expiry status.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The dependencies of the maintenance loop.
+#[derive(Debug)]
+pub(super) struct Maintenance<'a> {
+    pub(super) database: &'a StoreDatabase,
+    pub(super) cluster: &'a str,
+    pub(super) dedupe_ttl: Duration,
+    pub(super) clock: &'a ClusterClock,
+    /// Modules whose outbox entries some node may deliver.
+    pub(super) senders: &'a Mutex<BTreeSet<String>>,
+    pub(super) condition: &'a watch::Sender<StoreCondition>,
+}
+
+impl Maintenance<'_> {
+    /// Runs the maintenance loop. Never returns.
+    pub(super) async fn run(self) {
+        let now = self.clock.until_trusted().await;
+        let mut expiry = ResponseExpiry::new(self.database, self.cluster, self.dedupe_ttl, now);
+        let mut status = ExpiryStatus::UpToDate;
+        let mut detector = GrowthDetector::default();
+        let mut findings = Vec::new();
+        let started_at = Instant::now();
+        let mut checked_at = Duration::ZERO;
+        loop {
+            if status != ExpiryStatus::Behind {
+                self.clock.sleep(EXPIRY_INTERVAL).await;
+            }
+            status = match self.clock.trusted() {
+                Some(now) => expiry.run_pass(now).await,
+                // The wrong clock is reported separately, and the other nodes take care of expiry.
+                None => ExpiryStatus::UpToDate,
+            };
+            let uptime = started_at.elapsed() + self.clock.advanced();
+            if uptime < checked_at + CHECK_INTERVAL {
+                continue;
+            }
+            checked_at = uptime;
+            let senders = self.senders.lock().clone();
+            // If the store is unreachable, the earlier findings remain in place. The health probe reports the outage.
+            if let Ok(observations) = growth::observe(self.database, self.cluster, &senders, status.clone()).await {
+                let current = detector.update(uptime, &observations);
+                if current != findings {
+                    self.publish(&current);
+                    findings = current;
+                }
+            }
+        }
+    }
+
+    fn publish(&self, findings: &[Finding]) {
+        // The supervisor only logs the summary, which quotes a single finding.
+        if findings.len() > 1 {
+            for finding in findings {
+                tracing::warn!("{finding}");
+            }
+        }
+        self.condition.send_modify(|condition| condition.growth = growth::summarize(findings));
+    }
+}

@@ -1,0 +1,161 @@
+//! INV-18: schema migrations and the `store-schema` command.
+
+use std::process::Output;
+
+use outpost::fence::Dialect;
+use outpost_tests::post::{
+    self,
+    v1::{Batch, SinkHandle, SourceHandle},
+};
+use tokio::process::Command;
+use tokio_postgres::{Client, NoTls};
+
+use super::*;
+
+on_both_engines!(node_serves_on_a_newer_schema);
+
+async fn store_schema(arguments: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_node"));
+    // The command must not depend on the settings, so make them impossible to load.
+    command.env("OUTPOST_CONFIG", "/nonexistent.toml").arg("store-schema").args(arguments);
+    within("the command to exit", command.output()).await.unwrap()
+}
+
+async fn script(arguments: &[&str]) -> String {
+    let output = store_schema(arguments).await;
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Opens a session as the owner of the database. The connection is closed when the client is dropped.
+async fn session(server: &Postgres) -> Client {
+    let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await.unwrap();
+    tokio::runtime::Handle::current().spawn(connection);
+    client
+}
+
+#[tokio::test]
+async fn grant_rejects_names_that_are_not_a_single_role() {
+    for role in ["", "public", "app\"; DROP TABLE orders; --", "app'", "$$", &"a".repeat(64)] {
+        let output = store_schema(&["--grant", role]).await;
+        assert_eq!((output.status.code(), output.stdout.len()), (Some(2), 0), "{role}");
+    }
+    assert!(script(&["--help"]).await.contains("store-schema --grant app | psql"));
+}
+
+#[tokio::test]
+async fn role_that_cannot_create_tables_works_once_an_administrator_has_run_the_script() {
+    let Some(server) = Postgres::start().await else { return };
+    server
+        .sql(
+            "CREATE ROLE \"My-App\" LOGIN; CREATE TABLE orders (); REVOKE ALL ON SCHEMA public FROM PUBLIC; \
+             ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC",
+        )
+        .await;
+    let url = format!("postgres://My-App@127.0.0.1:{}/shop", server.port);
+    let cluster = nodes(1).set("store.url", &url).start(|| post::app(&Arc::default())).await;
+    let remedy = |view: &_| {
+        let problems = module(view, "source")?.problems.join("\n");
+        if problems.contains("`store-schema --grant ROLE`") { Ok(()) } else { Err(problems) }
+    };
+    cluster.wait_until("the remedy", remedy).await;
+
+    let script = script(&["--grant", "My-App"]).await;
+    server.sql(&script).await;
+    let created = server.sql("SELECT * FROM outpost_store").await;
+    server.sql(&script).await;
+    assert_eq!(server.sql("SELECT * FROM outpost_store").await, created);
+    let privileges = "SELECT has_table_privilege('My-App', 'orders', 'SELECT'), \
+                      has_schema_privilege('My-App', 'public', 'CREATE'), \
+                      has_sequence_privilege('My-App', 'outpost_outbox_numbers', 'USAGE')";
+    assert_eq!(server.sql(privileges).await, ["f|f|t"]);
+
+    for name in ["source", "sink"] {
+        wait_serving(&cluster, name, |_| true).await;
+    }
+    let notes = Batch { key: "ada".to_owned(), notes: 3, ..Batch::default() };
+    cluster.handle::<SourceHandle>("n1").publish(notes.clone()).await.unwrap();
+    cluster.wait_idle().await;
+    assert_eq!(cluster.handle::<SinkHandle>("n1").get(notes).await.unwrap().get_ref().number, 3);
+    assert_eq!(server.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
+}
+
+#[tokio::test]
+async fn concurrent_sessions_apply_each_migration_once() {
+    let Some(server) = Postgres::with("fsync = off\ndefault_transaction_isolation = serializable").await else {
+        return;
+    };
+    let script = script(&["--grant", "admin"]).await;
+    let sessions = join_all((0..8).map(|_| session(&server))).await;
+    // Hold the first session's transaction open, so that all of the others are certain to race with it.
+    sessions[0].batch_execute(script.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
+    let first = async {
+        until("the other sessions to wait", async || {
+            let waiting = server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted").await;
+            if waiting == ["7"] { Ok(()) } else { Err(format!("{waiting:?}")) }
+        })
+        .await;
+        sessions[0].batch_execute("COMMIT").await.unwrap();
+    };
+    let (others, ()) = tokio::join!(join_all(sessions[1..].iter().map(|it| it.batch_execute(&script))), first);
+    for result in others {
+        result.unwrap();
+    }
+    let rows = "SELECT (SELECT count(*) FROM outpost_store), (SELECT count(*) FROM outpost_activations)";
+    assert_eq!(server.sql(rows).await, ["1|1"]);
+}
+
+#[tokio::test]
+async fn migration_neither_waits_for_writers_nor_blocks_them() {
+    const VERSION_2: [&str; 3] = [
+        include_str!("../../../../node/src/store/migrations/001-postgres.sql"),
+        include_str!("../../../../node/src/store/migrations/002-postgres.sql"),
+        "INSERT INTO outpost_store VALUES ('old', 2)",
+    ];
+    fn writes(name: &str) -> String {
+        format!(
+            "INSERT INTO outpost_writers VALUES ('{name}', 1, 1); \
+             INSERT INTO outpost_fence VALUES ('{name}', '{name}', '', 1, ''); \
+             INSERT INTO outpost_entities VALUES ('{name}', 0, '', 1, '0', 0, '', 0); \
+             INSERT INTO outpost_answers VALUES ('{name}', '', '', 0); \
+             INSERT INTO outpost_outbox VALUES ('{name}', 0, '', '', 1, 1, 0, '', '', '', 0)"
+        )
+    }
+    let Some(server) = Postgres::start().await else { return };
+    let writer = session(&server).await;
+    for statements in VERSION_2.into_iter().chain([Dialect::Postgres.table()]) {
+        writer.batch_execute(statements).await.unwrap();
+    }
+    writer.batch_execute(&format!("BEGIN; {}", writes("before"))).await.unwrap();
+
+    // The migration keeps its locks until its transaction ends, so any conflict makes one of the sessions time out.
+    let migrator = session(&server).await;
+    migrator.batch_execute(script(&[]).await.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
+    server.sql(&format!("SET lock_timeout = '1s'; SELECT FROM outpost_store; {}", writes("during"))).await;
+    migrator.batch_execute("ROLLBACK").await.unwrap();
+
+    let (_cluster, counters, _) = start(nodes(1).set("store.url", &server.url()), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    assert_eq!(server.sql("SELECT id FROM outpost_store WHERE format > 2").await, ["old"]);
+    writer.batch_execute("COMMIT").await.unwrap();
+}
+
+/// Rolling back an application leaves its migrations in place.
+async fn node_serves_on_a_newer_schema(engine: Engine) {
+    let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
+    counters.add(add("ada", 1)).await.unwrap();
+    cluster.stop("n1").await;
+    let mut migration = "UPDATE outpost_store SET format = 1000".to_owned();
+    for table in ["store", "fence", "positions", "activations", "entities", "answers", "outbox"] {
+        migration += &format!("; ALTER TABLE outpost_{table} ADD COLUMN added INTEGER NOT NULL DEFAULT 0");
+    }
+    engine.sql(&migration).await;
+
+    cluster.restart("n1").await;
+    let counters: CounterHandle = cluster.handle("n1");
+    wait_serving(&cluster, "counter", |_| true).await;
+    assert_eq!(counters.add_once(with_id(add("ada", 1), "call")).await.unwrap().get_ref().value, 1);
+    counters.add(add("bob", 5)).await.unwrap();
+    assert_eq!(engine.sql("SELECT state FROM outpost_entities ORDER BY state").await, ["2", "5"]);
+    assert_eq!(engine.sql("SELECT format FROM outpost_store").await, ["1000"]);
+}
