@@ -684,7 +684,7 @@ pub enum ConfigError {
     /// A key does not match any known setting.
     #[error("{origin}: unknown setting `{key}`{}", suggested(.suggestion))]
     Unknown {
-        /// Where the key was set.
+        /// The source that set the key.
         origin: Origin,
         /// The unknown key, as a dotted path.
         key: String,
@@ -694,7 +694,7 @@ pub enum ConfigError {
     /// A setting has an invalid value.
     #[error("{origin}: invalid setting `{key}{}`: {problem}", shown(.value))]
     Value {
-        /// Where the key was set.
+        /// The source that set the key.
         origin: Origin,
         /// The setting's key, as a dotted path.
         key: String,
@@ -769,7 +769,7 @@ pub struct Setting {
     pub key: String,
     /// The value, formatted as TOML.
     pub value: String,
-    /// Where the value was set, such as a file and line, an environment variable or a flag.
+    /// The source of the value, such as a file and line, an environment variable or a flag.
     pub origin: String,
 }
 

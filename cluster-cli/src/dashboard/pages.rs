@@ -127,7 +127,7 @@ pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
             "durable" => "The module's state remains in the store. Calls will be paused briefly.",
             _ => "The module's state will be transferred. Calls will be paused briefly.",
         },
-        // Each shard has its own index, so there is no single index to check for a sharded module.
+        // Each shard has its own index, so a sharded module cannot be checked against a single one.
         "check_index": module.shards.is_empty().then_some(module.index),
     })
 }

@@ -110,7 +110,7 @@ pub(super) struct Fleet {
     desired: u64,
     /// Last build that was rolled out successfully, and the target for rollbacks.
     good: Option<u64>,
-    /// The module that failed to start in the desired build. Only set if there is no working build to roll back to.
+    /// The module that failed to start in the desired build. Only set if a rollback is impossible.
     broken: Option<String>,
     /// Whether the end of the current rollout has been reported.
     is_announced: bool,
@@ -230,7 +230,7 @@ impl Fleet {
             }
             Err(reason) => {
                 let message = FleetAction::Print(format!("{} is not ready: {reason}", name(node)));
-                // Keep probing if there is no build to roll back to.
+                // Keep probing if a rollback is impossible.
                 vec![message, self.roll_back(node).unwrap_or(FleetAction::Probe(node, run))]
             }
         }
@@ -280,7 +280,7 @@ impl Fleet {
 
     /// Starts a rollback to the last good build after `node` has failed, and returns the message to print.
     ///
-    /// Returns `None` if there is no earlier good build, or if `node` was not running the desired build.
+    /// Returns `None` if no earlier build worked, or if `node` was not running the desired build.
     fn roll_back(&mut self, node: usize) -> Option<FleetAction> {
         let failed = self.nodes[node].build;
         let good = self.good.filter(|good| failed == self.desired && failed != *good)?;
