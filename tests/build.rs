@@ -3,7 +3,10 @@
 fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/kinds/v1/kinds.proto"])?;
     outpost_build::compile(&["proto/keyed/v1/keyed.proto"])?;
+    outpost_build::compile(&["proto/inventory/v1/inventory.proto"])?;
+    outpost_build::compile(&["proto/cards/v1/cards.proto"])?;
     outpost_build::compile(&["proto/post/v1/post.proto"])?;
+    outpost_build::compile(&["proto/rooms/v1/rooms.proto"])?;
     outpost_build::compile(&["proto/rollout/v1/rollout.proto"])?;
     outpost_build::compile(&["proto/script/v1/script.proto"])?;
     outpost_build::compile(&["proto/library/v1/library.proto"])?;

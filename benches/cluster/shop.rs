@@ -89,17 +89,18 @@ async fn service(name: &str, others: &[&str]) {
             listen(shop::shipping::new(context(), config, state).await.expect("failed to build service")).await;
         }
         "payment" => {
-            let (_node, charges) = durable_map().await;
+            let (_node, charges) = durable_map(|module| module).await;
             listen(
                 shop::payment::new(Config::new(Default::default()), charges).await.expect("failed to build service"),
             )
             .await;
         }
         "orders" => {
-            let (_node, book) = durable_map().await;
+            let (_node, book) = durable_map(|module| module.index(shop::orders::BY_USER)).await;
             let orders = shop::orders::new(
                 Config::new(Default::default()),
                 book,
+                outpost::Queries::detached(),
                 outpost::Topic::detached(),
                 outpost::Broadcast::detached(),
             );
@@ -129,7 +130,7 @@ async fn service(name: &str, others: &[&str]) {
 
 /// Creates a durable map for a microservice, along with the node that backs it. Requests are not routed through this
 /// node.
-async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
+async fn durable_map<T: EntityState>(configure: fn(Module) -> Module) -> (Node, DurableMap<T>) {
     let (give, mut take) = mpsc::channel(1);
     let factory = move |map: DurableMap<T>| {
         let given = give.try_send(map).map(|()| NoServices).map_err(|_| "the factory was called twice");
@@ -137,7 +138,7 @@ async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
     };
     let sources = ConfigSources::on_free_ports().set("store.url", IN_MEMORY);
     let node = App::new("store", "1")
-        .add(Module::new("store", factory).public())
+        .add(configure(Module::new("store", factory).public()))
         .start(&sources)
         .await
         .expect("failed to start node");

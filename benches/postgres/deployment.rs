@@ -1,6 +1,6 @@
 //! A cluster of `wallets` processes with its own database.
 
-use std::{net::SocketAddr, ops::Range, time::Duration};
+use std::{net::SocketAddr, ops::Range};
 
 use outpost_proto::{delivery::Attempts, shard::AsKey as _};
 use outpost_tests::processes::Fleet;
@@ -10,13 +10,12 @@ use wallets::v1::DepositRequest;
 
 use crate::{
     Build,
+    client::{self, TIMEOUT},
     database::Database,
     load::{self, Workload},
 };
 
 pub(crate) const SHARDS: usize = 256;
-/// Time limit for steps that only take this long if something is broken.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of blocked senders in each shard's backlog.
 const SENDERS_PER_SHARD: usize = 4;
 
@@ -63,7 +62,7 @@ impl Deployment {
     /// Creates wallets and loads them into memory. Returns their keys.
     pub(crate) async fn load_wallets(&mut self, count: usize) -> Range<usize> {
         let keys = self.store_wallets(count).await;
-        load::run(self.address(), Workload::first_deposits(keys.clone()), 256, TIMEOUT).await;
+        client::run(self.address(), Workload::first_deposits(keys.clone()), 256, TIMEOUT).await;
         keys
     }
 

@@ -7,8 +7,10 @@ use tokio::time::Instant;
 
 use crate::{
     Build, Options,
-    deployment::{Deployment, SHARDS, TIMEOUT, key_per_shard},
-    load, print_header, ratio,
+    cli::print_header,
+    client::TIMEOUT,
+    deployment::{Deployment, SHARDS, key_per_shard},
+    load, ratio,
 };
 
 const ENTRIES_PER_SHARD: usize = 400;

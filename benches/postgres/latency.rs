@@ -4,12 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use outpost_tests::measure::median;
 
-use crate::{
-    Options,
-    deployment::Deployment,
-    load::{self, Workload},
-    print_header, ratio,
-};
+use crate::{Options, cli::print_header, client, deployment::Deployment, load::Workload, ratio};
 
 const DELAYS_MS: [u64; 2] = [2, 10];
 const WORKLOADS: [&str; 3] = ["loaded entity", "sleeping entity", "loaded entity, `Idempotency-Key`"];
@@ -31,7 +26,7 @@ impl Contender {
             Workload::IdempotentDeposits(self.loaded.clone()),
         ];
         for (workload, rounds) in workloads.into_iter().zip(&mut self.rounds) {
-            rounds[delay].push(load::run(self.deployment.address(), workload, 1, time).await.p50_ms);
+            rounds[delay].push(client::run(self.deployment.address(), workload, 1, time).await.p50_ms);
         }
     }
 

@@ -13,6 +13,12 @@
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results to stdout")]
 
+#[path = "../shared/axum_server.rs"]
+mod axum_server;
+#[path = "../shared/cli.rs"]
+mod cli;
+#[path = "../shared/client.rs"]
+mod client;
 mod database;
 mod deployment;
 mod failover;
@@ -27,11 +33,12 @@ use std::{
     env,
     path::{Path, PathBuf},
     process,
-    str::FromStr,
     time::Duration,
 };
 
 use outpost_tests::measure::runtime;
+
+use crate::cli::{usage_error, value};
 
 const HELP: &str = "\
 Usage: cargo bench -p outpost-benches --bench postgres -- [OPTIONS] [BENCHMARK]...
@@ -148,23 +155,6 @@ fn main() {
             }
         }
     });
-}
-
-fn value<T: FromStr>(option: &str, text: Option<String>) -> T {
-    match text.map(|text| text.parse()) {
-        Some(Ok(value)) => value,
-        _ => usage_error(&format!("missing or invalid value for `{option}`")),
-    }
-}
-
-fn usage_error(message: &str) -> ! {
-    eprintln!("error: {message}\n\nFor more information, try `--help`.");
-    process::exit(2);
-}
-
-/// Prints a heading and the header of a Markdown table.
-fn print_header(title: &str, columns: &[&str]) {
-    println!("\n## {title}\n\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
 }
 
 /// Formats `value` relative to the baseline's value, if there is a baseline.

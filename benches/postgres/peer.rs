@@ -1,17 +1,13 @@
 //! A conventional implementation of `Deposit`, using axum, a connection pool and one prepared statement per request.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
-use axum::{Json, Router, extract::State, routing::post, serve::ListenerExt as _};
-use deadpool_postgres::{Manager, ManagerConfig, Pool, RecyclingMethod};
+use axum::{Json, Router, extract::State, routing::post};
+use deadpool_postgres::Pool;
 use outpost_tests::measure::Process;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
-use tokio_postgres::NoTls;
 
-use crate::database::Database;
-
-const POOL_SIZE: usize = 32;
+use crate::{axum_server, database::Database};
 
 /// An axum server process with its own database.
 pub(crate) struct Peer {
@@ -47,14 +43,7 @@ struct Balance {
 
 /// Prints the listen address and runs the server until the process is killed.
 pub(crate) async fn serve(config: tokio_postgres::Config) {
-    // `Fast` skips the health check that would otherwise add a round trip to every request.
-    let manager = Manager::from_config(config, NoTls, ManagerConfig { recycling_method: RecyclingMethod::Fast });
-    let pool = Pool::builder(manager).max_size(POOL_SIZE).build().expect("failed to create pool");
-    let router = Router::new().route("/wallets.v1.Wallet/Deposit", post(deposit)).with_state(pool);
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("failed to bind listener");
-    println!("{}", listener.local_addr().expect("listener is bound"));
-    let listener = listener.tap_io(|stream| stream.set_nodelay(true).expect("failed to set `TCP_NODELAY`"));
-    axum::serve(listener, router).await.expect("server exited with an error");
+    axum_server::serve(config, Router::new().route("/wallets.v1.Wallet/Deposit", post(deposit))).await;
 }
 
 async fn deposit(State(pool): State<Pool>, Json(request): Json<Deposit>) -> Json<Balance> {

@@ -6,11 +6,13 @@ use outpost_tests::measure::{cpu_of, median};
 
 use crate::{
     Options,
+    cli::print_header,
+    client::{self, Stats},
     database::Database,
     deployment::Deployment,
-    load::{self, Stats, Workload},
+    load::Workload,
     peer::Peer,
-    print_header, ratio,
+    ratio,
 };
 
 const CALLERS: usize = 256;
@@ -34,7 +36,7 @@ impl Series {
     /// Runs another round and returns the number of calls that it made.
     async fn run_round(&mut self, server: SocketAddr, pid: u32, workload: Workload, time: Duration) -> usize {
         let before = CpuTimes::read(pid);
-        let stats = load::run(server, workload, CALLERS, time).await;
+        let stats = client::run(server, workload, CALLERS, time).await;
         let after = CpuTimes::read(pid);
         let percent = (after.available - before.available) / 100.0;
         let calls = stats.calls;
@@ -106,7 +108,7 @@ pub(crate) async fn run(options: &Options) {
     }
     let deposits = Workload::Deposits(keys);
     // Fill the pool and prepare the statement on each connection.
-    load::run(peer.address, deposits.clone(), CALLERS, WARM_UP).await;
+    client::run(peer.address, deposits.clone(), CALLERS, WARM_UP).await;
 
     let columns = [
         "measured RTT (ms)",

@@ -9,9 +9,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Build, Options,
-    deployment::{Deployment, TIMEOUT},
-    load::{self, Stats, Workload},
-    print_header,
+    cli::print_header,
+    client::{self, Stats, TIMEOUT},
+    deployment::Deployment,
+    load::Workload,
 };
 
 const CALLERS: usize = 32;
@@ -41,7 +42,7 @@ impl Bank {
     }
 
     async fn transfer(&self, time: Duration) -> Stats {
-        load::run(self.deployment.address(), self.workload.clone(), CALLERS, time).await
+        client::run(self.deployment.address(), self.workload.clone(), CALLERS, time).await
     }
 
     /// Flushes earlier writes to disk and runs the workload briefly, so that measurements start from the same state.

@@ -90,7 +90,7 @@ pub(crate) enum Command {
     /// Manage events, one-way calls, reminders, jobs and dead letters.
     #[command(subcommand, after_help = delivery::EXAMPLES)]
     Delivery(DeliveryCommand),
-    /// Inspect, delete, export and import the entities of a durable module.
+    /// Inspect, query, delete, export and import the entities of a durable module.
     #[command(subcommand, after_help = entity::EXAMPLES)]
     Entity(EntityCommand),
     /// View cluster logs, manage voters and the store, and check upgrades.
@@ -202,6 +202,12 @@ mod tests {
             ("outpost call a/B {} -d {}", false),
             ("outpost call a/B -d -", true),
             ("outpost move checkout --to node-2 --wait --no-wait", true),
+            ("outpost entity delete wallets", false),
+            ("outpost entity delete wallets --prefix acme/", false),
+            ("outpost entity delete wallets ada --module wallets", false),
+            ("outpost entity delete --module wallets", false),
+            ("outpost entity delete --prefix acme/ --module wallets", true),
+            ("outpost entity list wallets --descending", false),
             ("outpost move checkout", false),
             ("outpost move checkout --no-wait", false),
             ("outpost move checkout --wait", true),

@@ -9,7 +9,10 @@
 //! no page is visible.
 
 mod api;
+mod entities;
+mod indent;
 mod pages;
+mod parameters;
 
 use std::{
     convert::Infallible,
@@ -34,18 +37,20 @@ use tokio::{net::TcpListener, task::JoinSet};
 
 use crate::{admin::Admin, args::dashboard::DashboardArgs, error::CliError, output::Output};
 use api::DashboardApi;
+use parameters::QueryParameters;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
-const ASSETS: [(&str, &str, &str); 9] = [
+const ASSETS: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("dashboard/assets/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("dashboard/assets/style.css")),
     ("/app.js", SCRIPT, include_str!("dashboard/assets/app.js")),
     ("/api.js", SCRIPT, include_str!("dashboard/assets/api.js")),
     ("/view.js", SCRIPT, include_str!("dashboard/assets/view.js")),
     ("/cluster.js", SCRIPT, include_str!("dashboard/assets/cluster.js")),
+    ("/entities.js", SCRIPT, include_str!("dashboard/assets/entities.js")),
     ("/graph.js", SCRIPT, include_str!("dashboard/assets/graph.js")),
     ("/module.js", SCRIPT, include_str!("dashboard/assets/module.js")),
     ("/move.js", SCRIPT, include_str!("dashboard/assets/move.js")),
@@ -120,7 +125,8 @@ impl DashboardServer {
             Some((_, kind, text)) => respond(StatusCode::OK, kind, full_body(text)),
             // Compare in constant time so that response times don't leak the key.
             None if token.unwrap_or_default().ct_eq(self.key.as_bytes()).into() => {
-                let result = self.ask(request.method.as_str(), path).await;
+                let parameters = QueryParameters::parse(request.uri.query().unwrap_or_default());
+                let result = self.ask(request.method.as_str(), path, &parameters).await;
                 result.unwrap_or_else(|error| respond(StatusCode::BAD_GATEWAY, TEXT, full_body(error)))
             }
             None => respond(
@@ -131,13 +137,17 @@ impl DashboardServer {
         })
     }
 
-    async fn ask(&self, method: &str, path: &str) -> Result<Response<Body>, CliError> {
+    async fn ask(&self, method: &str, path: &str, parameters: &QueryParameters) -> Result<Response<Body>, CliError> {
         let json = match (method, path.trim_start_matches("/api/").split('/').collect::<Vec<_>>().as_slice()) {
             ("GET", ["cluster"]) => pages::cluster(&*self.api.snapshot().await?),
             ("GET", ["graph"]) => pages::graph(&*self.api.snapshot().await?, &self.api.admin.describe().await?),
             ("GET", ["module", module]) => {
                 pages::module(&*self.api.snapshot().await?, &self.api.explain(module).await?)
             }
+            ("GET", ["entities"]) => entities::modules(&self.api.admin).await?,
+            ("GET", ["entities", module]) => entities::list(&self.api.admin, module, parameters).await?,
+            ("GET", ["entity", module]) => entities::entity(&self.api.admin, module, parameters).await?,
+            ("GET", ["measure", module]) => entities::measure(&self.api.admin, module, parameters).await?,
             ("GET", ["plan", module, node]) => self.api.plan(module, node).await?,
             ("POST", ["move", module, node]) => json!(self.api.start_move(module, node, None).await?),
             ("POST", ["move", module, node, index]) if let Ok(index) = index.parse() => {

@@ -13,6 +13,8 @@ tests:
       - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 0x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="serving"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 1x2 0x58}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="index-build"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="query"}', values: 0x48 1x1 0x10}
       - series: 'outpost_deliveries_dead_letters{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
         values: 0x60
       - series: 'outpost_deliveries_lag_seconds{namespace="a",job="shop",instance="a",module="cart",kind="call",target="mail"}'
@@ -38,6 +40,9 @@ tests:
       - {eval_time: 25m, alertname: OutpostVoterUnreachable}
       - {eval_time: 25m, alertname: OutpostModuleFailed}
       - {eval_time: 25m, alertname: OutpostModuleImpaired}
+      - {eval_time: 25m, alertname: OutpostQueriesFailing}
+      - {eval_time: 25m, alertname: OutpostIndexBuildFailing}
+      - {eval_time: 25m, alertname: OutpostDeletionFailing}
       - {eval_time: 25m, alertname: OutpostStoreGrowing}
       - {eval_time: 25m, alertname: OutpostDeadLetters}
       - {eval_time: 25m, alertname: OutpostDeliveryLagHigh}
@@ -62,6 +67,10 @@ tests:
       - {series: 'outpost_placement_voters{namespace="a",job="shop",instance="a",state="unreachable"}', values: 1x60}
       - {series: 'outpost_module_instance{namespace="a",job="shop",instance="a",module="cart",state="failed"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store"}', values: 3x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="index"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="index-build"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="query"}', values: 1x60}
+      - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="deletion"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="backlog"}', values: 1x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="store-growth"}', values: 4x60}
       - {series: 'outpost_module_problems{namespace="a",job="shop",instance="a",module="cart",kind="dead-letters"}', values: 1x60}
@@ -158,6 +167,33 @@ tests:
               description: >-
                 Module cart has been reporting a problem of kind store for more than 2 minutes and may be unable to save
                 or load its state. Run `outpost status` to see the error.
+      - eval_time: 25m
+        alertname: OutpostQueriesFailing
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, severity: critical}
+            exp_annotations:
+              summary: Queries are failing.
+              description: >-
+                Queries on module cart have been failing to read or decode stored data for more than 2 minutes. Run
+                `outpost status` to see the error.
+      - eval_time: 25m
+        alertname: OutpostIndexBuildFailing
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, severity: critical}
+            exp_annotations:
+              summary: Index cannot be built.
+              description: >-
+                An index of module cart cannot be built, and queries on it will fail until the cause is fixed. Run
+                `outpost status` to see the index and the error.
+      - eval_time: 25m
+        alertname: OutpostDeletionFailing
+        exp_alerts:
+          - exp_labels: {namespace: a, job: shop, module: cart, severity: warning}
+            exp_annotations:
+              summary: Prefix deletion is failing.
+              description: >-
+                Module cart has been failing to delete a key prefix for more than 15 minutes, so some of its data is
+                still stored. Run `outpost status` to see the error.
       - eval_time: 25m
         alertname: OutpostStoreGrowing
         exp_alerts:

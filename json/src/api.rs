@@ -64,6 +64,8 @@ impl JsonApi {
         let options = descriptor.method_descriptor_proto().options.as_ref();
         let service_options = descriptor.parent_service().options();
         let entities = service_options.extensions().find(|(option, _)| option.full_name() == "outpost.v1.entities");
+        let is_keyless =
+            descriptor.options().extensions().any(|(option, _)| option.full_name() == "outpost.v1.keyless");
         let method = Arc::new(JsonMethod {
             path: format!("/{}/{}", descriptor.parent_service().full_name(), descriptor.name()),
             input: ids[descriptor.input().full_name()],
@@ -71,7 +73,7 @@ impl JsonApi {
             streams_requests: descriptor.is_client_streaming(),
             streams_responses: descriptor.is_server_streaming(),
             is_safe: options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::NoSideEffects),
-            has_entity: entities.is_some_and(|(_, value)| value.as_bool() == Some(true)),
+            has_entity: !is_keyless && entities.is_some_and(|(_, value)| value.as_bool() == Some(true)),
         });
         let url = |rule: &HttpRule| (rule.verb.clone(), rule.template.segments.clone(), rule.template.verb.clone());
         for (binding, option) in http_rule::options(descriptor).iter().enumerate() {

@@ -15,7 +15,7 @@ pub struct JsonMethod {
     pub streams_responses: bool,
     /// Whether the method is annotated with `option idempotency_level = NO_SIDE_EFFECTS;`.
     pub is_safe: bool,
-    /// Whether the method belongs to a service with `option (outpost.v1.entities) = true;`.
+    /// Whether the method has a key and belongs to a service with `option (outpost.v1.entities) = true;`.
     pub(crate) has_entity: bool,
 }
 

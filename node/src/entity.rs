@@ -8,32 +8,61 @@
 //!
 //! An entity is just an entry in its shard's table, and has no task, mailbox or timer of its own. The table is
 //! registered as the shard's state, so moves, splits and checkpoints handle it like any other module state.
+//!
+//! A durable entity's commit also writes its index entries and collection rows. Queries read those from the store, and
+//! never touch the table.
 
 mod catalog;
+mod collection;
+mod deleter;
 mod durable;
 mod entities;
 mod error;
 mod eviction;
+mod export;
+mod follow;
 mod import;
+mod index;
 mod live;
+mod live_query;
 mod memory;
+mod metadata;
+mod model;
+mod notices;
+mod ordered;
 mod outbox;
+mod page;
+mod page_token;
+mod plan;
+mod purge;
+mod queries;
+mod query;
 mod recall;
 mod run_to_end;
 mod sizes;
 mod snapshot;
 mod storage;
 mod store_health;
+mod sweep;
 mod table;
 mod transaction;
 mod turn;
 mod value;
+mod value_text;
 mod versions;
 
 pub(crate) use catalog::StoreCatalog;
+pub use collection::{Collection, CollectionValue};
+pub use deleter::{DeletionProgress, PrefixDeleter};
 pub use durable::{Durable, DurableMap};
 pub use entities::{Entities, KeyedService};
+pub use index::Index;
+pub(crate) use model::ProgramModels;
+pub use ordered::{AsComponent, Component, IndexValue};
 pub use outbox::{Outbox, Publication, Topic};
+pub use page::Page;
+pub use queries::Queries;
+pub use query::Query;
 pub use turn::EntityService;
 pub use value::{DetachedEntity, Entity, EntityState};
 pub use versions::Versions;

@@ -11,6 +11,8 @@
 //! - **Live migration.** Modules and their in-memory [`State`] move between nodes while serving traffic.
 //! - **Virtual actors.** [`Entities`] are addressed by key, loaded on demand and sharded across the cluster.
 //! - **Durable state.** Entity methods are transactional, and their changes can be persisted to SQLite or PostgreSQL.
+//! - **Queries.** An [`Index`] lists entities or keeps a value unique, and a [`Collection`] holds an entity's history.
+//!   Both are written in the entity's transaction, and can be watched for changes.
 //! - **A transactional outbox.** Events published to a [`Topic`] are committed atomically with the state change, and
 //!   then delivered with retries and dead-lettering.
 //! - **Timers and pub/sub.** Schedule work with a [`Reminder`] or a cron [`Job`], and push live updates to subscribers
@@ -92,6 +94,8 @@
 //! | Handle | A typed client that calls a module wherever it is running | [`Handle`] |
 //! | State | Data that moves with a module. Its class determines what survives a crash | [`State`], [`StateClass`] |
 //! | Entity | A virtual actor: the state for one key, with a single writer at a time | [`Entities`], [`Reminder`] |
+//! | Index | Values of entities, kept sorted for queries | [`Index`], [`Queries`] |
+//! | Collection | Ordered rows that belong to one entity | [`Collection`] |
 //! | Event | A message that is committed with a state change and delivered afterwards | [`Topic`], [`Outbox`] |
 //! | Broadcast | Pub/sub messages that are only sent to current subscribers | [`Broadcast`] |
 //!
@@ -174,8 +178,9 @@ pub use delivery::{
     reminders::reminder::Reminder,
 };
 pub use entity::{
-    DetachedEntity, Durable, DurableMap, Entities, Entity, EntityState, KeyedService, Outbox, Publication, Topic,
-    Versions,
+    AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Durable, DurableMap,
+    Entities, Entity, EntityState, Index, IndexValue, KeyedService, Outbox, Page, PrefixDeleter, Publication, Queries,
+    Query, Topic, Versions,
 };
 pub use module::{
     Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Resource, RestartPolicy,

@@ -16,6 +16,7 @@ mod budget;
 mod builder_call;
 mod checkpoint_requests;
 mod context;
+pub(crate) mod data;
 mod direct_access;
 mod doubles;
 pub(crate) mod factory;
@@ -44,6 +45,7 @@ pub use budget::Budget;
 use builder_call::{BuilderCall, ModuleOption};
 pub use context::{Config, Context};
 pub(crate) use context::{Ownership, ProposeFn, Proposer, callable};
+use data::DataOptions;
 pub(crate) use direct_access::direct_of;
 pub use direct_access::{DirectAccess, Limits, built};
 pub use error::StartError;
@@ -104,6 +106,7 @@ pub(crate) const ACTIVATION: &str = "the activation";
 /// |---|---|---|
 /// | State class | [`state`](Module::state), [`durable`](Module::durable), [`stateless`](Module::stateless) | A module with [`State`](crate::State) moves with its state; one without stays on its node |
 /// | State versions | [`versions`](Module::versions) | Version 1 only |
+/// | Queries | [`index`](Module::index), [`collection`](Module::collection), [`readable_by`](Module::readable_by) | Only the module itself can list its keys |
 /// | Number of hosts | [`replicated`](Module::replicated), [`on_every_node`](Module::on_every_node) | One |
 /// | Sharding | [`sharded`](Module::sharded) | Not sharded |
 /// | Resource limits | [`budget`](Module::budget) | Unlimited |
@@ -131,6 +134,7 @@ pub struct Module {
     pub(crate) states: Vec<StateFactory>,
     /// Type ID and type name of the latest state version, if versions were declared.
     versioned: Option<(TypeId, &'static str)>,
+    pub(crate) data: DataOptions,
     exposure: Exposure,
     pub(crate) budget: outpost_placement::Budget,
     pub(crate) sharding: Option<Shards>,
@@ -153,6 +157,8 @@ impl Module {
     /// - [`Durable`](crate::Durable) or [`DurableMap`](crate::DurableMap), for state that is persisted in the store.
     /// - [`Outbox`](crate::Outbox) or [`Topic`](crate::Topic), for one-way calls and events that are committed together
     ///   with a state change.
+    /// - [`Queries`](crate::Queries), for reading indexes and collections, or
+    ///   [`PrefixDeleter`](crate::PrefixDeleter), for deleting a tenant.
     /// - [`Broadcast`], for in-memory pub/sub.
     /// - [`Resource`], for a value shared by all modules on a node.
     /// - [`Context`], for background tasks, shutdown signals and the current epoch.
@@ -215,6 +221,7 @@ impl Module {
             versioned: None,
             builder_calls: Vec::new(),
             states: requirements.states,
+            data: DataOptions { queried: requirements.queried, ..DataOptions::default() },
             exposure: Exposure::Private,
             budget: outpost_placement::Budget::default(),
             sharding: None,
@@ -394,6 +401,11 @@ impl Module {
         self.state == Some(StateClass::Durable) && self.states.iter().any(|state| state.parameter.may_use_store())
     }
 
+    /// Returns the state type of the module's durable entities, if it has any.
+    pub(crate) fn stored_type(&self) -> Option<TypeId> {
+        if self.uses_store() { self.states.first()?.entity_type } else { None }
+    }
+
     /// Returns `true` if the module writes to the transactional outbox.
     pub(crate) fn has_outbox(&self) -> bool {
         self.sends || !self.events.is_empty()
@@ -412,6 +424,7 @@ impl Module {
         let state = self.states.first();
         let parameter = state.map(|state| state.parameter);
         let mut option_errors = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
+        option_errors.extend(self.data.errors(self.stored_type()));
         if let Err(error) = self.resolve_exposure() {
             option_errors.push((self.exposure.declaration(), error.to_string()));
         }

@@ -3,10 +3,11 @@
 //! ```text
 //! shard ─┬─ raise ─▶ queue ─▶ fence updates for many shards ───────────┐
 //!        ├─ save ──▶ queue ─▶ batch: position, fences, rows, outbox ───┼─▶ engine
-//!        └─ load ──▶ queue ─▶ many keys, checked against the position ─┘
+//!        └─ load ──▶ queue ─▶ many keys, checked against the position ─┤
+//! query ────────────▶ queue ─▶ ranges of indexes and collections ───────┘
 //! ```
 //!
-//! All three queues use group commit. Requests from any shard or module that arrive while a database request is in
+//! All queues use group commit. Requests from any shard or module that arrive while a database request is in
 //! flight are sent together in the next one, so no batching timer is needed.
 //!
 //! **Invariant (INV-12):** each batch is a single transaction. It modifies a shard only if the shard's fence still
@@ -22,18 +23,23 @@
 
 pub(crate) mod batch;
 pub(crate) mod checkpoints;
+mod collections;
 mod committer;
 pub(crate) mod condition;
 pub(crate) mod database;
+mod deletions;
 pub(crate) mod dialect;
 pub(crate) mod engine;
 pub(crate) mod entry;
 mod expiry;
 pub(crate) mod fence;
 mod growth;
+pub(crate) mod index_stamps;
+pub(crate) mod indexes;
 pub(crate) mod location;
 mod maintenance;
 mod mark;
+mod measure;
 pub(crate) mod migrations;
 pub(crate) mod node_store;
 pub(crate) mod outbox;
@@ -41,6 +47,7 @@ mod pacing;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queue;
+pub(crate) mod range_read;
 pub(crate) mod scans;
 pub(crate) mod shard_store;
 #[cfg(outpost_simulation)]
@@ -51,3 +58,4 @@ pub(crate) mod stats;
 #[cfg(test)]
 #[cfg(feature = "sqlite")]
 mod tests;
+pub(crate) mod tombstones;

@@ -41,7 +41,7 @@ pub use pool::{Autoscaler, PoolSize};
 pub use scheduler::{
     Explanation, MoveLimits, NodeCondition, NodeReport, PlacementProblem, Plan, SchedulingInfo, ShardLoad,
 };
-pub use schema::StateSchema;
+pub use schema::{CollectionSchema, StateSchema};
 pub use shards::{KeyField, MethodKeys, Sharding};
 pub use spec::{HostingKind, KindName, Pin, ReplicaCount, Spec, StateClass};
 pub use state::{

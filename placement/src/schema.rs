@@ -3,6 +3,9 @@
 //! Unknown fields are preserved and written back at the same path, so optional fields can be added to or removed from a
 //! struct. The exception is structs inside a list, because list elements have no stable identity to attach the fields
 //! to.
+//!
+//! The rows of a collection never preserve unknown fields. They are usually written only once, so optional fields can
+//! be added or removed anywhere in a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +19,15 @@ pub struct StateSchema {
     pub root: ValueShape,
     /// Struct and enum definitions, referenced by index to allow for recursive types.
     pub definitions: Vec<Definition>,
+}
+
+/// The schema of one of a module's collections.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CollectionSchema {
+    /// Type of each component of a row's position, such as `integer`.
+    pub position: Vec<String>,
+    /// Schema of the rows, with the version declared by `Collection::versions`.
+    pub rows: StateSchema,
 }
 
 /// The serialized shape of a value.
@@ -58,29 +70,87 @@ pub struct Field {
     pub aliases: Vec<String>,
 }
 
+/// The kind of stored value that a [`StateSchema`] describes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    State,
+    Row,
+}
+
+impl Subject {
+    fn name(self) -> &'static str {
+        match self {
+            Self::State => "state",
+            Self::Row => "row",
+        }
+    }
+}
+
+impl CollectionSchema {
+    /// Returns a description of each change in `next` that would prevent the two versions from reading each other's
+    /// rows.
+    pub fn one_way_changes(&self, next: &Self) -> Vec<String> {
+        let mut changes = Vec::from_iter(self.position_change(next));
+        changes.extend(self.rows.one_way_changes_of(Subject::Row, &next.rows));
+        changes
+    }
+
+    /// Returns the changes that would cause `next` to silently miss a stored row or replace a value with its default.
+    pub fn silent_changes(&self, next: &Self) -> Vec<String> {
+        let mut changes = Vec::from_iter(self.position_change(next));
+        changes.extend(self.rows.renames_of(Subject::Row, &next.rows));
+        changes
+    }
+
+    fn position_change(&self, next: &Self) -> Option<String> {
+        (self.position != next.position).then(|| {
+            format!(
+                "position type changed from ({}) to ({}), which requires a collection with a new name",
+                self.position.join(", "),
+                next.position.join(", ")
+            )
+        })
+    }
+}
+
 impl StateSchema {
     /// Returns a description of each change in `next` that would prevent the two versions from reading each other's
     /// state.
     pub fn one_way_changes(&self, next: &Self) -> Vec<String> {
-        if self.version != next.version {
-            return vec![format!(
-                "state version changed from {} to {}, and older programs cannot read newer state versions",
-                self.version, next.version
-            )];
-        }
-        let SchemaComparison { found, renames, .. } = self.compare(next);
-        [renames, found].concat()
+        self.one_way_changes_of(Subject::State, next)
     }
 
     /// Returns the changes that would cause `next` to silently replace a stored value with its default.
     pub fn renames(&self, next: &Self) -> Vec<String> {
-        if self.version == next.version { self.compare(next).renames } else { Vec::new() }
+        self.renames_of(Subject::State, next)
     }
 
-    fn compare<'a>(&'a self, next: &'a Self) -> SchemaComparison<'a> {
-        let mut comparison =
-            SchemaComparison { old: self, new: next, seen: BTreeSet::new(), found: Vec::new(), renames: Vec::new() };
-        comparison.shapes(&self.root, &next.root, "state");
+    fn one_way_changes_of(&self, subject: Subject, next: &Self) -> Vec<String> {
+        if self.version != next.version {
+            let name = subject.name();
+            return vec![format!(
+                "{name} version changed from {} to {}, and older programs cannot read newer {name} versions",
+                self.version, next.version
+            )];
+        }
+        let SchemaComparison { found, renames, .. } = self.compare(subject, next);
+        [renames, found].concat()
+    }
+
+    fn renames_of(&self, subject: Subject, next: &Self) -> Vec<String> {
+        if self.version == next.version { self.compare(subject, next).renames } else { Vec::new() }
+    }
+
+    fn compare<'a>(&'a self, subject: Subject, next: &'a Self) -> SchemaComparison<'a> {
+        let mut comparison = SchemaComparison {
+            subject,
+            old: self,
+            new: next,
+            seen: BTreeSet::new(),
+            found: Vec::new(),
+            renames: Vec::new(),
+        };
+        comparison.shapes(&self.root, &next.root, subject.name());
         comparison
     }
 
@@ -102,6 +172,7 @@ impl StateSchema {
 const ELEMENT: &str = "[]";
 
 struct SchemaComparison<'a> {
+    subject: Subject,
     old: &'a StateSchema,
     new: &'a StateSchema,
     /// Pairs of definitions that have already been compared, and whether they were inside a list. This stops the
@@ -181,7 +252,7 @@ impl SchemaComparison<'_> {
                 "the field is missing `#[serde(default)]`"
             } else if other_denies_unknown {
                 "the other version uses `deny_unknown_fields`"
-            } else if path.contains(ELEMENT) {
+            } else if self.subject == Subject::State && path.contains(ELEMENT) {
                 "unknown fields cannot be preserved inside a list"
             } else {
                 continue;

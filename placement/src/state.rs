@@ -51,7 +51,7 @@ use super::{
     audit::AuditLog,
     interface::Interface,
     overrides::Override,
-    schema::StateSchema,
+    schema::{CollectionSchema, StateSchema},
     shards::{ShardMap, Sharding},
     spec::{HostingKind, Spec, StateClass},
 };
@@ -215,6 +215,9 @@ pub struct ModuleDeclaration {
     /// Schema of the state, if it is transferable and serialized with serde.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<Arc<StateSchema>>,
+    /// Schema of each of the entities' collections, keyed by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub collections: BTreeMap<String, Arc<CollectionSchema>>,
     /// Paths of the methods that are marked as retired and may be removed in the next release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired_methods: Vec<String>,
@@ -234,9 +237,15 @@ impl ModuleDeclaration {
             interface: None,
             sharding: None,
             schema: None,
+            collections: BTreeMap::new(),
             retired_methods: Vec::new(),
             subscribers: Vec::new(),
         }
+    }
+
+    /// Returns `true` if the module declares a schema for its state or for a collection.
+    pub(crate) fn has_schemas(&self) -> bool {
+        self.schema.is_some() || !self.collections.is_empty()
     }
 
     /// Returns where the module's state is held, or `None` if the module is stateless or manages its own database.

@@ -65,6 +65,7 @@ impl CompatChecker {
         is_debug_build: bool,
     ) -> Vec<Incompatibility> {
         let mut found = one_way_changes(state, node, record, is_debug_build);
+        found.extend(one_way_collection_changes(state, node, record, is_debug_build));
         found.extend(states_entering_store(state, node, record, is_debug_build));
         for (other, theirs) in state.nodes.iter().filter(|(other, theirs)| *other != node && !theirs.left) {
             found.extend(renamed_stateful_services(record, other, theirs));
@@ -177,6 +178,16 @@ impl Predecessor<'_> {
     fn is_rebuilt_as(&self, record: &Node, is_debug_build: bool) -> bool {
         is_debug_build && !self.is_running && self.version == record.version
     }
+
+    /// Describes the conflict between `record` and this version, given that their schemas are incompatible.
+    fn schema_conflict(&self, record: &Node) -> String {
+        let relation = if is_older(&record.version, self.version) {
+            "may be unable to read state written by the newer"
+        } else {
+            "cannot be rolled back to"
+        };
+        format!("version {} {relation} version {} on {}", record.version, self.version, self.node)
+    }
 }
 
 /// Returns the versions of a module that a joining node would replace.
@@ -229,22 +240,56 @@ fn one_way_changes(state: &State, node: &NodeId, record: &Node, is_debug_build: 
             if changes.is_empty() || is_state_gone {
                 continue;
             }
-            let relation = if is_rollback {
-                "may be unable to read state written by the newer"
-            } else {
-                "cannot be rolled back to"
-            };
             found.push(Incompatibility {
                 problem: format!(
-                    "{module}: version {} {relation} version {} on {}: {}. Overriding this check may make entities \
-                     modified by one version unavailable in the other",
-                    record.version,
-                    before.version,
-                    before.node,
+                    "{module}: {}: {}. Overriding this check may make entities modified by one version unavailable in \
+                     the other",
+                    before.schema_conflict(record),
                     changes.join(", and ")
                 ),
                 allowed_by: Override::new(RolloutCheck::Schema, module, &[&format!("{own:?}"), &format!("{theirs:?}")]),
             });
+        }
+    }
+    found
+}
+
+/// Returns the changes to a joining node's collections that would prevent a rollback to the previous version (INV-18).
+///
+/// Adding or removing a collection is always allowed, because a version never reads rows that it doesn't declare.
+fn one_way_collection_changes(
+    state: &State,
+    node: &NodeId,
+    record: &Node,
+    is_debug_build: bool,
+) -> Vec<Incompatibility> {
+    let mut found = Vec::new();
+    for (module, declared) in record.modules.iter() {
+        for (name, own) in &declared.collections {
+            for before in predecessors(state, node, module, |it| it.collections.get(name) == Some(own)) {
+                let Some(theirs) = before.declared.collections.get(name) else { continue };
+                // As with the state, a rollback is evaluated as the upgrade that it reverts.
+                let changes = if before.is_rebuilt_as(record, is_debug_build) {
+                    theirs.silent_changes(own)
+                } else if is_older(&record.version, before.version) {
+                    own.one_way_changes(theirs)
+                } else {
+                    theirs.one_way_changes(own)
+                };
+                if changes.is_empty() {
+                    continue;
+                }
+                let schemas = format!("{name} {own:?} {theirs:?}");
+                found.push(Incompatibility {
+                    problem: format!(
+                        "{module}: {}: in collection `{name}`, {}. Overriding this check may make rows written by one \
+                         version unreadable in the other",
+                        before.schema_conflict(record),
+                        changes.join(", and ")
+                    ),
+                    allowed_by: Override::new(RolloutCheck::Schema, module, &[&schemas]),
+                });
+            }
         }
     }
     found

@@ -22,6 +22,12 @@ pub fn option(options: &DynamicMessage, name: &str) -> Option<Value> {
     options.extensions().find(|(extension, _)| extension.full_name() == name).map(|(_, value)| value.clone())
 }
 
+/// Returns `true` if the method's service sets `option (outpost.v1.entities) = true;`.
+#[must_use]
+pub fn has_entities(method: &MethodDescriptor) -> bool {
+    option(&method.parent_service().options(), "outpost.v1.entities") == Some(Value::Bool(true))
+}
+
 impl Routing {
     /// Returns the routing declared by a method's options, falling back to the `key` option of its service.
     ///
@@ -47,6 +53,9 @@ impl Routing {
     /// method.
     pub fn fields(&self, method: &MethodDescriptor) -> Result<Vec<FieldDescriptor>, String> {
         let name = method.name();
+        let resumes = option(&method.options(), "outpost.v1.resume").is_some();
+        // Such a method reads from the store that all shards share, so any shard can resume its stream.
+        let is_entity_query = *self == Self::Any && has_entities(method);
         match self {
             Self::Key(path) => key_fields(method, path).map_err(|problem| {
                 format!(
@@ -57,9 +66,9 @@ impl Routing {
             Self::Each if method.is_client_streaming() || !method.is_server_streaming() => {
                 Err(format!("method `{name}` must take a single request and return a stream to use `keyless = EACH`"))
             }
-            Self::Each | Self::Any if option(&method.options(), "outpost.v1.resume").is_some() => Err(format!(
+            Self::Each | Self::Any if resumes && !is_entity_query => Err(format!(
                 "method `{name}` cannot use `resume` because it has no key to identify the shard to resume from; \
-                     remove the option"
+                 remove the option, or use `keyless = ANY` in a service with `entities = true`"
             )),
             // 2 is the value of `Delivery.DEDUPE`.
             Self::Any if option(&method.options(), "outpost.v1.delivery") == Some(Value::EnumNumber(2)) => {

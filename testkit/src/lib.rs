@@ -14,13 +14,14 @@
 //!
 //! - [`nodes`] creates a [`Setup`], which you can use to change settings, install [fakes](Setup::fake) or [force
 //!   serialization](Setup::encode_all_calls) of all calls.
-//! - [`TestCluster`] can move modules, kill nodes and partition the network. [`TestStore`] injects store failures and
-//!   latency.
+//! - [`TestCluster`] can move modules, kill nodes, partition the network and [upgrade](TestCluster::upgrade) the
+//!   application. [`TestStore`] injects store failures and latency.
 //! - [`until`] and [`within`] wait for a condition, and panic with a descriptive message if they time out.
 //!
 //! The cluster consists of real nodes that communicate over loopback. Set `RUST_LOG=info` to see their logs.
 
 mod cluster;
+mod data;
 mod network;
 mod port;
 mod setup;

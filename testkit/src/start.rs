@@ -61,13 +61,7 @@ impl Setup {
         for name in later {
             cluster.add(name).await;
         }
-        for name in &names {
-            let all_ready = |view: &Cluster| {
-                let ready = view.nodes.iter().filter(|node| node.state == "ready").count();
-                (ready == count).then_some(()).ok_or_else(|| format!("{ready} nodes are ready"))
-            };
-            cluster.wait_until_at(name, "all nodes to be ready", all_ready).await;
-        }
+        cluster.wait_all_ready().await;
         cluster
     }
 }
@@ -110,6 +104,37 @@ impl TestCluster {
             assert!(is_locked, "node `{name}` failed to start: {error}");
             sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    /// Performs a rolling upgrade or rollback, by stopping each running node in turn and restarting it with `app`.
+    ///
+    /// Nodes that are added later also run `app`. Give it a different version number, since the cluster would otherwise
+    /// treat it as a local rebuild and skip some compatibility checks. Handles and clients belong to a node's previous
+    /// process, so create new ones afterwards.
+    ///
+    /// New indexes are built in the background. Use [`TestCluster::wait_indexed`] to wait for them.
+    ///
+    /// # Panics
+    /// Panics if a node fails to start, for example because the cluster rejects the new version as incompatible.
+    pub async fn upgrade(&mut self, app: impl Fn() -> App + Send + Sync + 'static) {
+        self.app = Box::new(move |_| app());
+        for name in self.node_names() {
+            within(&format!("node `{name}` to stop"), self.stop(&name)).await;
+            self.restart(&name).await;
+            self.wait_all_ready().await;
+        }
+    }
+
+    /// Waits until every running node sees all running nodes as ready.
+    async fn wait_all_ready(&self) {
+        for name in self.nodes.keys() {
+            self.wait_until_at(name, "all nodes to be ready", |view| self.check_all_ready(view)).await;
+        }
+    }
+
+    fn check_all_ready(&self, view: &Cluster) -> Result<(), String> {
+        let ready = view.nodes.iter().filter(|it| it.state == "ready" && self.nodes.contains_key(&it.name)).count();
+        (ready == self.nodes.len()).then_some(()).ok_or_else(|| format!("{ready} nodes are ready"))
     }
 
     /// Sets a configuration value for nodes started after this call. See [`Setup::set`] for details.

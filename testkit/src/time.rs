@@ -24,7 +24,7 @@ impl TestCluster {
 
     /// Advances the clock on all nodes, then waits until the cluster is [idle](TestCluster::wait_idle).
     ///
-    /// This affects reminders, jobs, delivery backoff and `Context::now`, but not timeouts, leases or
+    /// This affects reminders, entity expiry, jobs, delivery backoff and `Context::now`, but not timeouts, leases or
     /// `SystemTime::now`. If the clock skips several occurrences of a recurring reminder or job, they are coalesced
     /// into a single run, as they would be after an outage.
     ///

@@ -1,7 +1,10 @@
 """Tests the dashboard with Chromium, and tracing with the OpenTelemetry SDK, against a three-node shop.
 
+The entity browser is tested against the auctions example.
+
     .ci/slow dashboard
     python tests/e2e/dashboard.py --pictures docs/pictures    # Also update the screenshots in the docs
+    python tests/e2e/dashboard.py --entities                  # Only test the entity browser
     python tests/e2e/dashboard.py --measure 127.0.0.1:7001    # Only time page loads against a running cluster
 """
 
@@ -110,10 +113,15 @@ def trace_an_order(shop, collector, directory):
     check(json.loads(line)["trace_id"] == trace, "the log line includes the trace ID")
 
 
-def open_dashboard(stack, cli, *flags):
+def serve_dashboard(stack, cli, *flags):
     dashboard = start(stack, cli, "dashboard", "--no-open", *flags, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    return dashboard, dashboard.stdout.readline().strip()
+
+
+def open_dashboard(stack, cli, *flags):
+    dashboard, url = serve_dashboard(stack, cli, *flags)
     browser = stack.enter_context(sync_playwright()).chromium.launch(executable_path=shutil.which("chromium"))
-    return dashboard, dashboard.stdout.readline().strip(), browser.new_page(viewport={"width": 1240, "height": 760})
+    return dashboard, url, browser.new_page(viewport={"width": 1240, "height": 760})
 
 
 def browse(stack, shop, pictures):
@@ -202,6 +210,124 @@ def browse(stack, shop, pictures):
     check(not errors, f"no JavaScript errors: {errors}")
 
 
+class Auctions:
+    """A single node with 62 auctions, and an operator for each of the `admin` and `read` scopes."""
+
+    HOSTILE = "<img src=x onerror=alert(1)>&a=+%41#?"
+    # JavaScript would round this number if it parsed the state.
+    PRICE = 2**64 - 1
+
+    def __init__(self, stack, built, directory):
+        self.cli, self.directory = built / "outpost", directory
+        operators = directory / "operators.toml"
+        with operators.open("w") as file:
+            for scope in ["admin", "read"]:
+                generate = [self.cli, "token", "generate", "--out", directory / scope]
+                print(f'[{scope}]\nscope = "{scope}"', subprocess.check_output(generate, text=True, stderr=subprocess.DEVNULL), sep="\n", file=file)
+        settings = [f"store.url=sqlite:{directory}/auctions.db", f"admin.operators={operators}"]
+        settings += [f"{name}.listen=127.0.0.1:{port}" for port, name in enumerate(["ingress", "admin", "cluster"], 27100)]
+        start(stack, built / "auctions", *(f"--set={it}" for it in settings), cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        until("the auctions to start", lambda: self.run("status", "--check", check=False).returncode == 0)
+        for id, title in [*((f"lot/{n:02}", f"Print no. {n}") for n in range(60)), ("mug", "A mug"), (self.HOSTILE, self.HOSTILE)]:
+            self.call("Open", id=id, title=title, seconds=3600)
+        for cents in range(1, 53):
+            self.call("Bid", id="mug", bidder="ada" if cents % 2 else "bob", cents=100 * cents)
+        self.call("Bid", id=self.HOSTILE, bidder=self.HOSTILE + "." * 50, cents=str(self.PRICE))
+
+    def flags(self, scope):
+        return ["--node=127.0.0.1:27101", "--context=none", f"--token-file={self.directory / scope}"]
+
+    def run(self, *words, check=True):
+        return subprocess.run([self.cli, *words, *self.flags("admin")], capture_output=True, check=check)
+
+    def call(self, method, **request):
+        self.run("call", "--internal", f"auctions.v1.Auction/{method}", json.dumps(request))
+
+
+def browse_entities(stack, auctions, pictures):
+    _, url, page = open_dashboard(stack, auctions.cli, *auctions.flags("admin"))
+    errors, main = [], page.get_by_role("main")
+    page.on("pageerror", lambda error: errors.append(error))
+    rows = page.locator("section:has(form) tbody tr")
+
+    def follow(name):
+        main.get_by_role("link", name=name, exact=True).click()
+
+    def search(label, text):
+        page.get_by_label(label).fill("")
+        # Type the text key by key, since these keys are also shortcuts.
+        page.get_by_label(label).press_sequentially(text + "\n")
+
+    def screenshot(name):
+        if pictures:
+            page.screenshot(path=pictures / f"dashboard-{name}.png")
+
+    step("entities can be listed by key prefix, one page at a time")
+    page.goto(url)
+    expect(page.locator("#slowest")).to_be_visible()
+    page.keyboard.press("n")
+    expect(page.locator("h1")).to_have_text("Entities")
+    follow("auctions")
+    search("Key prefix", "lot/")
+    expect(rows.first).to_contain_text("lot/00")
+    expect(rows).to_have_count(50)
+    follow("Next page")
+    expect(rows).to_have_count(10)
+    expect(rows.first).to_contain_text("lot/50")
+    expect(main.get_by_role("link", name="Next page")).to_have_count(0)
+    page.go_back()
+    expect(rows).to_have_count(50)
+
+    step("an index shows its readiness and size, and can be queried")
+    follow("open")
+    index = page.get_by_role("row", name=re.compile(r"^open .* ready"))
+    expect(page.get_by_label("Value (string)"), "the previous query is cleared").to_have_value("")
+    page.get_by_label("Descending").check()
+    search("Starts with", "print no. 1")
+    expect(rows).to_have_count(11)
+    expect(rows.first).to_contain_text("lot/19")
+    index.get_by_role("button", name="Measure").click()
+    expect(index).to_contain_text(re.compile(r"ready62 items, [\d.]+ KiB"))
+    page.get_by_role("button", name="Measure").click()
+    expect(page.get_by_role("row", name="(keys)")).to_contain_text("62 items")
+    screenshot("entities")
+    search("From", "a")
+    expect(main.get_by_role("status"), "a prefix cannot be combined with a bound").to_contain_text("INVALID_ARGUMENT")
+
+    step("an entity shows its state and the pages of its collection")
+    follow("(keys)")
+    search("Key prefix", "mug")
+    follow("mug")
+    expect(main.locator("pre")).to_contain_text('"cents": 5200')
+    expect(rows).to_have_count(50)
+    page.get_by_role("button", name="Measure").click()
+    expect(page.get_by_role("row", name="bids")).to_contain_text("52 rows")
+    screenshot("entity")
+    follow("Next page")
+    expect(rows).to_have_text([re.compile("^51.*ada"), re.compile("^52.*bob")])
+
+    step("stored data is shown verbatim")
+    follow("auctions")
+    search("Key prefix", auctions.HOSTILE)
+    expect(rows).to_have_count(1)
+    expect(main.locator("img")).to_have_count(0)
+    follow(auctions.HOSTILE)
+    expect(page.locator("h1")).to_have_text(f"{auctions.HOSTILE} in auctions")
+    main.locator("summary").click()
+    expect(main.locator("pre:visible")).to_contain_text([f'"cents": {auctions.PRICE}'] * 2)
+    expect(main.locator("img")).to_have_count(0)
+    page.evaluate("location.hash = '#entity/auctions?id=bm9uZQ'")
+    expect(main.get_by_role("status")).to_contain_text('entity "none" not found')
+
+    step("an operator without the admin scope cannot read entities")
+    page.goto(serve_dashboard(stack, auctions.cli, *auctions.flags("read"))[1])
+    page.get_by_role("link", name="Entities").click()
+    expect(page.locator("h1")).to_have_text("Entities")
+    follow("auctions")
+    expect(main.get_by_role("status")).to_contain_text(re.compile("don't have permission.*PERMISSION_DENIED"))
+    check(not errors, f"no JavaScript errors: {errors}")
+
+
 def measure(stack, cli, node, pictures):
     """Times five full loads of each page, pausing in between so that the CLI cannot serve a cached snapshot.
 
@@ -236,13 +362,18 @@ def measure(stack, cli, node, pictures):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     built = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
-    parser.add_argument("--built", type=Path, default=built, help="directory containing the `shop` and `outpost` binaries")
+    parser.add_argument("--built", type=Path, default=built, help="directory containing the `shop`, `auctions` and `outpost` binaries")
     parser.add_argument("--pictures", type=Path)
+    parser.add_argument("--entities", action="store_true")
     parser.add_argument("--measure", metavar="ADDRESS")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         if arguments.measure:
             return measure(stack, arguments.built / "outpost", arguments.measure, arguments.pictures)
+        with contextlib.ExitStack() as first:
+            browse_entities(first, Auctions(first, arguments.built, Path(directory)), arguments.pictures)
+        if arguments.entities:
+            return
         collector = Collector()
         shop = Shop(stack, arguments.built, Path(directory), collector)
         trace_an_order(shop, collector, Path(directory))

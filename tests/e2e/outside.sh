@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Simulates a new user by installing the CLI as described in the README and following the tutorial, using the packaged
-# crates and fresh lock files. Ports starting at 7000 must be free.
+# Simulates a new user by installing the CLI as described in the README and following the tutorial and the query
+# guide, using the packaged crates and fresh lock files. Ports starting at 7000 must be free.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/outside
@@ -52,3 +52,6 @@ sed -i 's/counter: CounterHandle) ->/counter: CounterHandle, _: String) ->/' src
 cargo add --quiet sqlx@0.9 --no-default-features --features sqlite
 cargo generate-lockfile --quiet
 echo "the project can also use SQLite through sqlx"
+
+cd "$home"
+python3 -B "$root/tests/e2e/tutorial.py" "$root/docs/queries.md"

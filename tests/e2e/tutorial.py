@@ -1,8 +1,9 @@
-"""Executes the tutorial's code blocks in the current directory. Run by tests/e2e/outside.sh, which installs the CLI.
+"""Executes a guide's code blocks in the current directory. Run by tests/e2e/outside.sh, which installs the CLI.
 
 In a `console` block, a line starting with `$ ` is a command, a line starting with `> ` is typed into the first
-terminal, and `^C` interrupts that terminal. Any other line must appear in the output. A `diff` block edits a file, and
-a `rust` block creates the file named on its first line.
+terminal, and `^C` interrupts that terminal. Any other line must appear in the output. A command must succeed unless its
+expected output starts with `error:`, and `curl -N` is interrupted at the end of the block. A `diff` block edits a file,
+and a `rust` or `proto` block creates the file named on its first line.
 
 While the cluster is running, a background client increments a counter. No calls may fail before a node is killed, and
 no acknowledged increments may be lost afterwards.
@@ -107,20 +108,28 @@ class Reader:
 
     def console(self, block):
         output = None
-        for line in block.splitlines():
+        stream = None
+        lines = block.splitlines()
+        for line, following in zip(lines, lines[1:] + [""]):
             print(line, flush=True)
-            if line.startswith("$ "):
-                output = self.command(line[2:])
+            if line.startswith("$ curl -N"):
+                stream = Terminal(f"{line[2:]} --silent --show-error --max-time 30")
+            elif line.startswith("$ "):
+                output = self.command(line[2:], must_fail=following.startswith("error:"))
             elif line.startswith("> "):
                 self.type(line[2:])
             elif line == "^C":
                 assert self.terminal.end() == 0
+            elif stream:
+                stream.expect(line)
             elif output is None:
                 self.wait_for(line)
             else:
                 assert line in output, output
+        if stream:
+            stream.end()
 
-    def command(self, command):
+    def command(self, command, must_fail):
         """Runs a command and returns its output, or None if it keeps running in the first terminal."""
         if command.startswith(SERVERS):
             self.terminal = Terminal(command)
@@ -129,7 +138,7 @@ class Reader:
             os.chdir(command[3:])
             return ""
         result = subprocess.run(["bash", "-c", command], text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=LIMIT)
-        assert result.returncode == 0, result.stdout
+        assert (result.returncode != 0) == must_fail, result.stdout
         assert "Compiling outpost-rs" not in result.stdout, f"Outpost was rebuilt:\n{result.stdout}"
         return result.stdout
 
@@ -169,12 +178,16 @@ class Reader:
     def rust(self, block):
         Path(block.splitlines()[0].removeprefix("// ")).write_text(block)
 
+    proto = rust
+
 
 if __name__ == "__main__":
     reader = Reader()
     try:
         for kind, block in BLOCK.findall(Path(sys.argv[1]).read_text()):
             getattr(reader, kind)(block)
+        if reader.terminal:
+            assert reader.terminal.end() == 0
     except BaseException:
         if reader.terminal:
             print("output of the first terminal:\n" + "".join(reader.terminal.seen[-150:]), file=sys.stderr)

@@ -310,7 +310,7 @@ async fn checkout_does_not_refund_an_order_that_may_exist() {
     };
     let checkout: CheckoutHandle = cluster.handle("n1");
     let orders: OrdersHandle = cluster.handle("n1");
-    let list = OrdersListRequest { user_id: "ada".into(), limit: None };
+    let list = OrdersListRequest { user_id: "ada".into(), ..OrdersListRequest::default() };
     orders.list(list.clone()).await.unwrap();
 
     // A failed commit is reported with the outcome `unknown`.

@@ -11,12 +11,12 @@ use outpost_testkit::within;
 use outpost_tests::{ScriptedService, cluster::nodes, library, stranger::H2Client};
 use serde_json::{Value, json};
 
-const JSON: (&str, &str) = ("content-type", "application/json");
-const STREAM: (&str, &str) = ("content-type", "application/connect+json");
+pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
+pub(crate) const STREAM: (&str, &str) = ("content-type", "application/connect+json");
 const UNARY: &str = "POST /kinds.v1.Kinds/Unary";
 
 /// Sends a request over HTTP/1.1. Dropping the future closes the connection.
-async fn send(to: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) -> Response<String> {
+pub(crate) async fn send(to: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) -> Response<String> {
     let socket = TokioIo::new(tokio::net::TcpStream::connect(to).await.unwrap());
     let (mut sender, connection) = hyper::client::conn::http1::handshake(socket).await.unwrap();
     let mut tasks = tokio::task::JoinSet::new();
@@ -30,7 +30,7 @@ async fn send(to: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) 
     Response::from_parts(head, String::from_utf8_lossy(&body.collect().await.unwrap().to_bytes()).into_owned())
 }
 
-fn envelope(flags: u8, json: &str) -> String {
+pub(crate) fn envelope(flags: u8, json: &str) -> String {
     String::from_utf8(vec![flags, 0, 0, 0, json.len().try_into().unwrap()]).unwrap() + json
 }
 

@@ -80,7 +80,7 @@ async fn check(engine: Engine) {
     }
 }
 
-/// Writes a placement, a checkpoint, some entities, a reminder and an undelivered event.
+/// Writes a placement, a checkpoint, some entities with collections, a reminder and an undelivered event.
 async fn write(data: &Data) {
     let mut cluster = data.start(Mailer(Box::new(|_| Err(Status::unavailable("the provider is down"))))).await;
     cluster.apply(PLACEMENT).await;
@@ -108,11 +108,13 @@ async fn read(data: &Data) {
         adopt(&cluster).await;
     }
     let mails = || letters.try_iter().map(|letter| letter.text).collect::<Vec<_>>();
-    let billing: BillingHandle = cluster.handle("n1");
-    let owed =
-        async || billing.get(Buyer { buyer: "ada".into() }).await.unwrap().get_ref().invoices.values().sum::<u64>();
-
-    assert_eq!(owed().await, 500, "the entity should be restored");
+    let auctions: AuctionHandle = cluster.handle("n1");
+    let mug = auctions.get(LotId { id: "mug".into() }).await.unwrap().into_inner();
+    assert_eq!((&*mug.bidder, mug.cents, mug.is_open), ("ada", 500, false), "the entity should be restored");
+    // `store-1` predates collections, and the example no longer reads the map that it used for invoices at the time.
+    if has_log {
+        assert_eq!(invoice(&cluster, "mug").await, Some(500), "the collection should be restored");
+    }
 
     cluster.wait_idle().await;
     let retry = ChangeDeliveriesRequest { module: "auctions".into(), ..ChangeDeliveriesRequest::default() };
@@ -121,8 +123,15 @@ async fn read(data: &Data) {
     assert_eq!(mails(), ["A mug is yours for 500 cents"], "the pending event should be delivered");
 
     cluster.advance(CENTURY).await;
-    assert_eq!(owed().await, 1200, "the reminder should fire");
+    assert_eq!(invoice(&cluster, "vase").await, Some(700), "the reminder should fire");
     assert!(mails().contains(&"A vase is yours for 700 cents".to_owned()), "the reminder should publish its event");
+}
+
+/// Returns the amount that Ada owes for an auction.
+async fn invoice(cluster: &TestCluster, id: &str) -> Option<u64> {
+    let billing: BillingHandle = cluster.handle("n1");
+    let account = billing.get(Buyer { buyer: "ada".into(), ..Buyer::default() }).await.unwrap();
+    account.get_ref().invoices.get(id).copied()
 }
 
 async fn read_log_and_checkpoint(cluster: &TestCluster) {

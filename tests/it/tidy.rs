@@ -165,6 +165,34 @@ fn code_quoted_in_docs_exists_in_the_sources() {
     }
 }
 
+/// Applies the guide's code blocks in order. The result must equal the project that `outpost-docs` compiles.
+#[test]
+fn query_guide_matches_the_compiled_sources() {
+    let page = read("docs/queries.md");
+    let mut project: BTreeMap<&str, String> = BTreeMap::new();
+    for block in page.split("```").skip(1).step_by(2) {
+        let (language, rest) = block.split_once('\n').unwrap();
+        let (head, body) = rest.split_once('\n').unwrap();
+        if language == "diff" {
+            let file = project.get_mut(head.trim_start_matches("--- ")).expect(head);
+            let before = diff_side(body, '+');
+            assert_eq!(file.matches(&before).count(), 1, "expected exactly one match for:\n{head}\n{before}");
+            *file = file.replace(&before, &diff_side(body, '-'));
+        } else if language != "console" {
+            project.insert(head.strip_prefix("// ").expect("the block should start with a file name"), body.to_owned());
+        }
+    }
+    assert_eq!(project.len(), 5, "{:?}", project.keys());
+    for (name, text) in project {
+        assert_eq!(text, read(&format!("tests/docs/helpdesk/{name}")), "{name} differs from docs/queries.md");
+    }
+}
+
+/// Returns one side of a diff, by dropping the lines that start with `skipped`.
+fn diff_side(diff: &str, skipped: char) -> String {
+    diff.split_inclusive('\n').filter(|line| !line.starts_with(skipped)).map(|line| &line[1..]).collect()
+}
+
 /// Returns the contents of the first code block in `page` that is tagged with `language`.
 fn code_block<'a>(page: &'a str, language: &str) -> &'a str {
     let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap_or_else(|| panic!("no `{language}` block"));

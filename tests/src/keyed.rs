@@ -64,7 +64,8 @@ impl Latch {
         );
     }
 
-    pub(crate) async fn pass(&self) {
+    /// Counts an arrival, and waits until the latch is open.
+    pub async fn pass(&self) {
         self.arrivals.send_modify(|arrivals| *arrivals += 1);
         drop(self.shut.subscribe().wait_for(|shut| !shut).await);
     }

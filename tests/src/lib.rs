@@ -10,6 +10,7 @@ pub mod database;
 pub mod deliveries;
 pub mod frames;
 pub mod history;
+pub mod inventory;
 pub mod keyed;
 pub mod library;
 pub mod linear;

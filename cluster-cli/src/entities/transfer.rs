@@ -1,19 +1,20 @@
 //! The `entity export` and `entity import` commands, which transfer a module's entities in pages.
 
 use std::{
-    fs::File,
-    io::{self, BufRead as _, BufReader, Write as _},
+    collections::BTreeSet,
+    io::{self, Write as _},
+    mem,
     path::Path,
     time::Duration,
 };
 
-use outpost_proto::admin::v1::{EntitiesRequest, PutEntitiesRequest, StoredEntity};
+use outpost_proto::admin::v1::{EntitiesRequest, PageSelector, PutEntitiesRequest, StoredEntity};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::{EntityClient, line::ExportLine, progress::TransferProgress};
+use super::{EntityClient, file_error, line, pages::PageReader, progress::TransferProgress};
 use crate::{
     args::{
         common::DataOutput,
@@ -27,17 +28,11 @@ use crate::{
     text::count,
 };
 
-/// Maximum number of entities per page.
-const PAGE_ENTITIES: usize = 1000;
-/// Size in bytes at which an import page is considered full.
-const PAGE_BYTES: usize = 1 << 20;
+/// Maximum number of entities or rows that an export reads with one request.
+const PAGE_LIMIT: u32 = 1000;
 /// How long to retry a request while a shard or the store is unavailable. This is long enough to outlast a failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-fn file_error(path: &Path, verb: &str, error: &io::Error) -> CliError {
-    CliError::InvalidInput(format!("failed to {verb} `{}`: {error}", path.display()))
-}
 
 pub(super) async fn export(args: &ExportArgs, out: &mut Output) -> Result<(), CliError> {
     let entities = EntityClient::of(&args.module, &args.node).await?;
@@ -46,19 +41,21 @@ pub(super) async fn export(args: &ExportArgs, out: &mut Output) -> Result<(), Cl
         check_pending(&entities, args).await?;
     }
     let Some(path) = &args.file else {
-        each_page(&entities, async |lines| out.print(&lines).await).await?;
+        each_page(&entities, args, async |lines| out.print(&lines).await).await?;
         return check_pending(&entities, args).await;
     };
     let write_error = |error: io::Error| file_error(path, "write", &error);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // Write to a temporary file and rename it at the end, so that a failed export leaves no partial file behind.
     let mut file = NamedTempFile::new_in(dir).map_err(write_error)?;
-    let exported = each_page(&entities, async |lines| file.write_all(lines.as_bytes()).map_err(write_error)).await?;
+    let exported =
+        each_page(&entities, args, async |lines| file.write_all(lines.as_bytes()).map_err(write_error)).await?;
     // Check again, since the module may have sent more calls while the export was running.
     check_pending(&entities, args).await?;
     file.as_file().sync_all().map_err(write_error)?;
     file.persist(path).map_err(|failed| write_error(failed.error))?;
-    out.print(&format!("exported {} from {} to {}", counted(exported), entities.module, path.display())).await
+    let summary = counted(exported.entities) + &exported.and_rows();
+    out.print(&format!("exported {summary} from {} to {}", entities.module, path.display())).await
 }
 
 /// Returns an error if the module has pending calls, since those are not included in an export.
@@ -90,89 +87,134 @@ async fn check_pending(entities: &EntityClient, args: &ExportArgs) -> Result<(),
     )))
 }
 
-/// Calls `on_page` with the serialized lines of each page, and returns the total number of entities.
+/// Calls `on_page` with the serialized lines of each page, and returns the totals.
 async fn each_page(
     entities: &EntityClient,
+    args: &ExportArgs,
     mut on_page: impl AsyncFnMut(String) -> Result<(), CliError>,
-) -> Result<u64, CliError> {
-    let request =
-        |after, count| EntitiesRequest { after, limit: PAGE_ENTITIES as u32, count, ..EntitiesRequest::default() };
-    let mut page = entities.read(request(None, true)).await?;
-    let mut progress = TransferProgress::new("exported", page.total);
-    while let Some(last) = page.entities.last() {
-        on_page(page.entities.iter().map(|entity| ExportLine::write(entity) + "\n").collect()).await?;
-        progress.add(page.entities.len());
-        page = with_retries(async || entities.read(request(Some(last.key.clone()), false)).await).await?;
+) -> Result<TransferProgress, CliError> {
+    let mut declared = DeclaredCollections::of(entities).await?;
+    let key = args.key.clone().map(String::into_bytes);
+    let request = EntitiesRequest { key, limit: PAGE_LIMIT, with_rows: true, ..EntitiesRequest::default() };
+    let mut page = entities.read(EntitiesRequest { count: request.key.is_none(), ..request.clone() }).await?;
+    if let Some(key) = &request.key
+        && page.entities.is_empty()
+    {
+        return Err(entities.not_found(key));
     }
-    Ok(progress.count)
+    let mut progress = TransferProgress::new("exported", page.total);
+    while let Some(after) = page.entities.last().map(|last| last.key.clone()) {
+        let mut lines = String::new();
+        for mut entity in page.entities {
+            declared.retain(&mut entity);
+            lines += &(line::entity_line(&entity) + "\n");
+            progress.add(1, 0);
+            for collection in entity.collections {
+                let mut rows = collection.rows;
+                let mut page_token = collection.next_page_token;
+                loop {
+                    lines.extend(rows.iter().map(|row| line::row_line(&entity.key, &collection.name, row) + "\n"));
+                    progress.add(0, rows.len());
+                    if page_token.is_empty() {
+                        break;
+                    }
+                    on_page(mem::take(&mut lines)).await?;
+                    let selector = PageSelector { limit: PAGE_LIMIT, page_token, ..PageSelector::default() };
+                    let next =
+                        with_retries(async || entities.rows(&entity.key, &collection.name, selector.clone()).await)
+                            .await?;
+                    rows = next.rows;
+                    page_token = next.next_page_token;
+                }
+            }
+        }
+        if !lines.is_empty() {
+            on_page(lines).await?;
+        }
+        if request.key.is_some() {
+            break;
+        }
+        let request = EntitiesRequest { after: Some(after), ..request.clone() };
+        page = with_retries(async || entities.read(request.clone()).await).await?;
+    }
+    Ok(progress)
+}
+
+/// The collections that an export covers. Rows can only be read if the module still declares their collection.
+struct DeclaredCollections {
+    names: BTreeSet<String>,
+    /// The other collections that a warning has been printed for.
+    reported: BTreeSet<String>,
+}
+
+impl DeclaredCollections {
+    async fn of(entities: &EntityClient) -> Result<Self, CliError> {
+        let names = entities.schema().await?.collections.into_iter().map(|collection| collection.name).collect();
+        Ok(Self { names, reported: BTreeSet::new() })
+    }
+
+    /// Removes the entity's undeclared collections, with one warning for each name.
+    fn retain(&mut self, entity: &mut StoredEntity) {
+        for collection in entity.collections.extract_if(.., |collection| !self.names.contains(&collection.name)) {
+            if self.reported.insert(collection.name.clone()) {
+                let name = printable(&collection.name);
+                eprintln!(
+                    "warning: collection `{name}` will not be exported, because the module no longer declares it"
+                );
+            }
+        }
+    }
 }
 
 pub(super) async fn import(args: &ImportArgs, out: &mut Output) -> Result<(), CliError> {
     let entities = EntityClient::of(&args.module, &args.change.node).await?;
-    let request = |entities, check_only| PutEntitiesRequest {
-        entities,
+    let template = PutEntitiesRequest {
         overwrite: args.overwrite,
         author: resolve_author(args.change.author.as_deref()),
         reason: args.reason.clone(),
-        check_only,
+        import_id: rand::random::<[u8; 16]>().to_vec(),
         ..PutEntitiesRequest::default()
     };
     // Validate the whole file in a first pass, so that nothing is written if any entity is invalid.
     let mut checked = TransferProgress::new("checked", None);
-    for page in pages(&args.file)? {
-        let page = page?;
-        checked.add(page.len());
-        let validation_error =
-            |error| CliError::Failed(printable(&format!("validation failed and no entities were imported: {error}")));
-        with_retries(async || entities.write(request(page.clone(), true)).await).await.map_err(validation_error)?;
+    let mut pages = PageReader::open(&args.file)?;
+    while let Some(page) = pages.next_page()? {
+        let request = PutEntitiesRequest { entities: page.entities, check_only: true, ..template.clone() };
+        with_retries(async || entities.write(request.clone()).await).await.map_err(|error| {
+            CliError::Failed(printable(&format!("validation failed and no entities were imported: {error}")))
+        })?;
+        checked.add(page.entity_count, page.row_count);
     }
-    let mut sent = TransferProgress::new("imported", Some(checked.count));
+    let mut sent = TransferProgress::new("imported", Some(checked.entities));
     let mut written = 0;
-    for page in pages(&args.file)? {
-        let page = page?;
-        let result = with_retries(async || entities.write(request(page.clone(), false)).await).await;
-        let import_error =
-            |error| format!("import failed after {} (rerun the command to finish it): {error}", counted(sent.count));
-        written += result.map_err(|error| CliError::Failed(printable(&import_error(error))))?;
-        sent.add(page.len());
+    let mut pages = PageReader::open(&args.file)?;
+    while let Some(page) = pages.next_page()? {
+        let request = PutEntitiesRequest { entities: page.entities, ..template.clone() };
+        let result = with_retries(async || entities.write(request.clone()).await).await;
+        written += result.map_err(|error| import_error(&error, sent.entities))?;
+        sent.add(page.entity_count, page.row_count);
     }
-    let skipped = sent.count - written;
-    let imported = format!("imported {} into {}", counted(written), entities.module);
-    match args.change.output {
-        DataOutput::Json => out.print_json(&json!({"imported": written, "existed": skipped})).await,
-        DataOutput::Table if skipped == 0 => out.print(&imported).await,
-        DataOutput::Table => {
-            out.print(&format!("{imported}; skipped {skipped} that already existed (pass --overwrite to replace them)"))
-                .await
-        }
-    }
+    let skipped = sent.entities - written;
+    let module = &entities.module;
+    let text = match args.change.output {
+        DataOutput::Json => return out.print_json(&json!({"imported": written, "existed": skipped})).await,
+        DataOutput::Table if skipped == 0 => format!("imported {}{} into {module}", counted(written), sent.and_rows()),
+        DataOutput::Table => format!(
+            "imported {} into {module}; skipped {skipped} that already existed (pass --overwrite to replace them)",
+            counted(written)
+        ),
+    };
+    out.print(&text).await
 }
 
-/// Returns an iterator over the entities in an export file, grouped into pages.
-fn pages(path: &Path) -> Result<impl Iterator<Item = Result<Vec<StoredEntity>, CliError>>, CliError> {
-    let read_error = |error: io::Error| file_error(path, "read", &error);
-    if !path.metadata().map_err(read_error)?.is_file() {
-        return Err(read_error(io::Error::other("expected a regular file, because the input is read twice")));
-    }
-    let mut lines = (1_u64..).zip(BufReader::new(File::open(path).map_err(read_error)?).lines());
-    let mut next_page = move || {
-        let mut page = Vec::new();
-        let mut bytes = 0;
-        while page.len() < PAGE_ENTITIES && bytes < PAGE_BYTES {
-            let Some((number, line)) = lines.next() else { break };
-            let line = line.map_err(read_error)?;
-            bytes += line.len();
-            let bad =
-                |problem| CliError::InvalidInput(printable(&format!("{}, line {number}: {problem}", path.display())));
-            // Some editors write a byte order mark at the start of a file.
-            let line = line.trim_start_matches('\u{feff}').trim();
-            if !line.is_empty() {
-                page.push(ExportLine::read(line).map_err(bad)?);
-            }
-        }
-        Ok(Some(page).filter(|_| bytes > 0))
+fn import_error(error: &CliError, sent: u64) -> CliError {
+    let remedy = match error {
+        CliError::Refused(_) => "resolve the conflict and rerun the command",
+        _ => "rerun the command to finish it",
     };
-    Ok(std::iter::from_fn(move || next_page().transpose()))
+    // The entities of a request are written concurrently, so any number of them may have succeeded.
+    let progress = format!("{} finished, and others may have been written too", counted(sent));
+    CliError::Failed(printable(&format!("import failed partway ({progress}; {remedy}): {error}")))
 }
 
 /// Runs `request`, retrying for up to [`RETRY_TIMEOUT`] while it fails with `UNAVAILABLE`.

@@ -1,5 +1,7 @@
 //! Tests for `outpost entity`, using the shop example's payment module.
 
+mod data;
+
 use crate::cli::Shop;
 
 const CHARGE: &str = r#"{"idempotencyKey": "KEY", "amount": {"currencyCode": "EUR", "minorUnits": 5},

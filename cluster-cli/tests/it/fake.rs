@@ -294,6 +294,37 @@ impl Admin for FakeAdmin {
         Ok(Response::new(v1::EntitiesResponse { pending_calls, ..Default::default() }))
     }
 
+    async fn schema(&self, _: Request<v1::SchemaRequest>) -> Result<Response<v1::SchemaResponse>, Status> {
+        Ok(Response::new(v1::SchemaResponse::default()))
+    }
+
+    async fn query_entities(
+        &self,
+        _: Request<v1::QueryEntitiesRequest>,
+    ) -> Result<Response<v1::QueryEntitiesResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn rows(&self, _: Request<v1::RowsRequest>) -> Result<Response<v1::RowsResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn measure(&self, _: Request<v1::MeasureRequest>) -> Result<Response<v1::MeasureResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn deletions(&self, _: Request<v1::DeletionsRequest>) -> Result<Response<v1::DeletionsResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn delete_prefix(&self, _: Request<v1::PrefixRequest>) -> Result<Response<v1::PrefixResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
+    async fn release_prefix(&self, _: Request<v1::PrefixRequest>) -> Result<Response<v1::PrefixResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
     async fn put_entities(
         &self,
         _: Request<v1::PutEntitiesRequest>,

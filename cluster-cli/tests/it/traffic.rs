@@ -72,6 +72,11 @@ async fn dashboard_requires_key_and_uses_operator_permissions() {
         ("POST /api/move/cart/a", &key[1..], 401, "missing or invalid key"),
         ("GET /api/cluster", key, 200, "\"name\":\"checkout\""),
         ("GET /api/module/kart", key, 502, "module `kart` not found"),
+        ("GET /api/entities/orders", "", 401, "missing or invalid key"),
+        ("GET /api/entities", key, 200, "\"name\":\"orders\""),
+        ("GET /api/entities/orders?prefix=a", key, 200, "\"is_denied\":true"),
+        ("GET /api/entity/orders?id=YQ", key, 200, "\"is_denied\":true"),
+        ("GET /api/measure/orders", key, 502, "PERMISSION_DENIED"),
         ("GET /api/move/cart/a", key, 404, "not found"),
         ("POST /api/move/cart/a", key, 502, "PERMISSION_DENIED"),
     ] {

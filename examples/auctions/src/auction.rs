@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use outpost::{BoxError, Broadcast, Entities, Entity, KeyedService, Topic};
+use outpost::{BoxError, Broadcast, Collection, Entities, Entity, Index, KeyedService, Topic};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -12,6 +12,13 @@ use crate::v1::{
     BidRequest, Lot, LotId, OpenRequest, Sold,
     auction_server::{AuctionCall, AuctionServer, KeyedAuction},
 };
+
+/// The open auctions, ordered by title. An auction leaves the index in the same commit that closes it.
+pub(crate) const OPEN: Index<Auction, String> =
+    Index::new("open", |auction| auction.is_open.then(|| auction.title.to_lowercase()));
+
+/// The bid history of each auction, numbered from 1. Bids are stored separately, so the auction's state stays small.
+pub(crate) const BIDS: Collection<Auction, u64, Bid> = Collection::new("bids");
 
 /// Creates the module's service. The factory's parameters declare its dependencies, which Outpost injects.
 pub(crate) async fn new(
@@ -29,11 +36,17 @@ pub(crate) async fn new(
 #[serde(default)]
 pub(crate) struct Auction {
     /// Title of the lot, or empty if the auction has not been opened yet.
-    title: String,
+    pub(crate) title: String,
     bidder: String,
-    cents: u64,
+    pub(crate) cents: u64,
     seconds: u32,
     is_open: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Bid {
+    bidder: String,
+    cents: u64,
 }
 
 pub(crate) struct Auctions {
@@ -72,6 +85,7 @@ impl KeyedAuction for Auctions {
         if cents <= auction.cents {
             return Err(Status::failed_precondition(format!("the bid must be higher than {} cents", auction.cents)));
         }
+        BIDS.push(auction, &Bid { bidder: bidder.clone(), cents })?;
         auction.bidder = bidder;
         auction.cents = cents;
         self.restart_countdown(auction, id)

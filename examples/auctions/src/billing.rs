@@ -1,8 +1,7 @@
 //! The `billing` module, which tracks each buyer's unpaid invoices.
 
-use std::collections::HashMap;
-
-use outpost::{BoxError, Entities, Entity, KeyedService};
+use outpost::{BoxError, Collection, Entities, Entity, KeyedService};
+use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use crate::v1::{
@@ -10,36 +9,39 @@ use crate::v1::{
     billing_server::{BillingServer, KeyedBilling},
 };
 
-/// Invoice amounts in cents, keyed by auction ID.
-type Invoices = HashMap<String, u64>;
+/// Invoice amounts in cents, keyed by auction ID. Adding or removing an invoice doesn't read or rewrite the others.
+pub(crate) const INVOICES: Collection<Customer, String, u64> = Collection::new("invoices");
+
+/// The state of a buyer's account, which has no fields because all of its data is in [`INVOICES`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Customer {}
 
 pub(crate) async fn new(
-    accounts: Entities<Invoices>,
-) -> Result<BillingServer<KeyedService<Billing, Invoices>>, BoxError> {
-    Ok(BillingServer::new(accounts.serve(Billing)))
+    customers: Entities<Customer>,
+) -> Result<BillingServer<KeyedService<Billing, Customer>>, BoxError> {
+    Ok(BillingServer::new(customers.serve(Billing)))
 }
 
 pub(crate) struct Billing;
 
 impl KeyedBilling for Billing {
-    type State = Invoices;
+    type State = Customer;
 
-    async fn get(&self, account: &Entity<Invoices>, _: Buyer) -> Result<Account, Status> {
-        Ok(Account { invoices: (**account).clone() })
+    async fn get(&self, customer: &Entity<Customer>, request: Buyer) -> Result<Account, Status> {
+        let page = INVOICES.query(customer).after(&request.page_token).await?;
+        Ok(Account { invoices: page.items.into_iter().collect(), next_page_token: page.next_token })
     }
 
     /// Creates an invoice for a sold lot.
     ///
     /// An event is applied to a durable entity exactly once, so a redelivery cannot recreate an invoice that has
     /// already been paid.
-    async fn on_sold(&self, account: &mut Entity<Invoices>, sold: Sold) -> Result<(), Status> {
-        account.insert(sold.id, sold.cents);
-        Ok(())
+    async fn on_sold(&self, customer: &mut Entity<Customer>, sold: Sold) -> Result<(), Status> {
+        INVOICES.put(customer, &sold.id, &sold.cents)
     }
 
-    async fn settle(&self, account: &mut Entity<Invoices>, payment: Payment) -> Result<(), Status> {
+    async fn settle(&self, customer: &mut Entity<Customer>, payment: Payment) -> Result<(), Status> {
         // Removing the invoice is idempotent, so it is safe for the bank to retry its webhook.
-        account.remove(&payment.id);
-        Ok(())
+        INVOICES.remove(customer, &payment.id)
     }
 }

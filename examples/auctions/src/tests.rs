@@ -10,6 +10,7 @@ use std::{
 };
 
 use outpost_testkit::{TestCluster, nodes, within};
+use serde_json::{Value, json};
 use standardwebhooks::Webhook;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
@@ -33,7 +34,7 @@ async fn bid_for_mug(cluster: &TestCluster) -> Result<(), Status> {
 
 async fn owed(cluster: &TestCluster, buyer: &str) -> Result<u64, Status> {
     let billing: BillingHandle = cluster.handle("n1");
-    Ok(billing.get(Buyer { buyer: buyer.into() }).await?.get_ref().invoices.values().sum())
+    Ok(billing.get(Buyer { buyer: buyer.into(), ..Buyer::default() }).await?.get_ref().invoices.values().sum())
 }
 
 #[tokio::test]
@@ -114,9 +115,68 @@ async fn send(cluster: &TestCluster, head: &str, body: &str) -> Lines<BufReader<
     BufReader::new(site).lines()
 }
 
-/// Reads the response until a line contains `part`.
-async fn expect(response: &mut Lines<BufReader<TcpStream>>, part: &str) {
-    within(part, async { while !response.next_line().await.unwrap().unwrap().contains(part) {} }).await;
+/// Returns the next line of the response that contains `part`.
+async fn expect(response: &mut Lines<BufReader<TcpStream>>, part: &str) -> String {
+    within(part, async {
+        loop {
+            let line = response.next_line().await.unwrap().unwrap();
+            if line.contains(part) {
+                return line;
+            }
+        }
+    })
+    .await
+}
+
+/// Returns the data of the next server-sent event.
+async fn next_event(response: &mut Lines<BufReader<TcpStream>>) -> Value {
+    serde_json::from_str(&expect(response, "data: ").await["data: ".len()..]).unwrap()
+}
+
+#[tokio::test]
+async fn front_page_tracks_the_open_auctions() -> Result<(), Status> {
+    let cluster = nodes(1).start(crate::app).await;
+    let auctions: AuctionHandle = cluster.handle("n1");
+    for number in 10..=20 {
+        auctions.open(OpenRequest { id: number.to_string(), title: format!("Lot {number}"), seconds: 86_400 }).await?;
+    }
+    expect(&mut send(&cluster, "GET / HTTP/1.1", "").await, "Open auctions").await;
+    let mut first = send(&cluster, "GET /live HTTP/1.1", "").await;
+    let page = next_event(&mut first).await;
+    assert_eq!(page["lots"].as_array().unwrap().len(), 10);
+    let mut second = send(&cluster, &format!("GET /live?page={} HTTP/1.1", page["next"].as_str().unwrap()), "").await;
+    let last_page = json!({"lots": [{"id": "20", "title": "Lot 20", "cents": 0}], "next": ""});
+    assert_eq!(next_event(&mut second).await, last_page);
+    expect(&mut send(&cluster, "GET /live?page=forged HTTP/1.1", "").await, "invalid page token").await;
+
+    auctions.bid(BidRequest { id: "10".into(), bidder: "ada".into(), cents: 500 }).await?;
+    assert_eq!(next_event(&mut first).await["lots"][0], json!({"id": "10", "title": "Lot 10", "cents": 500}));
+    auctions.close(LotId { id: "10".into() }).await?;
+    let page = next_event(&mut first).await;
+    assert_eq!([&page["lots"][0]["id"], &page["lots"][9]["id"], &page["next"]], ["11", "20", ""]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn bid_history_resumes_after_the_last_event_and_survives_a_move() -> Result<(), Status> {
+    let cluster = nodes(2).start(crate::app).await;
+    bid_for_mug(&cluster).await?;
+    let auctions: AuctionHandle = cluster.handle("n1");
+    auctions.bid(BidRequest { id: "mug".into(), bidder: "bob".into(), cents: 700 }).await?;
+    // The header takes precedence, because a browser that reconnects by itself keeps using the original URL.
+    let mut by_header = send(&cluster, "GET /lots/mug/live?after=0 HTTP/1.1\r\nlast-event-id: 1", "").await;
+    let mut by_url = send(&cluster, "GET /lots/mug/live?after=2 HTTP/1.1", "").await;
+    assert_eq!(expect(&mut by_header, "id: ").await, "id: 2");
+    assert_eq!(next_event(&mut by_header).await, json!({"bidder": "bob", "cents": 700}));
+
+    for (number, node) in [(3, "n2"), (4, "n1")] {
+        cluster.move_module("auctions", node).await;
+        auctions.bid(BidRequest { id: "mug".into(), bidder: "eve".into(), cents: number * 1000 }).await?;
+        for page in [&mut by_header, &mut by_url] {
+            assert_eq!(expect(page, "id: ").await, format!("id: {number}"));
+        }
+    }
+    Ok(())
 }
 
 #[tokio::test]

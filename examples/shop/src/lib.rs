@@ -63,7 +63,12 @@ pub fn app() -> App {
         .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)).public())
         .add(Module::new("payment", payment::new).durable())
         .add(Module::new("shipping", shipping::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
-        .add(Module::new("orders", orders::new).durable().public_methods(["Get", "List", "Watch"]))
+        .add(
+            Module::new("orders", orders::new)
+                .durable()
+                .index(orders::BY_USER)
+                .public_methods(["Get", "List", "Watch"]),
+        )
         .add(Module::new("checkout", checkout::new).stateless().public())
         // Ranking is CPU-bound. A dedicated thread and a concurrency limit keep it from slowing down the checkout.
         .add(

@@ -3,14 +3,13 @@
 //! Fulfillment is simulated. An order advances to its next status at a fixed interval, so the status is computed from
 //! the order's age instead of being updated in the store.
 
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
 use futures_util::{
     StreamExt as _,
-    future::try_join_all,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Broadcast, Config, DurableMap, Entity, Topic};
+use outpost::{BoxError, Broadcast, Config, DurableMap, Entity, Index, Queries, Topic};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -28,8 +27,6 @@ use crate::{
 
 /// Maximum encoded size of a `Create` request, in bytes.
 const MAX_ORDER_BYTES: usize = 64 * 1024;
-/// Maximum number of orders in a user's order list.
-const MAX_LISTED: usize = 100;
 /// Maximum number of carrier notes per order.
 const MAX_NOTES: usize = 20;
 /// Maximum length of a carrier note, in bytes.
@@ -37,6 +34,10 @@ const MAX_NOTE_BYTES: usize = 200;
 /// The statuses that an order passes through, in sequence.
 pub(crate) const STATUSES: [OrderStatus; 5] =
     [OrderStatus::Placed, OrderStatus::Paid, OrderStatus::Packed, OrderStatus::Shipped, OrderStatus::Delivered];
+
+/// The orders by user, and then by the time at which they were placed.
+pub const BY_USER: Index<Entry, (String, i64)> =
+    Index::new("by-user", |entry| entry.order.as_ref().map(|order| (order.user_id.clone(), order.created_at_unix_ms)));
 
 /// Settings from the `[modules.orders]` table of the configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -59,36 +60,32 @@ impl Default for OrdersConfig {
 pub async fn new(
     config: Config<OrdersConfig>,
     records: DurableMap<Entry>,
+    queries: Queries<Entry>,
     placed: Topic<OrderPlaced>,
     changes: Broadcast<Order>,
 ) -> Result<OrdersServer<Orders>, BoxError> {
     if config.step_ms == 0 {
         return Err("`step_ms` must be at least 1".into());
     }
-    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), records, placed, changes }))
+    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), records, queries, placed, changes }))
 }
 
 /// The `orders` service.
-///
-/// Each order is stored under its ID, and each user's order list is stored under `user/ID`.
 #[derive(Debug)]
 pub struct Orders {
     step_ms: i64,
     records: DurableMap<Entry>,
+    queries: Queries<Entry>,
     placed: Topic<OrderPlaced>,
     changes: Broadcast<Order>,
 }
 
-/// A stored value, which holds either an order or a user's order list depending on its key.
+/// The value that is stored under an order's ID.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
     /// The order as it was originally placed, including its tracking ID and any carrier notes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     order: Option<Order>,
-    /// IDs of a user's most recent orders, newest first.
-    #[serde(skip_serializing_if = "VecDeque::is_empty")]
-    newest: VecDeque<String>,
 }
 
 #[tonic::async_trait]
@@ -105,9 +102,6 @@ impl orders_server::Orders for Orders {
             return Err(Status::resource_exhausted(format!("order exceeds the limit of {MAX_ORDER_BYTES} bytes")));
         }
         let id = ids::from_key("ORDER", &request.idempotency_key);
-        // The list and the order are separate commits. Updating the list first guarantees that every order is listed. A
-        // crash in between leaves an ID without an order, which `list` skips.
-        self.records.update(&user_list_key(&request.user_id), |list| list.add_order_id(&id)).await?;
         let new = Order {
             id: id.clone(),
             user_id: request.user_id,
@@ -132,29 +126,30 @@ impl orders_server::Orders for Orders {
 
     async fn get(&self, request: Request<OrdersGetRequest>) -> Result<Response<OrdersGetResponse>, Status> {
         let order = match check::required("selector", request.into_inner().selector)? {
-            Selector::OrderId(id) => self.find_or_error(&id, &id).await?,
-            Selector::IdempotencyKey(key) => self.find_or_error(&ids::from_key("ORDER", &key), &key).await?,
+            Selector::OrderId(id) => self.find(&id, &id).await?,
+            Selector::IdempotencyKey(key) => self.find(&ids::from_key("ORDER", &key), &key).await?,
         };
         Ok(Response::new(OrdersGetResponse { order: Some(order) }))
     }
 
     async fn list(&self, request: Request<OrdersListRequest>) -> Result<Response<OrdersListResponse>, Status> {
-        let OrdersListRequest { user_id, limit } = request.into_inner();
+        let OrdersListRequest { user_id, limit, page_token } = request.into_inner();
         check::id("user_id", &user_id)?;
-        let ids = self.records.read(&user_list_key(&user_id), |list| list.newest.clone()).await?;
-        let found = try_join_all(ids.iter().take(check::limit(limit)).map(|id| self.find(id))).await?;
-        let orders = found.into_iter().flatten().filter(|order| order.user_id == user_id).collect();
-        Ok(Response::new(OrdersListResponse { orders }))
+        let newest = self.queries.index(BY_USER).prefix(&user_id).descending();
+        let page = newest.limit(limit.unwrap_or(20)).after(&page_token).await?;
+        let orders = page.items.into_iter().filter_map(|(_, entry)| entry.order);
+        let orders = orders.map(|order| as_of(order, clock::unix_ms(), self.step_ms)).collect();
+        Ok(Response::new(OrdersListResponse { orders, next_page_token: page.next_token }))
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let order_id = request.into_inner().order_id;
-        Ok(Response::new(statuses(self.find_or_error(&order_id, &order_id).await?, self.step_ms)))
+        Ok(Response::new(statuses(self.find(&order_id, &order_id).await?, self.step_ms)))
     }
 
     async fn report(&self, request: Request<OrdersReportRequest>) -> Result<Response<()>, Status> {
         let OrdersReportRequest { order_id, note } = request.into_inner();
-        self.find_or_error(&order_id, &order_id).await?;
+        self.find(&order_id, &order_id).await?;
         let change = |entry: &mut Entry| {
             let order = check::required_in_response("order", entry.order.as_mut())?;
             add_note(order, note)?;
@@ -166,26 +161,12 @@ impl orders_server::Orders for Orders {
 }
 
 impl Orders {
-    /// Loads an order and fills in its current status.
-    async fn find(&self, id: &str) -> Result<Option<Order>, Status> {
-        let order = self.records.read(id, |entry| entry.order.clone()).await?;
-        Ok(order.map(|order| as_of(order, clock::unix_ms(), self.step_ms)))
-    }
-
-    /// Loads an order, or returns a `NOT_FOUND` error that refers to it by the identifier that the caller used.
-    async fn find_or_error(&self, id: &str, requested_id: &str) -> Result<Order, Status> {
-        let order = if check::id("order_id", id).is_ok() { self.find(id).await? } else { None };
-        order.ok_or_else(|| Status::not_found(format!("order `{requested_id}` not found")))
-    }
-}
-
-impl Entry {
-    /// Adds an order ID to the front of the list, unless the list already contains it.
-    fn add_order_id(&mut self, id: &str) {
-        if !self.newest.iter().any(|listed| listed == id) {
-            self.newest.push_front(id.to_owned());
-            self.newest.truncate(MAX_LISTED);
-        }
+    /// Loads an order and fills in its current status. The `NOT_FOUND` error uses the identifier that the caller sent.
+    async fn find(&self, id: &str, requested_id: &str) -> Result<Order, Status> {
+        let is_valid = check::id("order_id", id).is_ok();
+        let order = if is_valid { self.records.read(id, |entry| entry.order.clone()).await? } else { None };
+        let order = order.ok_or_else(|| Status::not_found(format!("order `{requested_id}` not found")))?;
+        Ok(as_of(order, clock::unix_ms(), self.step_ms))
     }
 }
 
@@ -201,10 +182,6 @@ fn add_note(order: &mut Order, note: String) -> Result<(), Status> {
     }
     order.notes.push(note);
     Ok(())
-}
-
-fn user_list_key(user_id: &str) -> String {
-    format!("user/{user_id}")
 }
 
 /// Sets the status that an order has at the given time, and hides the tracking ID until the order has shipped.
@@ -242,16 +219,6 @@ mod tests {
         let seen = [0, 109, 110, 120, 130, 140, 900].map(|now_ms| as_of(order.clone(), now_ms, 10));
         assert_eq!(seen.each_ref().map(|order| order.status), [1, 1, 2, 3, 4, 5, 5]);
         assert!(seen.iter().all(|order| order.tracking_id.is_some() == (order.status() >= OrderStatus::Shipped)));
-    }
-
-    #[test]
-    fn order_list_is_bounded_and_deduplicated() {
-        let mut list = Entry::default();
-        for number in (0..=MAX_LISTED).chain([5]) {
-            list.add_order_id(&number.to_string());
-        }
-        assert_eq!(list.newest.len(), MAX_LISTED);
-        assert_eq!([&list.newest[0], &list.newest[MAX_LISTED - 1]], ["100", "1"]);
     }
 
     #[tokio::test]

@@ -72,6 +72,11 @@ impl BroadcastHub {
         }
     }
 
+    /// Returns a topic if any node has ever subscribed to it.
+    pub(crate) fn find_topic(&self, name: &str) -> Option<Arc<BroadcastTopic>> {
+        self.topics.lock().get(name).cloned()
+    }
+
     pub(crate) fn topics(&self) -> Vec<Arc<BroadcastTopic>> {
         self.topics.lock().values().cloned().collect()
     }

@@ -118,6 +118,11 @@ impl SubscriberInbox {
         Poll::Pending
     }
 
+    /// Discards all unread messages and gaps.
+    pub(crate) fn clear(&self) {
+        self.queue.lock().deliveries.clear();
+    }
+
     /// Returns the position of the last entry that the subscriber consumed.
     pub(super) fn read_up_to(&self) -> u64 {
         self.queue.lock().read_up_to

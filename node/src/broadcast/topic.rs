@@ -77,6 +77,15 @@ impl BroadcastTopic {
         TopicKey { topic: self.name.clone(), key: key.as_bytes().to_vec() }
     }
 
+    /// Returns `true` if the key has a subscriber on any node.
+    pub(crate) fn has_listeners(&self, key: &Key) -> bool {
+        self.keys.lock().contains_key(key)
+    }
+
+    pub(crate) fn has_any_listeners(&self) -> bool {
+        !self.keys.lock().is_empty()
+    }
+
     /// Publishes a message from this node. The message is encoded at most once, and only if a peer is subscribed.
     pub(crate) fn send<M: prost::Message + 'static>(&self, key: &Key, message: M, sender: Option<TopicSender>) {
         self.stats.sent.fetch_add(1, Relaxed);

@@ -182,6 +182,12 @@ pub(crate) enum CallError {
     EntityResponseNotCached { module: ModuleName },
     #[error("reminder has already fired or was cancelled")]
     StaleReminder,
+    #[error("another entity already has this value in unique index `{index}`")]
+    UniqueViolation { index: String },
+    #[error("{0}")]
+    InvalidIndexValue(String),
+    #[error("entity not found: all keys with its prefix have been deleted")]
+    EntityDeleted,
 }
 
 /// The budget limit that caused a call to be rejected.
@@ -294,6 +300,9 @@ impl CallError {
             Self::CommitUnconfirmed { .. } => (Code::Unavailable, MAYBE, headers::COMMIT_UNCONFIRMED),
             Self::UnserializableState { .. } => (Code::Internal, MAYBE, "unserializable-state"),
             Self::StaleReminder => (Code::Aborted, NO, "stale-reminder"),
+            Self::UniqueViolation { .. } => (Code::AlreadyExists, MAYBE, headers::UNIQUE_VIOLATION),
+            Self::InvalidIndexValue(_) => (Code::InvalidArgument, MAYBE, headers::INVALID_INDEX_VALUE),
+            Self::EntityDeleted => (Code::NotFound, MAYBE, headers::ENTITY_DELETED),
             Self::MalformedCall(_) => (Code::InvalidArgument, NO, "malformed-call"),
             Self::InvalidRequest(_) | Self::InvalidCompression(_) => (Code::InvalidArgument, NO, "invalid-request"),
             Self::InvalidResponse(_) => (Code::Internal, MAYBE, "invalid-response"),
@@ -354,6 +363,10 @@ pub(crate) fn cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) ->
 
 impl From<CallError> for Status {
     fn from(error: CallError) -> Self {
+        // Keep the reason if a subscriber passes on this error from a `DurableMap`, so that the event is dropped.
+        if matches!(error, CallError::EntityDeleted) {
+            return error.into_sourced_status();
+        }
         error.status()
     }
 }
@@ -415,6 +428,9 @@ mod tests {
             CallError::StoreUnreachable { module: module() },
             CallError::UnserializableState { module: module(), problem: String::new() },
             CallError::StaleReminder,
+            CallError::UniqueViolation { index: String::new() },
+            CallError::InvalidIndexValue(String::new()),
+            CallError::EntityDeleted,
         ]
     }
 

@@ -104,6 +104,12 @@ pub(crate) fn is_commit_unconfirmed(headers: &HeaderMap) -> bool {
     headers.get(REASON).is_some_and(|reason| reason == COMMIT_UNCONFIRMED)
 }
 
+/// Returns `true` if the framework rolled back an entity's change because of its key or its indexed values.
+pub(crate) fn is_change_rejected(headers: &HeaderMap) -> bool {
+    let Some(reason) = headers.get(REASON) else { return false };
+    reason == UNIQUE_VIOLATION || reason == INVALID_INDEX_VALUE || reason == ENTITY_DELETED
+}
+
 /// Returns `true` if the response indicates that the call was not executed.
 pub(crate) fn is_not_executed(headers: &HeaderMap) -> bool {
     headers.get(OUTCOME).is_some_and(|outcome| outcome == NOT_EXECUTED)
@@ -130,6 +136,12 @@ pub(crate) const UNKNOWN: &str = "unknown";
 pub(crate) const LOAD_FAILED: &str = "load-failed";
 /// Reason code used when the store did not confirm a commit.
 pub(crate) const COMMIT_UNCONFIRMED: &str = "commit-unconfirmed";
+/// Reason code used when another entity holds a unique value.
+pub(crate) const UNIQUE_VIOLATION: &str = "unique-violation";
+/// Reason code used when an entity's values exceed the limits of an index.
+pub(crate) const INVALID_INDEX_VALUE: &str = "invalid-index-value";
+/// Reason code used when an entity's key starts with a deleted prefix.
+pub(crate) const ENTITY_DELETED: &str = "entity-deleted";
 
 /// Adds the epoch at which the call was served and the current fence to a response.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, header::AsHeaderName};
 use http_body_util::Full;
 use outpost_proto::{
-    keys::metadata::LOST_HOST,
+    keys::metadata::{LOST_HOST, REASON},
     shard::{AsKey, Key},
 };
 use prost::Message;
@@ -157,6 +157,10 @@ impl SavedCall<'_> {
 pub(super) fn result(status: &Status) -> Result<(), DeliveryError> {
     // An error wrapped in `commit_anyway` has taken effect and must not be retried.
     if status.code() == Code::Ok || status.metadata().as_ref().contains_key(COMMITTED) {
+        return Ok(());
+    }
+    // Calls to a deleted prefix are dropped, so that they neither recreate the entity nor become dead letters.
+    if status.metadata().get(REASON).is_some_and(|reason| reason == headers::ENTITY_DELETED) {
         return Ok(());
     }
     let is_not_executed = headers::is_not_executed(status.metadata().as_ref());

@@ -90,7 +90,7 @@ pub(crate) struct Dispatcher {
     changed: Notify,
     written: Broadcast<CommitNotification>,
     commands: CommandQueue<(DeliverySelector, Action)>,
-    /// Number of operator commands that have been executed.
+    /// Number of operator commands and deletions that have modified the outbox.
     commands_executed: AtomicU64,
     /// Revision of the store that the lanes were last filled from, or `None` before the first scan.
     scanned_revision: Mutex<Option<u64>>,
@@ -171,6 +171,13 @@ impl Dispatcher {
         *self.activated.lock() = (Instant::now(), self.engine.now());
         self.lanes.lock().use_numbers(numbers);
         *self.scanned_revision.lock() = None;
+    }
+
+    /// Discards the buffered entries and reads the outbox again, after entries were deleted from the store.
+    pub(crate) fn rescan(&self) {
+        *self.scanned_revision.lock() = None;
+        self.commands_executed.fetch_add(1, Relaxed);
+        self.update(Lanes::invalidate);
     }
 
     /// Returns `true` if the store may contain entries that the lanes don't know about.

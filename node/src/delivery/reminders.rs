@@ -69,6 +69,11 @@ pub(crate) trait ReminderOwner: Send + Sync {
     /// The caller must have been admitted through the module's gate.
     async fn edit(&self, key: &Key, edit: ReminderEdit<'_>) -> Result<u64, CallError>;
 
+    /// Deletes an entity, unless `expiry` has been cancelled or replaced.
+    ///
+    /// The caller must have been admitted through the module's gate.
+    async fn expire(&self, key: &Key, expiry: &SavedReminder) -> Result<(), CallError>;
+
     /// Reports that the stored reminders for `key` could not be decoded.
     fn report_corruption(&self, key: &Key, error: &prost::DecodeError);
 }

@@ -1,19 +1,29 @@
 //! Lists a module's stored entities and deliveries for the admin API.
 
+mod browser;
+mod prefixes;
+
 use std::sync::Arc;
 
 use outpost_proto::{
-    admin::v1::{DeliveriesResponse, Delivery, EntitiesRequest, EntitiesResponse, StoredEntity},
+    admin::v1::{DeliveriesResponse, Delivery, EntitiesRequest, EntitiesResponse, StoredCollection, StoredEntity},
     delivery::DeliveryKind,
     id::{ModuleName, Timestamp},
     shard::{HashRange, Key},
 };
 use prost::Message as _;
 
+use self::{browser::ModelBrowser, prefixes::StorePrefixes};
+use super::{metadata::EntityMetadata, model::EntityModel, value_text};
 use crate::{
     BoxError,
     delivery::reminders::reminder::SavedReminders,
-    host::{deliveries::DeliverySelector, entity_admin::StoreAdmin},
+    host::{
+        deliveries::DeliverySelector,
+        entity_admin::{DataBrowser, PrefixAdmin, PrefixScope, StoreAdmin},
+    },
+    machine::ClusterClock,
+    module::data::CollectionDefinition,
     store::{
         engine::StoreError,
         entry::OutboxEntry,
@@ -28,23 +38,33 @@ const MAX_PAGE: usize = 1000;
 
 #[derive(Debug)]
 pub(crate) struct StoreCatalog {
-    pub(crate) store: Arc<NodeStore>,
-    pub(crate) module: ModuleName,
+    store: Arc<NodeStore>,
+    module: ModuleName,
+    /// Access to the module's indexes and collections, or `None` if it has no entities.
+    browser: Option<ModelBrowser>,
 }
 
 impl StoreCatalog {
+    pub(crate) fn new(store: &Arc<NodeStore>, module: ModuleName, model: Option<&Arc<EntityModel>>) -> Self {
+        Self { store: Arc::clone(store), module, browser: model.cloned().map(ModelBrowser) }
+    }
+
     async fn page(&self, request: &EntitiesRequest) -> Result<EntitiesResponse, StoreError> {
         let database = &self.store.database;
         let module = self.module.as_str();
         let after = request.after.as_ref().map(Key::new);
         let listed = match &request.key {
             Some(key) => database.entity(module, &Key::new(key)).await?.into_iter().collect(),
-            None => database.entities(module, after.as_ref(), MAX_PAGE.min(request.limit as usize)).await?,
+            None => {
+                database.entities(module, HashRange::ALL, after.as_ref(), MAX_PAGE.min(request.limit as usize)).await?
+            }
         };
         // Counting a large table can time out. Ignore the error, since the page is still useful without a total.
         let total = if request.count { database.count_entities(module).await.ok() } else { None };
         let pending_calls = if request.count { database.count_entries(module).await? } else { 0 };
-        Ok(EntitiesResponse { entities: listed.into_iter().map(stored).collect(), total, pending_calls })
+        let declared = self.browser.as_ref().map_or(&[][..], |browser| &browser.0.collections[..]);
+        let entities = listed.into_iter().map(|entity| stored(entity, declared)).collect();
+        Ok(EntitiesResponse { entities, total, pending_calls })
     }
 
     async fn list(&self, selection: &DeliverySelector, limit: usize) -> Result<DeliveriesResponse, StoreError> {
@@ -90,14 +110,27 @@ impl StoreCatalog {
     }
 }
 
-fn stored(ListedEntity { key, row, changed_at, reminder_count }: ListedEntity) -> StoredEntity {
+fn stored(
+    ListedEntity { key, row, changed_at, reminder_count }: ListedEntity,
+    declared: &[CollectionDefinition],
+) -> StoredEntity {
+    let mut collections = Vec::new();
+    for (name, position) in EntityMetadata::decode(&*row.reminders).unwrap_or_default().last_positions {
+        let kinds = declared.iter().find(|it| it.name == name).map(|it| it.position).unwrap_or_default();
+        let last_position = value_text::format(&position, kinds);
+        collections.push(StoredCollection { name, last_position, ..StoredCollection::default() });
+    }
     StoredEntity {
+        size: (row.state.len() + row.reminders.len()) as u64,
+        collections,
         key: key.as_bytes().to_vec(),
         version: row.version,
         state: Some(String::from_utf8_lossy(&row.state).into_owned()),
-        reminders: row.reminders,
+        // Leave out the metadata, which only describes this store. Corrupt reminders are passed on as they are.
+        reminders: SavedReminders::decode(&*row.reminders).map_or(row.reminders, |saved| saved.encode_to_vec()),
         reminder_count: reminder_count.cast_unsigned(),
         changed_ms: changed_at.0,
+        ..StoredEntity::default()
     }
 }
 
@@ -125,7 +158,28 @@ fn describe_reminders(key: &Key, encoded: &[u8], selection: &DeliverySelector) -
 impl StoreAdmin for StoreCatalog {
     async fn entities(&self, recorded: Option<&str>, request: &EntitiesRequest) -> Result<EntitiesResponse, BoxError> {
         self.store.era_of(recorded)?;
-        Ok(self.page(request).await?)
+        let mut page = self.page(request).await?;
+        if let Some(browser) = &self.browser
+            && request.with_rows
+        {
+            browser.include_rows(&mut page.entities).await.map_err(|status| status.message().to_owned())?;
+        }
+        Ok(page)
+    }
+
+    fn browser(&self, recorded: Option<&str>) -> Result<Option<&dyn DataBrowser>, BoxError> {
+        self.store.era_of(recorded)?;
+        Ok(self.browser.as_ref().map(|browser| browser as &dyn DataBrowser))
+    }
+
+    fn prefixes(
+        &self,
+        recorded: Option<&str>,
+        scope: PrefixScope,
+        clock: ClusterClock,
+    ) -> Result<Box<dyn PrefixAdmin>, BoxError> {
+        self.store.era_of(recorded)?;
+        Ok(Box::new(StorePrefixes::new(&self.store, scope, clock)))
     }
 
     async fn deliveries(

@@ -64,8 +64,8 @@ pub struct Durable<T>(DurableMap<T>);
 /// Use this type when [`Entities`] is not a good fit, for example because the service has streaming methods or computes
 /// its keys instead of reading them from the request.
 ///
-/// Every key maps to `T::default()` until it is first updated, and there is no way to iterate over the keys. In a
-/// sharded module, each shard can only access the keys in its own hash range.
+/// Every key maps to `T::default()` until it is first updated. In a sharded module, each shard can only access the
+/// keys in its own hash range. To list keys or look up values across shards, use [`Queries`](crate::Queries).
 ///
 /// # Examples
 ///
@@ -237,7 +237,7 @@ impl<T: EntityState> DurableMap<T> {
             return result;
         }
         if !transaction.entity.reminders().is_empty() {
-            return Err(Status::internal("durable values do not support reminders; use `Entities` instead"));
+            return Err(Status::internal("durable values do not support reminders or expiry; use `Entities` instead"));
         }
         let broadcasts = frame.map(|frame| frame.after_commit).unwrap_or_default();
         transaction.commit(DedupeRecords::default(), broadcasts).boxed().await?;
@@ -259,6 +259,7 @@ impl<T: EntityState> DurableMap<T> {
         let cell = self.cell(Key::new(key)).await?;
         let locked = self.0.lock(&cell).await?;
         let transaction = EntityTransaction::replace(&self.0, &cell, locked, Entity::empty(cell.key.clone()));
+        let transaction = transaction.boxed().await?;
         Ok(transaction.commit(DedupeRecords::default(), Vec::new()).boxed().await?)
     }
 

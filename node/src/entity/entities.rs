@@ -7,8 +7,8 @@ use outpost_placement::StateClass;
 use tokio::sync::Mutex;
 
 use super::{
-    import, live::EntityRuntime, memory::NodeMemory, storage::EntityStorage, table::EntityTable, value::EntityState,
-    versions::Versions,
+    import, live::EntityRuntime, memory::NodeMemory, model::VisibleModels, storage::EntityStorage, table::EntityTable,
+    value::EntityState, versions::Versions,
 };
 use crate::{
     broadcast::hub::BroadcastHub,
@@ -70,12 +70,13 @@ const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Returns a [`StateFactory`] that creates an empty entity table for each instance.
 pub(super) fn state_factory<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateFactory {
     let described = versions.clone();
+    let erased = Arc::new(versions.clone());
     let schema = Arc::new(move || Some(described.schema().clone()));
     let make = Arc::new(move || {
         let table = Arc::new(EntityTable::new(versions.clone(), parameter));
         ErasedState::of(Arc::clone(&table), Some(table))
     });
-    StateFactory { parameter, entity_type: Some(TypeId::of::<T>()), make, schema }
+    StateFactory { parameter, entity_type: Some(TypeId::of::<T>()), versions: Some(erased), make, schema }
 }
 
 impl Module {
@@ -203,12 +204,14 @@ impl<T: EntityState> Entities<T> {
         let Self { table, context, class, rows, topics, .. } = self;
         let schedule = Arc::clone(&table.schedule);
         let has_methods = table.has_methods();
+        let model = context.shared.get::<VisibleModels>().and_then(|models| Some(models.own.as_ref()?.attach(&topics)));
+        let storage = rows.clone().zip(model).map(|(rows, model)| {
+            EntityStorage::new(&context, rows, model, self.dispatcher, self.store_timeout, self.max_loads)
+        });
         let entities = Arc::new(EntityRuntime {
             table,
             context: context.clone(),
-            storage: rows
-                .clone()
-                .map(|rows| EntityStorage::new(&context, rows, self.dispatcher, self.store_timeout, self.max_loads)),
+            storage,
             memory: context.shared.get_or_insert_with(|| NodeMemory::new(self.memory)),
             idle: self.idle,
             max_wait: self.max_wait,
@@ -230,7 +233,7 @@ impl<T: EntityState> Entities<T> {
     }
 }
 
-/// Runs eviction, store monitoring and operator imports. Never returns.
+/// Runs eviction, store maintenance and operator imports. Never returns.
 async fn maintain<T: EntityState>(
     entities: Arc<EntityRuntime<T>>,
     topics: Arc<BroadcastHub>,

@@ -1,8 +1,9 @@
-//! Error types for encoding, decoding, loading and saving entities.
+//! Error types for encoding, decoding, loading, saving and querying entities.
 
 use std::time::Duration;
 
 use outpost_proto::text::with_causes;
+use tonic::{Code, Status};
 
 use crate::{BoxError, state::error::StateError};
 
@@ -27,6 +28,84 @@ pub(super) enum EntityError {
     Panicked(String),
     #[error("entity is {size} bytes, which exceeds the limit of {limit}; split its state across multiple keys")]
     TooLarge { size: usize, limit: usize },
+    #[error("the position of a row is not of type {0}; a collection with different positions needs a new name")]
+    PositionType(String),
+}
+
+/// An error that occurred while computing an entity's values in an index.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IndexError {
+    #[error("the function of index `{name}` panicked: {message}")]
+    Panicked { name: &'static str, message: String },
+    #[error("value for index `{name}` is {size} bytes, which exceeds the limit of {limit}")]
+    ValueTooLarge { name: &'static str, size: usize, limit: usize },
+    #[error("entity has {count} values in index `{name}`, which exceeds the limit of {limit}")]
+    TooManyValues { name: &'static str, count: usize, limit: usize },
+}
+
+/// An error that occurred while querying, or while writing to a collection.
+///
+/// Modules pass these messages on to their clients, so they must not contain stored data or database errors.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum QueryError {
+    #[error("cannot run a query, because this node has no store; set `store.url`")]
+    NoStore,
+    #[error("{kind} `{name}` is not declared with this type; register it with `Module::{kind}` on a durable module")]
+    Undeclared { kind: &'static str, name: &'static str },
+    #[error("{subject} cannot be queried yet: {reason}")]
+    NotReady { subject: String, reason: String },
+    #[error("failed to read {subject} from the store; run `outpost status` for details")]
+    Store { subject: String },
+    #[error("failed to decode an item of {subject}; run `outpost status` for details")]
+    Undecodable { subject: String },
+    #[error("invalid page token: it was modified, or belongs to a different query")]
+    InvalidToken,
+    #[error("page token has expired, because {subject} was rebuilt or deleted; start again from the first page")]
+    StaleToken { subject: String },
+    #[error("value for {subject} is {size} bytes, which exceeds the limit of {limit}")]
+    ValueTooLarge { subject: String, size: usize, limit: usize },
+    #[error("key is {size} bytes, which exceeds the limit of {limit}")]
+    KeyTooLarge { size: usize, limit: usize },
+    #[error("the entity that owned {subject} was deleted or replaced")]
+    EntityDeleted { subject: String },
+    #[error("the store has lost rows of {subject} in a failover or restore; start again from the beginning")]
+    RowsLost { subject: String },
+    #[error("cannot write to collection `{name}` until the import of this entity has finished")]
+    ImportUnfinished { name: &'static str },
+    #[error("{part} for collection `{name}` is {size} bytes, which exceeds the limit of {limit}")]
+    RowTooLarge { name: &'static str, part: &'static str, size: usize, limit: usize },
+    #[error("cannot store a row in collection `{name}`: {problem}")]
+    UnserializableRow { name: &'static str, problem: String },
+    #[error(
+        "transaction exceeds the limit of {rows} rows or {bytes} bytes while writing to collection `{name}`; split the \
+         work across several calls"
+    )]
+    TransactionTooLarge { name: &'static str, rows: usize, bytes: usize },
+    #[error("cannot append to collection `{name}`, because its last position has no successor")]
+    NoNextPosition { name: &'static str },
+}
+
+impl From<QueryError> for Status {
+    fn from(error: QueryError) -> Self {
+        let code = match error {
+            QueryError::NotReady { .. } | QueryError::Store { .. } => Code::Unavailable,
+            QueryError::RowsLost { .. } => Code::DataLoss,
+            QueryError::NoStore | QueryError::StaleToken { .. } | QueryError::ImportUnfinished { .. } => {
+                Code::FailedPrecondition
+            }
+            QueryError::Undeclared { .. } | QueryError::Undecodable { .. } | QueryError::UnserializableRow { .. } => {
+                Code::Internal
+            }
+            QueryError::InvalidToken
+            | QueryError::ValueTooLarge { .. }
+            | QueryError::KeyTooLarge { .. }
+            | QueryError::RowTooLarge { .. } => Code::InvalidArgument,
+            QueryError::EntityDeleted { .. } => Code::NotFound,
+            QueryError::TransactionTooLarge { .. } => Code::ResourceExhausted,
+            QueryError::NoNextPosition { .. } => Code::OutOfRange,
+        };
+        Self::new(code, error.to_string())
+    }
 }
 
 /// An error that occurred while loading or saving an entity.

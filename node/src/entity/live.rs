@@ -23,7 +23,7 @@ use super::{
 use crate::{
     BoxError,
     context::error::CallError,
-    delivery::reminders::{ReminderEdit, ReminderOwner},
+    delivery::reminders::{ReminderEdit, ReminderOwner, reminder::SavedReminder},
     module::Context,
     state::snapshot::State,
 };
@@ -97,6 +97,16 @@ impl<T: EntityState> EntityRuntime<T> {
         Ok(EntityTransaction::begin(self, cell, locked))
     }
 
+    /// Starts a transaction on behalf of the reminder schedule, rather than of a call.
+    async fn begin_for_reminder<'a>(&'a self, cell: &'a EntityCell<T>) -> Result<EntityTransaction<'a, T>, CallError> {
+        let transaction = self.begin(cell).await?;
+        let gate = self.context.tasks.gate();
+        gate.may_respond().map_err(|rejection| rejection.of(self.context.module(), gate.epoch()))?;
+        // Resync the schedule, which may contain reminders that the entity no longer has.
+        self.table.schedule.set(&cell.key, transaction.entity.reminders());
+        Ok(transaction)
+    }
+
     /// Returns an error if the store is known to be unreachable, so that writes fail fast.
     #[inline]
     pub(super) fn check_store(&self) -> Result<(), CallError> {
@@ -114,7 +124,8 @@ impl<T: EntityState> EntityRuntime<T> {
             .storage
             .as_ref()
             .ok_or("durable modules require a store, but none is configured on this node; set `store.url`")?;
-        storage.activate().await?;
+        let has_unsaved = self.table.cells().iter().any(|cell| cell.is_unsaved.load(Relaxed));
+        storage.activate(has_unsaved).await?;
         // Drop the cache, since another owner may have modified these entities in the meantime.
         self.table.cells().retain(|cell| cell.is_unsaved.load(Relaxed));
         self.table.schedule.retain(|_| false);
@@ -130,14 +141,19 @@ impl<T: EntityState> EntityRuntime<T> {
         let mut locked = self.lock(&cell).await?;
         // This is the only copy of the entity, so leave it in the cell in case the save fails.
         let Some(entity) = &mut *locked else { return Ok(()) };
-        let change = storage.change(entity, &self.table.versions)?;
-        storage.save(change, Vec::new()).await?;
+        // The store may still have a row from an earlier time when the module was durable.
+        entity.metadata = storage.load_metadata(&key, self.max_wait).await?;
+        entity.attach(&storage.model);
+        // Treat the entity as unchanged, so that a duplicate unique value stops the index build instead of the module.
+        let previous = entity.working_copy();
+        let prepared = storage.prepare(entity, Some(&previous), &self.table.versions)?;
+        storage.save(prepared, Vec::new()).await?;
         self.table.schedule.set(&key, entity.reminders());
         cell.is_unsaved.store(false, Relaxed);
         Ok(())
     }
 
-    /// Runs eviction and monitors the health of the store. Never returns.
+    /// Runs eviction, index builds and deletions, and monitors the health of the store. Never returns.
     pub(super) async fn maintain(self: Arc<Self>) {
         let Some(storage) = &self.storage else { return self.eviction_loop().await };
         let probes = storage.health.probe_loop(|key| {
@@ -146,7 +162,16 @@ impl<T: EntityState> EntityRuntime<T> {
                 .finish_inside("store probe", Arc::clone(&self).probe(key).boxed())
                 .map(|it| it.flatten().is_some())
         });
-        tokio::join!(self.eviction_loop(), probes, storage.watch(), storage.sizes.expire_rejections());
+        tokio::join!(
+            self.eviction_loop(),
+            probes,
+            storage.watch(),
+            storage.sizes.expire_rejections(),
+            storage.announce_resyncs(),
+            self.sweep(storage).boxed(),
+            self.monitor_indexes(storage).boxed(),
+            self.purge_loop(storage).boxed(),
+        );
     }
 
     /// Checks whether a failing key has recovered, returning `None` if it hasn't.
@@ -175,15 +200,21 @@ impl<T: EntityState> EntityRuntime<T> {
 impl<T: EntityState> ReminderOwner for EntityRuntime<T> {
     async fn edit(&self, key: &Key, edit: ReminderEdit<'_>) -> Result<u64, CallError> {
         let cell = self.open_cell(key.clone()).await?;
-        let mut transaction = self.begin(&cell).await?;
-        let gate = self.context.tasks.gate();
-        gate.may_respond().map_err(|rejection| rejection.of(self.context.module(), gate.epoch()))?;
-        // Resync the schedule, which may contain reminders that the entity no longer has.
-        self.table.schedule.set(key, transaction.entity.reminders());
+        let mut transaction = self.begin_for_reminder(&cell).await?;
         let found = edit(transaction.entity.reminders_mut());
         transaction.entity.is_changed = found > 0;
         transaction.commit(DedupeRecords::default(), Vec::new()).await?;
         Ok(found)
+    }
+
+    async fn expire(&self, key: &Key, expiry: &SavedReminder) -> Result<(), CallError> {
+        let cell = self.open_cell(key.clone()).await?;
+        let mut transaction = self.begin_for_reminder(&cell).await?;
+        // A call may have postponed the expiry while we were waiting for the lock.
+        if transaction.entity.reminders().iter().any(|reminder| reminder.is_same_firing(expiry)) {
+            transaction.entity.delete();
+        }
+        transaction.commit(DedupeRecords::default(), Vec::new()).await
     }
 
     fn report_corruption(&self, key: &Key, error: &prost::DecodeError) {

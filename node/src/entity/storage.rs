@@ -15,13 +15,16 @@ use futures_util::FutureExt as _;
 use outpost_proto::shard::Key;
 use prost::Message as _;
 use tokio::{
-    sync::Semaphore,
-    time::{Instant, timeout},
+    sync::{Semaphore, watch},
+    time::{Instant, sleep, timeout},
 };
 use tracing::{Instrument as _, Span, info_span};
 
 use super::{
-    error::{EntityError, StoreRequestError},
+    error::{EntityError, IndexError, StoreRequestError},
+    metadata::{EntityMetadata, IndexedValue},
+    model::EntityModel,
+    notices::CommittedChange,
     sizes::SizeTracker,
     store_health::{StoreHealth, StoreOperation},
     value::{Entity, EntityState},
@@ -38,12 +41,24 @@ use crate::{
     module::Context,
     state::{format::StateFormat, json},
     store::{
-        batch::{CallDigest, EntityChange, Row, StoredResponse},
+        batch::{CallDigest, EntityChange, Row, SkipReason, StoredResponse},
         engine::StoreError,
+        index_stamps::IndexStamp,
         shard_store::ShardStore,
     },
     supervision::Problem,
 };
+
+/// Delay before trying again to resolve a save with an unknown outcome.
+const SETTLE_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// An encoded change, along with the entity's metadata before and after it.
+#[derive(Debug)]
+pub(super) struct PreparedChange {
+    pub(super) change: EntityChange,
+    pub(super) before: Option<Arc<EntityMetadata>>,
+    pub(super) after: Option<Arc<EntityMetadata>>,
+}
 
 /// Limits concurrent loads across all of a module's shards on this node.
 #[derive(Debug)]
@@ -55,11 +70,14 @@ struct LoadLimiter {
 #[derive(Debug)]
 pub(super) struct EntityStorage {
     pub(super) rows: Arc<ShardStore>,
+    pub(super) model: Arc<EntityModel>,
+    /// The state of the module's indexes in this shard.
+    pub(super) stamps: watch::Sender<Vec<IndexStamp>>,
     pub(super) health: StoreHealth,
     pub(super) sizes: SizeTracker,
     context: Context,
     /// The outbox dispatcher, or `None` if the module doesn't send events or one-way calls.
-    dispatcher: Option<Arc<Dispatcher>>,
+    pub(super) dispatcher: Option<Arc<Dispatcher>>,
     timeout: Duration,
     loads: Arc<LoadLimiter>,
 }
@@ -68,6 +86,7 @@ impl EntityStorage {
     pub(super) fn new(
         context: &Context,
         rows: Arc<ShardStore>,
+        model: Arc<EntityModel>,
         dispatcher: Option<Arc<Dispatcher>>,
         timeout: Duration,
         max_loads: u16,
@@ -78,6 +97,8 @@ impl EntityStorage {
         let health = StoreHealth::new(context.clone());
         Self {
             rows,
+            model,
+            stamps: watch::Sender::default(),
             health,
             sizes: SizeTracker::new(context.clone()),
             context: context.clone(),
@@ -87,13 +108,37 @@ impl EntityStorage {
         }
     }
 
-    /// Fences off the shard's previous owners.
-    pub(super) async fn activate(&self) -> Result<(), BoxError> {
+    /// Fences off the shard's previous owners. `has_unsaved` is set if it has entities that are not in the store yet.
+    pub(super) async fn activate(&self, has_unsaved: bool) -> Result<(), BoxError> {
         let claim = self.context.fence().to_claim();
-        let raised = self.rows.raise(self.context.recorded_store().as_deref(), claim).await;
-        let numbers = self.resolve_fence_error(raised).await?;
+        let recorded = self.context.recorded_store();
+        let raised =
+            self.rows.raise(recorded.as_deref(), claim, self.context.range(), &self.model.declared, has_unsaved).await;
+        let activation = self.resolve_fence_error(raised).await?;
+        self.stamps.send_replace(activation.stamps);
         if let Some(dispatcher) = &self.dispatcher {
-            dispatcher.activate(numbers);
+            dispatcher.activate(activation.numbers);
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if some of the shard's entities may not have the index entries that they should.
+    pub(super) fn is_sweeping(&self) -> bool {
+        self.stamps.borrow().iter().any(|stamp| !stamp.is_swept())
+    }
+
+    /// Returns an error if the key starts with a deleted prefix (INV-24).
+    pub(super) async fn check_not_deleted(&self, key: &Key) -> Result<(), CallError> {
+        if !self.rows.is_deleted(key) {
+            return Ok(());
+        }
+        // Another node may have just released the prefix. A delivery that fails here is dropped, so we have to be sure.
+        let refreshed = self.request(|| info_span!("store.load"), self.rows.node.refresh_tombstones()).boxed().await;
+        refreshed.map_err(|error| self.load_error(key, StoreOperation::Load, &error))?;
+        if self.rows.is_deleted(key) {
+            // The key will never be saved again, so an earlier failure must not remain in the status.
+            self.health.succeeded(key, StoreOperation::Save);
+            return Err(CallError::EntityDeleted);
         }
         Ok(())
     }
@@ -107,23 +152,42 @@ impl EntityStorage {
         versions: &Versions<T>,
         max_wait: Duration,
     ) -> Result<Entity<T>, CallError> {
-        let Some(Row { version, state, reminders }) = self.load_row(key, max_wait).await? else {
-            self.health.succeeded(key, StoreOperation::Load);
-            return Ok(Entity::empty(key.clone()));
+        self.check_not_deleted(key).await?;
+        let mut entity = match self.load_row(key, max_wait).await? {
+            Some(row) => self.decode(key, &row, versions)?,
+            None => Entity::empty(key.clone()),
         };
+        entity.attach(&self.model);
+        self.health.succeeded(key, StoreOperation::Load);
+        Ok(entity)
+    }
+
+    fn decode<T: EntityState>(&self, key: &Key, row: &Row, versions: &Versions<T>) -> Result<Entity<T>, CallError> {
+        let Row { version, state, reminders } = row;
         let size = state.len() + reminders.len();
         self.sizes.record(key, size);
         // Decoding runs the application's upgrade functions, which may panic.
-        let decoded = catch_unwind(AssertUnwindSafe(|| versions.read(version, StateFormat::Json, &state)));
+        let decoded = catch_unwind(AssertUnwindSafe(|| versions.read(*version, StateFormat::Json, state)));
         let decoded = decoded.unwrap_or_else(|panic| Err(EntityError::Panicked(panic_text(&*panic).to_string())));
         let decoded = decoded.map_err(|error| self.load_error(key, StoreOperation::Load, &error))?;
-        let reminders = SavedReminders::decode(&*reminders);
-        let reminders = reminders.map_err(|error| self.load_error(key, StoreOperation::Decode, &error))?.reminders;
-        self.health.succeeded(key, StoreOperation::Load);
-        Ok(Entity { row_size: size as u32, ..Entity::restored(key.clone(), decoded, reminders) })
+        let parts = SavedReminders::decode(&**reminders).and_then(|it| Ok((it, EntityMetadata::decode(&**reminders)?)));
+        let (saved, metadata) = parts.map_err(|error| self.load_error(key, StoreOperation::Decode, &error))?;
+        let entity = Entity::restored(key.clone(), decoded, saved.reminders);
+        Ok(Entity { row_size: size as u32, metadata: metadata.into_shared(), ..entity })
     }
 
-    async fn load_row(&self, key: &Key, max_wait: Duration) -> Result<Option<Row>, CallError> {
+    /// Loads the metadata of an entity that is about to be overwritten. This succeeds even if its row is unreadable.
+    pub(super) async fn load_metadata(
+        &self,
+        key: &Key,
+        max_wait: Duration,
+    ) -> Result<Option<Arc<EntityMetadata>>, CallError> {
+        let Some(row) = self.load_row(key, max_wait).await? else { return Ok(None) };
+        let unknown = EntityMetadata { is_listed: true, ..EntityMetadata::default() };
+        Ok(EntityMetadata::decode(&*row.reminders).unwrap_or(unknown).into_shared())
+    }
+
+    pub(super) async fn load_row(&self, key: &Key, max_wait: Duration) -> Result<Option<Row>, CallError> {
         let _permit = timeout(max_wait, self.loads.permits.acquire()).await.map_err(|_| {
             self.outage_error().unwrap_or_else(|| {
                 CallError::EntityLimit(format!(
@@ -165,35 +229,70 @@ impl EntityStorage {
         CallError::LoadFailed { module: self.context.module().clone() }
     }
 
-    /// Encodes an entity for [`EntityStorage::save`].
+    /// Encodes an entity for [`EntityStorage::save`], and updates its metadata to match. `previous` is the committed
+    /// version of the entity, if it is loaded.
     ///
     /// # Errors
     ///
-    /// Returns an error if the state is too large or would not survive a serialization round trip.
-    pub(super) fn change<T: EntityState>(
+    /// Returns an error if the state or an indexed value is too large, if the state would not survive a serialization
+    /// round trip, or if an index function panics.
+    pub(super) fn prepare<T: EntityState>(
         &self,
         entity: &mut Entity<T>,
+        previous: Option<&Entity<T>>,
         versions: &Versions<T>,
-    ) -> Result<EntityChange, CallError> {
-        match encode(entity, versions).and_then(|change| self.sizes.admit(&change).map(|()| change)) {
-            Ok(change) => {
-                entity.row_size = super::sizes::row_size(&change) as u32;
-                Ok(change)
-            }
-            Err(problem) => {
-                let module = self.context.module().clone();
-                tracing::warn!(%module, key = ?entity.key(), "rolled back an entity update that cannot be saved: {problem}");
-                Err(CallError::UnserializableState { module, problem: problem.to_string() })
-            }
-        }
+    ) -> Result<PreparedChange, CallError> {
+        let values = match self.indexed_values(entity, previous) {
+            Ok(values) => values,
+            Err(error @ IndexError::Panicked { .. }) => return Err(self.unsavable(entity.key(), &error)),
+            Err(error) => return Err(CallError::InvalidIndexValue(error.to_string())),
+        };
+        let prepared = encode(entity, values, versions).map_err(|error| self.unsavable(entity.key(), &error))?;
+        self.sizes.admit(&prepared.change).map_err(|error| self.unsavable(entity.key(), &error))?;
+        entity.row_size = super::sizes::row_size(&prepared.change) as u32;
+        entity.metadata.clone_from(&prepared.after);
+        Ok(prepared)
     }
 
-    /// Commits `change` together with the outgoing calls in `sent`.
+    fn indexed_values<T: EntityState>(
+        &self,
+        entity: &Entity<T>,
+        previous: Option<&Entity<T>>,
+    ) -> Result<Vec<IndexedValue>, IndexError> {
+        if !entity.exists {
+            return Ok(Vec::new());
+        }
+        let mut values = self.model.values_of(entity)?;
+        // The entity may have shared a value with another one since before the index was added. That must not make
+        // unrelated changes fail, so leave it to the sweep to claim the values that this change doesn't introduce.
+        let stored = entity.stored_metadata();
+        if let Some(previous) = previous
+            && previous.exists
+            && values.iter().any(|value| value.is_unique && !stored.contains(value))
+            && self.is_sweeping()
+        {
+            let inherited = self.model.values_of(previous).unwrap_or_default();
+            values.retain(|value| !value.is_unique || stored.contains(value) || !inherited.contains(value));
+        }
+        Ok(values)
+    }
+
+    fn unsavable(&self, key: &Key, problem: &dyn Display) -> CallError {
+        let module = self.context.module().clone();
+        tracing::warn!(%module, ?key, "rolled back an entity update that cannot be saved: {problem}");
+        CallError::UnserializableState { module, problem: problem.to_string() }
+    }
+
+    /// Commits a change together with the outgoing calls in `sent`, and notifies live queries.
     ///
     /// Returns `false` if the store skipped the change because the event that triggered it was already delivered.
+    ///
+    /// # Errors
+    ///
+    /// After [`CallError::UniqueViolation`], the store is unchanged. After any other error, the outcome is unknown.
     pub(super) fn save(
         &self,
-        mut change: EntityChange,
+        PreparedChange { mut change, before, after }: PreparedChange,
         sent: Vec<Call>,
     ) -> impl Future<Output = Result<bool, CallError>> {
         let mut staged = None;
@@ -203,28 +302,51 @@ impl EntityStorage {
             change.sent.clone_from(&staged.insert(dispatcher.stage(&change.key, sent)).entries);
         }
         // This function is deliberately not `async`, so that the future stores an `Arc` instead of the entire change.
-        self.commit(Arc::new(change), staged)
+        let change = Arc::new(change);
+        async move {
+            let is_applied = self.commit(&change, staged).await?;
+            let before = before.as_deref().unwrap_or(EntityMetadata::empty());
+            let after = after.as_deref().unwrap_or(EntityMetadata::empty());
+            // A skipped change may have been applied by an earlier attempt whose response was lost.
+            self.model.announce(&CommittedChange { change: &change, before, after, is_applied });
+            Ok(is_applied)
+        }
     }
 
     async fn commit(
         &self,
-        change: Arc<EntityChange>,
+        change: &Arc<EntityChange>,
         mut staged: Option<StagedEntries<'_>>,
     ) -> Result<bool, CallError> {
-        let key = change.key.clone();
-        let save = pin!(async { self.resolve_fence_error(self.rows.save(change).await).await });
+        let key = &change.key;
+        let save = pin!(async { self.resolve_fence_error(self.rows.save(Arc::clone(change)).await).await });
         let saved = self.request(|| info_span!("store.save"), save);
-        let is_applied = saved.await.map_err(|error| {
-            self.record_failure(&key, StoreOperation::Save, &error);
+        let skipped = saved.await.map_err(|error| {
+            self.record_failure(key, StoreOperation::Save, &error);
             CallError::CommitUnconfirmed { module: self.context.module().clone() }
         })?;
         // On an error or cancellation, `is_saved` stays `false`, which makes the dispatcher look for the entries in the
         // store.
         if let Some(staged) = &mut staged {
-            staged.is_saved = is_applied;
+            staged.is_saved = skipped.is_none();
         }
-        self.health.succeeded(&key, StoreOperation::Save);
-        Ok(is_applied)
+        self.health.succeeded(key, StoreOperation::Save);
+        match skipped {
+            Some(SkipReason::Conflict(index)) => Err(CallError::UniqueViolation { index }),
+            skipped => Ok(skipped.is_none()),
+        }
+    }
+
+    /// Tells live queries and followers to read again whenever they may have missed a notice. Never returns.
+    pub(super) async fn announce_resyncs(&self) {
+        loop {
+            // The previous owner, or a save that timed out, may have committed a change without announcing it.
+            while self.rows.settle().await.is_err() {
+                sleep(SETTLE_RETRY_DELAY).await;
+            }
+            self.model.announce_resync(self.context.range());
+            self.rows.on_unconfirmed_save.notified().await;
+        }
     }
 
     /// Converts a fencing error into an error that identifies the new owner.
@@ -285,26 +407,36 @@ impl EntityStorage {
 
 /// Encodes an entity as a change that writes its row, or deletes the row if the entity no longer exists.
 ///
+/// `values` are the entity's values in all indexes. Its pending collection rows are moved into the change.
+///
 /// # Errors
 ///
 /// Returns an error if the state would not survive a serialization round trip.
-pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<EntityChange, EntityError> {
+pub(super) fn encode<T: EntityState>(
+    entity: &mut Entity<T>,
+    values: Vec<IndexedValue>,
+    versions: &Versions<T>,
+) -> Result<PreparedChange, EntityError> {
+    let mut pending = entity.take_rows();
+    pending.is_reset |= !entity.exists;
+    let old = entity.stored_metadata();
+    let mut new = EntityMetadata { is_listed: entity.exists, values, ..EntityMetadata::default() };
+    let collections = new.apply_rows(old, pending);
     let reminders = entity.reminders();
     let mut row = None;
     if entity.exists {
         let state = entity.with_unknown(StateFormat::Json, json::encode_checked(&entity.state)?)?;
-        let reminders = SavedReminders { reminders: reminders.to_vec() }.encode_to_vec();
+        let mut reminders = SavedReminders { reminders: reminders.to_vec() }.encode_to_vec();
+        new.encode(&mut reminders).expect("a `Vec` grows as needed");
         row = Some(Row { version: versions.current().into(), state, reminders });
     }
-    let due = earliest_needed(reminders);
-    let reminder_count = reminders.len() as i64;
-    Ok(EntityChange {
-        key: entity.key().clone(),
-        row,
-        reminder_count,
-        due,
-        response: None,
-        sent: Vec::new(),
-        taken: None,
-    })
+    let change = EntityChange {
+        reminder_count: reminders.len() as i64,
+        due: earliest_needed(reminders),
+        index_edits: old.index_edits(&new, entity.key()),
+        collections,
+        ..EntityChange::new(entity.key().clone(), row)
+    };
+    let after = if new == *old { entity.metadata.clone() } else { new.into_shared() };
+    Ok(PreparedChange { change, before: entity.metadata.clone(), after })
 }

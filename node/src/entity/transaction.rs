@@ -20,10 +20,7 @@ use crate::{
         error_marks::is_committed,
     },
     machine::probes::{self, SafetyRule},
-    store::{
-        batch::{EntityChange, StoredResponse},
-        entry::EntryId,
-    },
+    store::{batch::StoredResponse, entry::EntryId},
 };
 
 /// Returns `true` if a method that returned `result` should have its changes committed.
@@ -64,24 +61,34 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         Self { entities, cell, committed, entity }
     }
 
-    /// Starts a transaction that overwrites an entity. The existing entity does not need to be loaded, or even
-    /// readable.
-    pub(super) fn replace(
+    /// Starts a transaction that overwrites an entity, including its collections. The existing entity does not need to
+    /// be loaded, or even readable.
+    ///
+    /// This method is cancel safe.
+    pub(super) async fn replace(
         entities: &'a EntityRuntime<T>,
         cell: &'a EntityCell<T>,
-        committed: EntityWriteGuard<'a, T>,
+        mut committed: EntityWriteGuard<'a, T>,
         mut entity: Entity<T>,
-    ) -> Self {
+    ) -> Result<Self, CallError> {
+        if let Some(storage) = &entities.storage {
+            entity.metadata = match committed.take() {
+                Some(old) => old.metadata,
+                None => storage.load_metadata(&cell.key, entities.max_wait).boxed().await?,
+            };
+            entity.attach(&storage.model);
+            entity.discard_stored_rows();
+        }
         entity.is_changed = true;
-        Self { entities, cell, committed, entity }
+        Ok(Self { entities, cell, committed, entity })
     }
 
     /// Commits the transaction and sends its broadcasts.
     ///
     /// # Errors
     ///
-    /// If the state cannot be encoded, the transaction is rolled back. If the store request fails, the outcome is
-    /// unknown until the entity is next loaded.
+    /// If the state cannot be encoded, a unique value is taken or the key has been deleted, the transaction is rolled
+    /// back. If the store request fails, the outcome is unknown until the entity is next loaded.
     ///
     /// # Cancel safety
     ///
@@ -121,15 +128,28 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         let Self { entities: EntityRuntime { table, .. }, cell, mut committed, mut entity } = self;
         let DedupeRecords { response, taken } = dedupe_records;
         let sent = entity.take_sent();
-        let change = EntityChange { response, taken, ..storage.change(&mut entity, &table.versions)? };
+        if entity.exists || !sent.is_empty() {
+            storage.check_not_deleted(&cell.key).await?;
+        }
+        let mut prepared = storage.prepare(&mut entity, committed.as_ref(), &table.versions)?;
+        prepared.change.response = response;
+        prepared.change.taken = taken;
 
         // Until the store responds, we don't know which version it holds. Unload the entity so that it is reloaded
         // after a failure, and keep the reminders of both versions in the schedule.
-        *committed = None;
+        let previous = committed.take();
         let mut broadcasts = InDoubtBroadcasts(broadcasts);
         table.schedule.add(&cell.key, entity.reminders());
         table.changed(cell);
-        let is_applied = storage.save(change, sent).await?;
+        let saved = storage.save(prepared, sent).await;
+        if matches!(saved, Err(CallError::UniqueViolation { .. })) {
+            // The store is known to be unchanged, so this is an ordinary rollback.
+            broadcasts.0.clear();
+            if let Some(previous) = previous {
+                table.schedule.set(&cell.key, committed.insert(previous).reminders());
+            }
+        }
+        let is_applied = saved?;
         if !is_applied {
             // The outbox entry was already gone. It could have been deleted by an earlier delivery, or by this very
             // commit if the response was lost and the write was retried. Leave the entity unloaded so that the next
@@ -138,7 +158,10 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         }
 
         table.schedule.set(&cell.key, entity.reminders());
-        *committed = Some(entity);
+        // Calls to a deleted key must fail, which they do when they try to load it.
+        if entity.exists || !storage.rows.is_deleted(&cell.key) {
+            *committed = Some(entity);
+        }
         for broadcast in broadcasts.0.drain(..) {
             broadcast(CommitOutcome::Succeeded);
         }

@@ -1,6 +1,11 @@
 //! The [`Entity`] type, through which methods access their per-key state.
 
-use std::ops::{Deref, DerefMut};
+use std::{
+    collections::BTreeMap,
+    ops::{Deref, DerefMut},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use outpost_proto::{
     id::Timestamp,
@@ -9,21 +14,36 @@ use outpost_proto::{
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 
+use super::{
+    error::QueryError,
+    metadata::{EntityMetadata, PendingRows},
+    model::EntityModel,
+    ordered::{IndexValue, MAX_VALUE_LEN},
+};
 use crate::{
     delivery::{
         call::Call,
-        reminders::reminder::{Reminder, SavedReminder},
+        reminders::reminder::{EXPIRY, Reminder, SavedReminder},
     },
     state::{
         error::StateError,
         format::StateFormat,
         unknown_fields::{Decoded, UnknownFields},
     },
+    store::batch::RowValue,
 };
 
 /// Maximum number of reminders per entity. This is limited because every commit reconciles all of them with the
 /// schedule.
 const MAX_REMINDERS: usize = 128;
+/// Maximum size of a collection row, in bytes.
+const MAX_ROW_BYTES: usize = 1 << 20;
+/// Maximum number of collection rows that a transaction can write or remove.
+///
+/// Writes are group-committed, so one large transaction delays all other writes on the node.
+const MAX_PENDING_ROWS: usize = 10_000;
+/// Maximum total size of the collection rows that a transaction writes, in bytes.
+const MAX_PENDING_BYTES: usize = 4 << 20;
 
 /// Types that can be used as the state of an entity.
 ///
@@ -54,8 +74,8 @@ impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> 
 ///
 /// # Transactions
 ///
-/// Every method that receives `&mut Entity<T>` runs as a transaction. If it returns `Ok`, its changes to the state and
-/// reminders are committed atomically with any events, one-way calls and broadcasts that it sent. If it returns `Err`
+/// Every method that receives `&mut Entity<T>` runs as a transaction. If it returns `Ok`, its changes to the state,
+/// collections and reminders are committed atomically with any events, one-way calls and broadcasts that it sent. If it returns `Err`
 /// or panics, all of these are discarded, regardless of how the method was called. To commit the changes and still
 /// return an error, use [`commit_anyway`](crate::commit_anyway).
 ///
@@ -86,6 +106,8 @@ pub struct Entity<T> {
     pub(super) key: Key,
     pub(super) state: T,
     pub(super) extras: Option<Box<EntityExtras>>,
+    /// The index entries and collections that the store has for the entity.
+    pub(super) metadata: Option<Arc<EntityMetadata>>,
     /// Size of the entity's row in the store, in bytes.
     pub(super) row_size: u32,
     /// Whether the entity has been written at least once and has not been deleted since.
@@ -104,6 +126,17 @@ pub(super) struct EntityExtras {
     idempotency_key: Option<String>,
     /// Events and one-way calls sent by the current transaction.
     sent: Vec<Call>,
+    /// Collection rows written by the current transaction.
+    rows: Option<Box<PendingRows>>,
+    /// The location of the entity's collections, or `None` if its module doesn't declare any.
+    row_source: Option<RowSource>,
+}
+
+#[derive(Debug, Clone)]
+enum RowSource {
+    Store(Arc<EntityModel>),
+    /// The entity is detached, so its rows remain pending forever.
+    Memory,
 }
 
 /// An entity that is not attached to a node, for use in unit tests.
@@ -140,10 +173,10 @@ impl<T> DerefMut for DetachedEntity<T> {
 
 impl<T: Default> Entity<T> {
     pub(super) fn empty(key: Key) -> Self {
-        Self { key, state: T::default(), extras: None, row_size: 0, exists: false, is_changed: false }
+        Self { key, state: T::default(), extras: None, metadata: None, row_size: 0, exists: false, is_changed: false }
     }
 
-    /// Deletes the entity, including its state and reminders.
+    /// Deletes the entity, including its state, reminders, index entries and collections.
     ///
     /// The state is reset to `T::default()` immediately, and the entity is removed from the store when the transaction
     /// commits. Events and one-way calls sent in the same transaction are still delivered.
@@ -165,7 +198,9 @@ impl<T: Default> Entity<T> {
         if let Some(extras) = &mut self.extras {
             extras.reminders.clear();
             extras.unknown = None;
+            extras.rows = None;
         }
+        self.discard_stored_rows();
         self.state = T::default();
         self.exists = false;
         self.is_changed = true;
@@ -175,14 +210,16 @@ impl<T: Default> Entity<T> {
 impl<T> Entity<T> {
     /// Creates an entity that is not attached to a node, for use in unit tests.
     pub fn detached(key: &(impl AsKey + ?Sized), state: T) -> DetachedEntity<T> {
-        DetachedEntity(Self::restored(Key::new(key), state.into(), Vec::new()))
+        let mut entity = Self::restored(Key::new(key), state.into(), Vec::new());
+        entity.extras.get_or_insert_default().row_source = Some(RowSource::Memory);
+        DetachedEntity(entity)
     }
 
     /// Creates an entity from state that was read from the store or a snapshot.
     pub(super) fn restored(key: Key, Decoded { state, unknown }: Decoded<T>, reminders: Vec<SavedReminder>) -> Self {
         let has_extras = unknown.is_some() || !reminders.is_empty();
         let extras = has_extras.then(|| Box::new(EntityExtras { reminders, unknown, ..EntityExtras::default() }));
-        Self { key, state, extras, row_size: 0, exists: true, is_changed: false }
+        Self { key, state, extras, metadata: None, row_size: 0, exists: true, is_changed: false }
     }
 
     /// Returns the key that identifies this entity.
@@ -224,6 +261,42 @@ impl<T> Entity<T> {
         let cancelled = extras.reminders.extract_if(.., |it| it.name == name).count() > 0;
         self.is_changed |= cancelled;
         cancelled
+    }
+
+    /// Schedules the entity to be [deleted](Entity::delete) after `delay`, replacing any earlier expiry.
+    ///
+    /// Call this from every method that should extend the entity's life, such as those of a session. The expiry is a
+    /// reminder, so it is as durable as the entity and can run slightly late. To notify anyone of the deletion, use a
+    /// reminder of your own instead.
+    ///
+    /// # Errors
+    ///
+    /// Returns `RESOURCE_EXHAUSTED` if the entity already has 128 other reminders.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let mut session = outpost::Entity::detached("3f9a", "ada".to_owned());
+    /// session.expire_after(std::time::Duration::from_secs(30 * 60))?;
+    /// assert!(session.cancel_expiry());
+    /// # Ok::<_, tonic::Status>(())
+    /// ```
+    pub fn expire_after(&mut self, delay: Duration) -> Result<(), Status> {
+        self.remind(EXPIRY, Call::expiry(&self.key).after(delay))
+    }
+
+    /// Schedules the entity to be deleted at `time`. In all other respects, this behaves like [`Entity::expire_after`].
+    ///
+    /// # Errors
+    ///
+    /// Returns `RESOURCE_EXHAUSTED` if the entity already has 128 other reminders.
+    pub fn expire_at(&mut self, time: SystemTime) -> Result<(), Status> {
+        self.remind(EXPIRY, Call::expiry(&self.key).at(time))
+    }
+
+    /// Cancels the entity's expiry, returning `true` if it had one.
+    pub fn cancel_expiry(&mut self) -> bool {
+        self.cancel_reminder(EXPIRY)
     }
 
     /// Returns the events and one-way calls sent by the current transaction. This is mainly useful in unit tests.
@@ -275,7 +348,10 @@ impl<T> Entity<T> {
 
     /// Frees the [`EntityExtras`] allocation if it is no longer needed.
     fn shrink(&mut self) {
-        self.extras.take_if(|extras| extras.reminders.is_empty() && extras.unknown.is_none() && extras.sent.is_empty());
+        self.extras.take_if(|extras| {
+            let has_collections = extras.rows.is_some() || extras.row_source.is_some();
+            extras.reminders.is_empty() && extras.unknown.is_none() && extras.sent.is_empty() && !has_collections
+        });
     }
 
     /// Returns the approximate size of the reminders and unknown fields, in bytes.
@@ -285,11 +361,118 @@ impl<T> Entity<T> {
     }
 }
 
+/// Access to the entity's collections.
+impl<T> Entity<T> {
+    pub(super) fn stored_metadata(&self) -> &EntityMetadata {
+        self.metadata.as_deref().unwrap_or(EntityMetadata::empty())
+    }
+
+    /// Lets the entity's methods access the module's collections, if it has any.
+    pub(super) fn attach(&mut self, model: &Arc<EntityModel>) {
+        if !model.collections.is_empty() {
+            self.extras.get_or_insert_default().row_source = Some(RowSource::Store(Arc::clone(model)));
+        }
+    }
+
+    /// Returns the model that declares a collection, or `None` if the entity is detached.
+    pub(super) fn collection_model<P: IndexValue>(
+        &self,
+        name: &'static str,
+    ) -> Result<Option<&Arc<EntityModel>>, QueryError> {
+        match self.extras.as_ref().and_then(|extras| extras.row_source.as_ref()) {
+            Some(RowSource::Store(model)) => model.check_collection::<P>(name).map(|()| Some(model)),
+            Some(RowSource::Memory) => Ok(None),
+            None => Err(QueryError::Undeclared { kind: "collection", name }),
+        }
+    }
+
+    fn rows(&self) -> Option<&PendingRows> {
+        self.extras.as_ref()?.rows.as_deref()
+    }
+
+    /// Returns `true` if the store may have rows that the current transaction can see.
+    pub(super) fn has_stored_rows(&self) -> bool {
+        self.stored_metadata().collections_id.is_some() && !self.rows().is_some_and(|rows| rows.is_reset)
+    }
+
+    /// Returns the current transaction's writes to a collection, keyed by encoded position.
+    pub(super) fn pending_rows(&self, name: &str) -> BTreeMap<Vec<u8>, Option<RowValue>> {
+        let writes = self.rows().into_iter().flat_map(|rows| &rows.writes).filter(|((it, _), _)| *it == name);
+        writes.map(|((_, position), value)| (position.clone(), value.clone())).collect()
+    }
+
+    /// Returns the highest encoded position that has ever been written to a collection.
+    pub(super) fn last_position(&self, name: &str) -> Option<&[u8]> {
+        let pending = self.rows().and_then(|rows| rows.last_positions.get(name));
+        let is_reset = self.rows().is_some_and(|rows| rows.is_reset);
+        let stored = if is_reset { None } else { self.stored_metadata().last_positions.get(name) };
+        pending.max(stored).map(Vec::as_slice)
+    }
+
+    /// Adds a write to the current transaction. A value of `None` removes the row.
+    pub(super) fn write_row(
+        &mut self,
+        name: &'static str,
+        position: Vec<u8>,
+        value: Option<RowValue>,
+    ) -> Result<(), QueryError> {
+        let value_size = value.as_ref().map_or(0, |value| value.json.len());
+        for (part, size, limit) in [("position", position.len(), MAX_VALUE_LEN), ("row", value_size, MAX_ROW_BYTES)] {
+            if size > limit {
+                return Err(QueryError::RowTooLarge { name, part, size, limit });
+            }
+        }
+        let extras = self.extras.get_or_insert_default();
+        let is_limited = !matches!(extras.row_source, Some(RowSource::Memory));
+        let rows = extras.rows.get_or_insert_default();
+        let bytes = rows.bytes + position.len() + value_size;
+        if is_limited && (rows.writes.len() >= MAX_PENDING_ROWS || bytes > MAX_PENDING_BYTES) {
+            return Err(QueryError::TransactionTooLarge { name, rows: MAX_PENDING_ROWS, bytes: MAX_PENDING_BYTES });
+        }
+        rows.bytes = bytes;
+        if value.is_some() {
+            self.exists = true;
+            if rows.last_positions.get(name).is_none_or(|last| *last < position) {
+                rows.last_positions.insert(name, position.clone());
+            }
+        }
+        rows.writes.insert((name, position), value);
+        self.is_changed = true;
+        Ok(())
+    }
+
+    /// Discards the stored rows of all collections when the transaction commits, but keeps its own writes.
+    pub(super) fn discard_stored_rows(&mut self) {
+        let stored = self.stored_metadata();
+        if stored.collections_id.is_some() || !stored.last_positions.is_empty() {
+            self.extras.get_or_insert_default().rows.get_or_insert_default().is_reset = true;
+        }
+    }
+
+    /// Replaces the collection writes of the current transaction.
+    pub(super) fn set_rows(&mut self, rows: PendingRows) {
+        self.extras.get_or_insert_default().rows = Some(Box::new(rows));
+        self.is_changed = true;
+    }
+
+    pub(super) fn take_rows(&mut self) -> PendingRows {
+        let rows = self.extras.as_mut().and_then(|extras| extras.rows.take());
+        self.shrink();
+        rows.map(|rows| *rows).unwrap_or_default()
+    }
+}
+
 impl<T: EntityState> Entity<T> {
     /// Returns a copy of the entity for a transaction to modify.
     #[inline]
     pub(super) fn working_copy(&self) -> Self {
-        Self { key: self.key.clone(), state: self.state.clone(), extras: self.extras.clone(), ..*self }
+        Self {
+            key: self.key.clone(),
+            state: self.state.clone(),
+            extras: self.extras.clone(),
+            metadata: self.metadata.clone(),
+            ..*self
+        }
     }
 
     /// Returns `true` if the current transaction has anything to commit.

@@ -2,19 +2,23 @@
 
 use std::{
     fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, OnceLock},
 };
 
-use data_encoding::BASE64;
 use outpost_placement::StateSchema;
 use outpost_proto::shard::Key;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 use twox_hash::XxHash3_64;
 
-use super::error::EntityError;
+use super::{
+    error::EntityError,
+    export::{self, LineHeader},
+};
 use crate::{
     BoxError,
+    context::panics::panic_text,
     state::{
         error::StateError,
         format::StateFormat,
@@ -123,45 +127,59 @@ impl<T> Versions<T> {
 impl<T: Serialize + DeserializeOwned> Versions<T> {
     /// Decodes and upgrades the output of `outpost entity export` in the same way that a node loads stored entities.
     ///
-    /// Use this in tests to verify that existing data is compatible with the current state type.
+    /// Use this in tests to verify that existing data is compatible with the current state type. Collection rows are
+    /// skipped, and can be checked with [`Collection::read_export`](crate::Collection::read_export).
     ///
     /// # Errors
     ///
     /// Returns an error for the first entity that cannot be decoded, including its line number and the offending field.
     /// An export with no entities is also an error, so that a test cannot pass vacuously.
     pub fn read_export(&self, lines: &str) -> Result<Vec<(Key, T)>, BoxError> {
-        let mut entities = Vec::new();
-        for (number, line) in (1..).zip(lines.lines()) {
-            if !line.trim().is_empty() {
-                entities.push(self.read_line(line).map_err(|error| format!("line {number}: {error}"))?);
-            }
-        }
+        let entities = export::read_lines(lines, |header, line| self.read_line(header, line))?;
         if entities.is_empty() { Err("the export does not contain any entities".into()) } else { Ok(entities) }
     }
 
-    fn read_line(&self, line: &str) -> Result<(Key, T), BoxError> {
+    fn read_line(&self, header: &LineHeader, line: &str) -> Result<Option<(Key, T)>, BoxError> {
         #[derive(Deserialize)]
         struct Line<'a> {
-            key: Option<String>,
-            #[serde(default)]
-            key_base64: String,
             version: i64,
             #[serde(borrow)]
             state: &'a RawValue,
         }
-        let Line { key, key_base64, version, state } = serde_json::from_str(line)?;
-        let key = match key {
-            Some(text) => Key::new(&text),
-            None => Key::new(&BASE64.decode(key_base64.as_bytes())?),
-        };
+        if header.collection.is_some() {
+            return Ok(None);
+        }
+        let Line { version, state } = serde_json::from_str(line)?;
+        let key = header.key()?;
         match self.read(version, StateFormat::Json, state.get().as_bytes()) {
-            Ok(decoded) => Ok((key, decoded.state)),
+            Ok(decoded) => Ok(Some((key, decoded.state))),
             Err(error) => Err(format!("failed to decode entity {key:?}: {error}").into()),
         }
     }
 
     /// Decodes a state stored with the given version, upgrading it if necessary.
     pub(super) fn read(&self, version: i64, format: StateFormat, encoded: &[u8]) -> Result<Decoded<T>, EntityError> {
+        if let Some(read) = self.earlier_reader(version)? {
+            return Ok(read(format, encoded)?.into());
+        }
+        match format {
+            StateFormat::Json => Ok(unknown_fields::decode_lossless(self.schema(), encoded)?),
+            StateFormat::MessagePack => Ok(unknown_fields::decode(self.schema(), format, encoded)?),
+        }
+    }
+
+    /// Decodes a stored value that will not be written back, ignoring unknown fields. A panic is returned as an error.
+    pub(super) fn read_known_fields(&self, version: i64, json: &[u8]) -> Result<T, EntityError> {
+        let reader = self.earlier_reader(version)?;
+        let decoded = catch_unwind(AssertUnwindSafe(|| match reader {
+            Some(read) => read(StateFormat::Json, json),
+            None => StateFormat::Json.decode(json),
+        }));
+        Ok(decoded.map_err(|panic| EntityError::Panicked(panic_text(&*panic)))??)
+    }
+
+    /// Returns the function that upgrades `version`, or `None` if it is the current version.
+    fn earlier_reader(&self, version: i64) -> Result<Option<&VersionReader<T>>, EntityError> {
         let oldest = i64::from(self.oldest);
         let current = i64::from(self.current());
         if version > current {
@@ -170,13 +188,7 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
         if version < oldest {
             return Err(EntityError::OlderVersion { version, oldest });
         }
-        if version < current {
-            return Ok(self.earlier[(version - oldest) as usize](format, encoded)?.into());
-        }
-        match format {
-            StateFormat::Json => Ok(unknown_fields::decode_lossless(self.schema(), encoded)?),
-            StateFormat::MessagePack => Ok(unknown_fields::decode(self.schema(), format, encoded)?),
-        }
+        Ok(self.earlier.get((version - oldest) as usize))
     }
 
     pub(super) fn schema(&self) -> &StateSchema {

@@ -329,7 +329,9 @@ impl Dedupe {
             if !matches!(cache.get(&key), Some(CacheEntry::Running(known)) if Arc::ptr_eq(known, running)) {
                 return;
             }
-            if !is_final {
+            // A rolled-back change must not use up the caller's idempotency key, just as a method's own error doesn't.
+            let is_rolled_back = key.fingerprint.is_some() && headers::is_change_rejected(&reply.headers);
+            if !is_final || is_rolled_back {
                 cache.remove_running(&key);
             } else if cache.is_too_large(&reply) {
                 // Current callers still receive the real response. Later retries get an error instead of running the

@@ -1,11 +1,14 @@
 //! Interfaces that the admin API uses to inspect and import a module's entities.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
+use outpost_placement::State;
 use outpost_proto::admin::v1 as admin;
+use tokio::sync::watch;
+use tonic::Status;
 
 use super::{deliveries::DeliverySelector, inbox::CommandQueue};
-use crate::BoxError;
+use crate::{BoxError, machine::ClusterClock};
 
 /// Administrative access to the entities of one shard. These methods never run module code.
 pub(crate) trait EntityAdmin: fmt::Debug + Send + Sync {
@@ -37,14 +40,54 @@ pub(crate) trait StoreAdmin: fmt::Debug + Send + Sync {
         selection: &DeliverySelector,
         limit: usize,
     ) -> Result<admin::DeliveriesResponse, BoxError>;
+
+    /// Returns access to the module's indexes and collections, or `None` if it has no entities.
+    fn browser(&self, recorded: Option<&str>) -> Result<Option<&dyn DataBrowser>, BoxError>;
+
+    /// Returns access to the deleted prefixes of some or all modules.
+    fn prefixes(
+        &self,
+        recorded: Option<&str>,
+        scope: PrefixScope,
+        clock: ClusterClock,
+    ) -> Result<Box<dyn PrefixAdmin>, BoxError>;
+}
+
+/// The modules that an operator's deletion applies to.
+#[derive(Debug)]
+pub(crate) struct PrefixScope {
+    /// Durable modules that the cluster is running.
+    pub(crate) modules: Vec<String>,
+    /// The state of the cluster, if the deletion also applies to all other modules that it has had or will have.
+    pub(crate) cluster: Option<watch::Receiver<Arc<State>>>,
+}
+
+/// Read-only access to a module's indexes and collections. These methods never run module code.
+#[async_trait::async_trait]
+pub(crate) trait DataBrowser: fmt::Debug + Send + Sync {
+    async fn schema(&self) -> Result<admin::SchemaResponse, Status>;
+    async fn query(&self, request: &admin::QueryEntitiesRequest) -> Result<admin::QueryEntitiesResponse, Status>;
+    async fn rows(&self, request: &admin::RowsRequest) -> Result<admin::RowsResponse, Status>;
+    async fn measure(&self, request: &admin::MeasureRequest) -> Result<admin::MeasureResponse, Status>;
+}
+
+/// Administrative access to the deleted key prefixes of a set of modules.
+#[async_trait::async_trait]
+pub(crate) trait PrefixAdmin: fmt::Debug + Send + Sync {
+    /// Checks that a prefix has the form that [`PrefixAdmin::delete`] requires.
+    fn check(&self, prefix: &[u8]) -> Result<(), Status>;
+    async fn delete(&self, prefix: &[u8]) -> Result<(), Status>;
+    async fn release(&self, prefix: &[u8]) -> Result<(), Status>;
+    /// Lists all deletions, or only that of `prefix`.
+    async fn list(&self, prefix: Option<&[u8]>, limit: usize) -> Result<admin::DeletionsResponse, Status>;
 }
 
 /// An operator request to import entities into a shard.
 #[derive(Debug)]
 pub(crate) enum Import {
     /// Inserts the entities that are not in the store yet, and replaces existing ones if `overwrite` is set. Importing
-    /// an entity with no state deletes it.
-    Put { entities: Vec<admin::StoredEntity>, overwrite: bool },
-    /// Checks that the module can deserialize the entities, without writing them.
+    /// an entity with no state deletes it. `id` identifies the import across requests.
+    Put { entities: Vec<admin::StoredEntity>, overwrite: bool, id: Vec<u8> },
+    /// Checks that the module can deserialize the entities and their rows, without writing them.
     Check(Vec<admin::StoredEntity>),
 }

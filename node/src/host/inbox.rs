@@ -12,7 +12,7 @@ pub(crate) type CommandResult = Result<u64, CommandError>;
 /// Error returned when an operator command fails. The message is shown to the operator.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandError {
-    /// The module failed to deserialize one of the entities in the command.
+    /// The module rejected one of the entities in the command, so a retry would fail again.
     #[error("{0}")]
     Unreadable(String),
     /// The shard was temporarily unable to execute the command. The command can be retried.

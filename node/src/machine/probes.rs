@@ -66,6 +66,10 @@ pub enum SafetyRule {
     ErrorRollsBack,
     /// Every shard reads its outbox again after the store may have lost commits.
     OutboxIsReadAfterFailover,
+    /// A change that alters an indexed value removes the previous entry in the same commit.
+    IndexFollowsState,
+    /// The store skips a change that claims a unique value of another entity.
+    UniqueValueHasOneHolder,
 }
 
 #[cfg(not(outpost_simulation))]

@@ -14,7 +14,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use tonic::{body::Body, server::NamedService};
 
 use super::{
-    Broadcast, Config, Context, direct_of,
+    Broadcast, Config, Context,
+    data::StateType,
+    direct_of,
     resource::{Resource, Resources},
     state_factory::StateFactory,
 };
@@ -43,6 +45,8 @@ pub struct Requirements {
     pub(crate) events: Vec<String>,
     /// Whether the module makes one-way calls.
     pub(crate) sends: bool,
+    /// The state type of each `Queries` parameter.
+    pub(crate) queried: Vec<StateType>,
 }
 
 /// The inputs from which the factory parameters of one module instance are extracted.
@@ -67,7 +71,7 @@ pub struct FactoryInputs {
 ///
 /// This trait is implemented for generated handles, [`Config`], [`State`], [`Entities`](crate::Entities),
 /// [`Durable`](crate::Durable), [`DurableMap`](crate::DurableMap), [`Outbox`](crate::Outbox), [`Topic`](crate::Topic),
-/// [`Broadcast`], [`Resource`] and [`Context`].
+/// [`Queries`](crate::Queries), [`PrefixDeleter`](crate::PrefixDeleter), [`Broadcast`], [`Resource`] and [`Context`].
 ///
 /// `S` is the source that the parameter is extracted from. Functions passed to [`App::provide`](crate::App::provide)
 /// and [`App::command`](crate::App::command) do not belong to a module, so they use a different source and accept a
@@ -78,7 +82,8 @@ pub struct FactoryInputs {
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>` where `T: Serialize \
          + Deserialize + Clone`, `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
          `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
-         `outpost::Broadcast<M>`, `outpost::Resource<T>` and `outpost::Context`",
+         `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
+         `outpost::Resource<T>` and `outpost::Context`",
     note = "a stored `T` must implement `Clone`, `Default`, `Serialize` and `Deserialize`, and `M` must be a protobuf \
          message that implements `prost::Name`",
     note = "a resource factory can take `Config<T>`, `Resource<T>` or `Metrics`, and a command can take `Resource<T>` or \

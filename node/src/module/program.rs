@@ -8,7 +8,7 @@ use outpost_proto::{
     id::{ModuleName, ParseModuleNameError},
 };
 
-use super::{Module, builder_call::ModuleOption};
+use super::{Module, builder_call::ModuleOption, data::StateType};
 use crate::call::startup::DependencyGraph;
 
 /// A dependency declared by a module.
@@ -75,6 +75,36 @@ impl Module {
         }
         for (key, problem) in values {
             errors.push(ProgramError::InvalidValue { module: name.clone(), key, problem });
+        }
+        errors
+    }
+
+    /// Checks that the module's readers exist, and that each of its `Queries` parameters refers to exactly one module.
+    fn query_errors(&self, program: &[Module]) -> Vec<(&'static str, String)> {
+        let mut errors = Vec::new();
+        for reader in &self.data.readers {
+            if !program.iter().any(|module| module.name == *reader) {
+                errors.push(("readable_by", format!("module `{reader}` is not registered")));
+            }
+        }
+        for StateType { id, name } in self.data.queried.iter().filter(|it| self.stored_type() != Some(it.id)) {
+            let owners: Vec<&Module> = program.iter().filter(|module| module.stored_type() == Some(*id)).collect();
+            let readable = owners.iter().filter(|owner| owner.data.readers.contains(&self.name)).count();
+            let problem = match owners.first() {
+                None => {
+                    format!("no durable module has entities of type `{name}`; register their module with `.durable()`")
+                }
+                Some(owner) if readable == 0 => format!(
+                    "entities of type `{name}` are private to module `{}`; call one of its methods, or register it with \
+                     `.readable_by([\"{}\"])`",
+                    owner.name, self.name
+                ),
+                Some(_) if readable > 1 => {
+                    format!("several modules have entities of type `{name}`; give each its own type")
+                }
+                Some(_) => continue,
+            };
+            errors.push(("Queries", problem));
         }
         errors
     }
@@ -255,6 +285,9 @@ impl Program {
         let mut calls = DependencyGraph::new();
         for module in modules {
             let Ok(name) = ModuleName::parse(&module.name) else { continue };
+            for (key, problem) in module.query_errors(modules) {
+                errors.push(ProgramError::InvalidValue { module: name.clone(), key, problem });
+            }
             let called = calls.entry(name.clone()).or_default();
             for dependency in &module.depends_on {
                 match resolve(dependency, &served, &names) {

@@ -1,6 +1,9 @@
 //! Type-erased information about a module's state, captured when the module is registered.
 
-use std::{any::TypeId, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    sync::Arc,
+};
 
 use outpost_placement::StateSchema;
 
@@ -38,6 +41,8 @@ pub(crate) struct StateFactory {
     pub(crate) parameter: StateParameter,
     /// Type of the per-entity state, if the module has entities.
     pub(crate) entity_type: Option<TypeId>,
+    /// The `Versions<T>` of the per-entity state, if the module has entities.
+    pub(crate) versions: Option<Arc<dyn Any + Send + Sync>>,
     pub(crate) make: Arc<dyn Fn() -> ErasedState + Send + Sync>,
     pub(crate) schema: Arc<dyn Fn() -> Option<StateSchema> + Send + Sync>,
 }
@@ -47,6 +52,7 @@ impl StateFactory {
         Self {
             parameter: StateParameter::State,
             entity_type: None,
+            versions: None,
             make: Arc::new(|| ErasedState::of(Arc::new(T::default()), None)),
             schema: Arc::new(T::schema),
         }

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use outpost_placement::{HostingKind, Interface, ModuleDeclaration, Notice};
+use outpost_placement::{CollectionSchema, HostingKind, Interface, ModuleDeclaration, Notice};
 use outpost_proto::{admin::v1::DescribeResponse, id::ModuleName, options};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
@@ -27,7 +27,7 @@ use crate::{
     config::{ModuleValues, Settings},
     context::web::mount::Mount,
     delivery::attempt::DeliveryPolicy,
-    entity::StoreCatalog,
+    entity::{ProgramModels, StoreCatalog},
     host::{lag::SchedulerLag, local::TonicService, queue::QueueLimits},
     link::external::{ExternalModuleSpec, ExternalModules},
     machine::Threads,
@@ -85,13 +85,18 @@ pub(super) fn assemble(
     let wake = Arc::new(Notify::new());
     let lag = Arc::new(SchedulerLag::default());
     let (notifier, notices) = mpsc::channel(NOTICE_QUEUE_CAPACITY);
+    let models = ProgramModels::new(&app.modules, &app.version, store);
     let mut info = node_info(app, program, callers, settings, &wake, &lag, &notifier);
     for (entry, _) in info.modules.iter_mut().zip(&app.modules).filter(|(_, module)| module.uses_store()) {
         let module = entry.supervisor.module().clone();
-        entry.catalog = store.map(|store| Arc::new(StoreCatalog { store: Arc::clone(store), module }) as _);
+        let model = models.get(module.as_str());
+        entry.catalog = store.map(|store| Arc::new(StoreCatalog::new(store, module, model)) as _);
     }
     let info = Arc::new(info);
     let runnables = runnables(app, program, configs, &info, &waits, settings, store);
+    for (module, name) in app.modules.iter().zip(&program.names) {
+        runnables[name].shared.get_or_insert_with(|| models.visible_to(module, &app.modules));
+    }
 
     let health = HealthReporter::new();
     let own = [Arc::new(Slot::built_in(HEALTH, Box::new(TonicService(GrpcHealth::server(&health)))))];
@@ -197,6 +202,11 @@ fn declared(
         };
         if declared.state.travels() {
             declared.schema = module.states.first().and_then(StateFactory::schema).map(Arc::new);
+        }
+        for collection in &module.data.collections {
+            let position = collection.position.iter().map(ToString::to_string).collect();
+            let schema = CollectionSchema { position, rows: (collection.schema)() };
+            declared.collections.insert(collection.name.to_owned(), Arc::new(schema));
         }
         let descriptors = reflection.descriptors_of(&declared.services);
         for (service, set) in &descriptors {

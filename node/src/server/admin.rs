@@ -10,6 +10,7 @@ mod entities;
 pub(crate) mod error;
 mod external;
 pub(crate) mod guard;
+mod prefixes;
 mod render;
 mod replicas;
 mod shards;
@@ -51,7 +52,7 @@ use crate::{
     link::external::ExternalModules,
     security::{Operator, OperatorDenial},
 };
-use entities::RecentImports;
+use entities::{RecentImports, with_store_timeout};
 use error::{AbortError, AdminError, MoveError};
 
 /// Minimum interval between two updates on a `Watch` stream.
@@ -515,6 +516,56 @@ impl Admin for AdminService {
 
     async fn entities(&self, request: Request<EntitiesRequest>) -> Result<Response<EntitiesResponse>, Status> {
         Ok(Response::new(self.read_entities(&operator(&request)?, request.get_ref()).await?))
+    }
+
+    async fn schema(&self, request: Request<proto::SchemaRequest>) -> Result<Response<proto::SchemaResponse>, Status> {
+        let browser = self.browser(&operator(&request)?, &request.get_ref().module)?;
+        Ok(Response::new(with_store_timeout(browser.schema()).await?))
+    }
+
+    async fn query_entities(
+        &self,
+        request: Request<proto::QueryEntitiesRequest>,
+    ) -> Result<Response<proto::QueryEntitiesResponse>, Status> {
+        let browser = self.browser(&operator(&request)?, &request.get_ref().module)?;
+        Ok(Response::new(with_store_timeout(browser.query(request.get_ref())).await?))
+    }
+
+    async fn rows(&self, request: Request<proto::RowsRequest>) -> Result<Response<proto::RowsResponse>, Status> {
+        let browser = self.browser(&operator(&request)?, &request.get_ref().module)?;
+        Ok(Response::new(with_store_timeout(browser.rows(request.get_ref())).await?))
+    }
+
+    async fn measure(
+        &self,
+        request: Request<proto::MeasureRequest>,
+    ) -> Result<Response<proto::MeasureResponse>, Status> {
+        let browser = self.browser(&operator(&request)?, &request.get_ref().module)?;
+        Ok(Response::new(with_store_timeout(browser.measure(request.get_ref())).await?))
+    }
+
+    async fn deletions(
+        &self,
+        request: Request<proto::DeletionsRequest>,
+    ) -> Result<Response<proto::DeletionsResponse>, Status> {
+        let operator = operator(&request)?;
+        Ok(Response::new(with_store_timeout(self.list_deletions(&operator, request.get_ref())).await?))
+    }
+
+    async fn delete_prefix(
+        &self,
+        request: Request<proto::PrefixRequest>,
+    ) -> Result<Response<proto::PrefixResponse>, Status> {
+        let operator = operator(&request)?;
+        Ok(Response::new(with_store_timeout(self.start_deletion(&operator, request.get_ref())).await?))
+    }
+
+    async fn release_prefix(
+        &self,
+        request: Request<proto::PrefixRequest>,
+    ) -> Result<Response<proto::PrefixResponse>, Status> {
+        let operator = operator(&request)?;
+        Ok(Response::new(with_store_timeout(self.release_deletion(&operator, request.get_ref())).await?))
     }
 
     async fn put_entities(

@@ -8,8 +8,9 @@
 //!   has either been applied by then or never will be.
 //! - If the store loses a confirmed batch in a restore or failover, it rejects the next batch.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use outpost_proto::{
     id::{ModuleName, Timestamp},
     shard::Key,
@@ -45,8 +46,59 @@ pub(crate) struct Row {
     pub(crate) version: i64,
     /// The entity state, serialized as JSON.
     pub(crate) state: Vec<u8>,
-    /// The encoded reminders.
+    /// The encoded reminders, followed by the entity's index entries and other metadata.
     pub(crate) reminders: Vec<u8>,
+}
+
+/// A versioned JSON value, which is either an entity's state or a collection row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RowValue {
+    pub(crate) version: i64,
+    pub(crate) json: Bytes,
+}
+
+/// A change to one entry of an index. Applying it twice has the same effect as applying it once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct IndexEdit {
+    pub(crate) name: String,
+    pub(crate) entry: Vec<u8>,
+    pub(crate) action: IndexAction,
+}
+
+/// The discriminants are passed to the `outpost_commit_4` SQL function.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IndexAction {
+    Remove = 0,
+    Add = 1,
+    /// Adds an entry to a unique index. If another entity holds the entry, the entire change is skipped (INV-22).
+    Claim = 2,
+}
+
+/// The changes to an entity's collections.
+#[derive(Debug, Default)]
+pub(crate) struct CollectionEdits {
+    /// The random ID that the entity's rows are stored under, or `None` if it has no collections.
+    pub(crate) id: Option<Vec<u8>>,
+    /// Whether `id` has changed, which discards all rows under the previous ID.
+    pub(crate) is_new_id: bool,
+    /// The rows to write, ordered by name and position.
+    pub(crate) rows: Vec<RowEdit>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RowEdit {
+    /// Name of the collection.
+    pub(crate) name: &'static str,
+    /// The encoded position.
+    pub(crate) entry: Vec<u8>,
+    /// The new value, or `None` to remove the row.
+    pub(crate) value: Option<RowValue>,
+}
+
+impl RowEdit {
+    pub(crate) fn size(&self) -> usize {
+        self.entry.len() + self.value.as_ref().map_or(0, |value| value.json.len())
+    }
 }
 
 /// Identifies a call for deduplication. This is a digest of the method, call ID and client.
@@ -76,15 +128,34 @@ pub(crate) struct EntityChange {
     ///
     /// If the entry no longer exists, the call is a duplicate and the change is skipped (INV-13).
     pub(crate) taken: Option<EntryId>,
+    pub(crate) index_edits: Vec<IndexEdit>,
+    pub(crate) collections: CollectionEdits,
 }
 
 impl EntityChange {
+    /// Creates a change that only writes an entity's row.
+    pub(crate) fn new(key: Key, row: Option<Row>) -> Self {
+        Self {
+            key,
+            row,
+            reminder_count: 0,
+            due: None,
+            response: None,
+            sent: Vec::new(),
+            taken: None,
+            index_edits: Vec::new(),
+            collections: CollectionEdits::default(),
+        }
+    }
+
     /// Returns the approximate size of the change in bytes.
     pub(crate) fn size(&self) -> usize {
         let row = self.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len());
         let response = self.response.as_ref().and_then(|response| response.response.as_ref()).map_or(0, Vec::len);
         let sent: usize = self.sent.iter().map(|entry| entry.size()).sum();
-        self.key.as_bytes().len() + row + response + sent
+        let entries: usize = self.index_edits.iter().map(|edit| edit.entry.len()).sum();
+        let rows: usize = self.collections.rows.iter().map(RowEdit::size).sum();
+        self.key.as_bytes().len() + row + response + sent + entries + rows
     }
 }
 
@@ -117,8 +188,19 @@ pub(crate) struct WriteBatch {
 pub(crate) struct CommitResult {
     /// For each fencing token in the batch, whether it still matched the shard's fence.
     pub(crate) held: Vec<bool>,
-    /// Indices of changes that were skipped because their outbox entries had already been deleted.
-    pub(crate) duplicates: Vec<usize>,
+    /// The changes that were skipped, by their index in the batch.
+    pub(crate) skipped: BTreeMap<usize, SkipReason>,
+}
+
+/// The reason why a change had no effect, although the rest of its batch was committed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SkipReason {
+    /// The outbox entry that triggered the change had already been deleted.
+    Duplicate,
+    /// Another entity holds a value that the change claims in the unique index with this name.
+    Conflict(String),
+    /// Another transaction may be claiming the same unique value. The change can be retried.
+    Contended,
 }
 
 /// The location of a write within its batch.

@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::{
-    batch::{BatchPosition, BatchSlot, CommitMarker, CommitResult, FencingToken, WriteBatch, WriteRequest},
+    batch::{BatchPosition, BatchSlot, CommitMarker, CommitResult, FencingToken, SkipReason, WriteBatch, WriteRequest},
     condition::{StoreCondition, StoreIdentity},
     database::StoreDatabase,
     engine::StoreError,
@@ -104,8 +104,8 @@ impl Committer {
 
     /// Makes a single attempt to commit `writes` as one batch.
     ///
-    /// The result for each write is `false` if it was skipped because its outbox entry had already been deleted.
-    pub(super) async fn attempt(&self, writes: Vec<WriteRequest>) -> GroupResults<bool> {
+    /// The result for each write is `None` if it was applied.
+    pub(super) async fn attempt(&self, writes: Vec<WriteRequest>) -> GroupResults<Option<SkipReason>> {
         // Treat any failure as an outage, since it was not caused by one of the writes.
         let _attempt = self.begin_attempt().await.map_err(StoreError::into_outage)?;
         let mut batch = self.next_batch();
@@ -128,7 +128,7 @@ impl Committer {
         };
         self.database.count_commit(started_at.elapsed(), batch.changes.len());
         self.confirm(&batch);
-        Ok(slots.into_iter().map(|slot| is_applied(slot?, &committed)).collect())
+        Ok(slots.into_iter().map(|slot| skip_reason(slot?, &committed)).collect())
     }
 
     /// Verifies the store if necessary. That fails if other attempts are in flight, since they could commit after the
@@ -234,11 +234,16 @@ impl Committer {
     }
 }
 
-/// Returns whether the write at `slot` was applied, or an error if it was fenced out.
-fn is_applied(slot: Option<BatchSlot>, committed: &CommitResult) -> Result<bool, StoreError> {
-    match slot {
-        Some(slot) if !committed.held[slot.fencing_token] => Err(StoreError::Fenced),
-        Some(BatchSlot { change: Some(change), .. }) => Ok(!committed.duplicates.contains(&change)),
-        _ => Ok(true),
+/// Returns the reason why the write at `slot` was skipped, or an error if it was fenced out or has to be retried.
+fn skip_reason(slot: Option<BatchSlot>, committed: &CommitResult) -> Result<Option<SkipReason>, StoreError> {
+    let Some(slot) = slot else { return Ok(None) };
+    if !committed.held[slot.fencing_token] {
+        return Err(StoreError::Fenced);
+    }
+    match slot.change.and_then(|change| committed.skipped.get(&change)) {
+        Some(SkipReason::Contended) => {
+            Err(StoreError::Locked("another database session is claiming the same unique value".to_owned()))
+        }
+        reason => Ok(reason.cloned()),
     }
 }

@@ -120,11 +120,25 @@ impl StoreDatabase {
     }
 
     pub(super) async fn query(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<Vec<Columns>, StoreError> {
-        self.with_timeout(self.engine.query(Statement { sql, values, after: self.expected() })).await
+        self.with_timeout(self.engine.query(self.statement(sql, values))).await
+    }
+
+    /// Runs a short query on which shard activations depend.
+    pub(super) async fn query_for_activation(
+        &self,
+        sql: &'static str,
+        values: Vec<StoreValue>,
+    ) -> Result<Vec<Columns>, StoreError> {
+        let statement = Statement { is_for_activation: true, ..self.statement(sql, values) };
+        self.with_timeout(self.engine.query(statement)).await
+    }
+
+    fn statement(&self, sql: &'static str, values: Vec<StoreValue>) -> Statement {
+        Statement { sql, values, after: self.expected(), is_for_activation: false }
     }
 
     pub(super) async fn update(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {
-        self.with_timeout(self.engine.update(Statement { sql, values, after: self.expected() })).await
+        self.with_timeout(self.engine.update(self.statement(sql, values))).await
     }
 
     /// Deletes the rows selected by a [`limited_delete`] statement, and returns their number.

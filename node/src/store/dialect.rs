@@ -1,5 +1,7 @@
 //! SQL dialects and the definition of the fence table.
 
+use data_encoding::HEXLOWER;
+
 /// Creates the fence table, which has one row for every module or shard that has ever been active.
 macro_rules! create_table {
     () => {
@@ -41,6 +43,40 @@ impl Dialect {
             Self::Sqlite => CREATE_FENCE_TABLE,
             // Without the lock, concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
             Self::Postgres => concat!(lock!(), "; ", create_table!()),
+        }
+    }
+
+    /// Returns the statements that start a script which must not run concurrently with a fence update.
+    pub(super) fn serialize(self) -> Vec<String> {
+        match self {
+            Self::Sqlite => Vec::new(),
+            Self::Postgres => vec![
+                // At a stricter isolation level, the script would not see the commits that it waited for.
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned(),
+                POSTGRES_LOCK.to_owned(),
+                // An earlier owner could lock a row again after being terminated, and then freeze. Time out in that
+                // case, so that the next activation attempt can terminate its session.
+                "SET LOCAL lock_timeout = '2s'".to_owned(),
+            ],
+        }
+    }
+
+    /// Returns the statements that make the rest of a script use indexes, whatever the statistics say.
+    pub(super) fn force_index_scans(self) -> Vec<String> {
+        match self {
+            Self::Sqlite => Vec::new(),
+            Self::Postgres => ["enable_seqscan", "enable_bitmapscan", "enable_sort", "jit"]
+                .map(|setting| format!("SET LOCAL {setting} = off"))
+                .into(),
+        }
+    }
+
+    /// Returns an expression for a byte string.
+    pub(super) fn bytes(self, bytes: &[u8]) -> String {
+        let hex = HEXLOWER.encode(bytes);
+        match self {
+            Self::Sqlite => format!("x'{hex}'"),
+            Self::Postgres => format!("decode('{hex}', 'hex')"),
         }
     }
 }

@@ -8,6 +8,7 @@ use super::{
     batch::{BatchPosition, CallDigest, CommitMarker, CommitResult, FencingToken, Row, StoredResponse, WriteBatch},
     condition::StoreIdentity,
     dialect::Dialect,
+    range_read::{RangePage, RangeRead},
 };
 
 /// Error returned by a store request. The messages are intended for operators rather than clients.
@@ -132,6 +133,8 @@ pub(crate) struct Statement {
     pub(crate) values: Vec<StoreValue>,
     /// The node's last commit, or `None` if it hasn't verified the store.
     pub(crate) after: Option<Arc<CommitMarker>>,
+    /// Whether shard activations depend on this statement, in which case it must not wait behind scans.
+    pub(crate) is_for_activation: bool,
 }
 
 /// A database backend for the store.
@@ -177,6 +180,9 @@ pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
     /// Executes statements that raise fences, and returns the index of a new block of outbox sequence numbers.
     async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError>;
 
+    /// Executes statements that start with [`Dialect::serialize`].
+    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError>;
+
     /// Executes a read-only statement and returns its rows.
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError>;
 
@@ -189,6 +195,9 @@ pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
     /// Performs a group of lookups in the same snapshot.
     async fn load(&self, after: Arc<CommitMarker>, lookups: Vec<EntityLookup>)
     -> Result<Vec<LookupResult>, StoreError>;
+
+    /// Performs a group of range reads. Each read may use its own snapshot.
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError>;
 }
 
 /// Statement that allocates a block of outbox sequence numbers.

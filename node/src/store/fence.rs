@@ -11,7 +11,7 @@ use std::{
 
 use outpost_proto::id::ModuleName;
 
-use super::dialect::{Dialect, POSTGRES_LOCK};
+use super::dialect::Dialect;
 
 /// A request to fence off the earlier owners of a shard.
 #[derive(Debug, Clone)]
@@ -47,17 +47,7 @@ pub(crate) fn raise(dialect: Dialect, claims: &[FenceClaim]) -> String {
     for claim in claims {
         by_module.entry((claim.shard.module(), &claim.claimant)).or_default().push(claim);
     }
-    let mut statements = Vec::new();
-    if dialect == Dialect::Postgres {
-        statements.extend([
-            // At a stricter isolation level, the statements below would not see the commits that they waited for.
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned(),
-            POSTGRES_LOCK.to_owned(),
-            // An earlier owner could lock a row again after being terminated, and then freeze. Time out in that case,
-            // so that the next activation attempt can terminate its session.
-            "SET LOCAL lock_timeout = '2s'".to_owned(),
-        ]);
-    }
+    let mut statements = dialect.serialize();
     for ((module, claimant), claims) in by_module {
         statements.extend(raise_module(dialect, module, claimant, &claims));
     }

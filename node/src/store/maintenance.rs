@@ -1,4 +1,5 @@
-//! Runs the store's periodic background work: expiring cached responses and checking for unlimited growth.
+//! Runs the store's periodic background work: expiring cached responses, removing the collection rows of deleted
+//! entities, and checking for unlimited growth.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,6 +9,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     condition::StoreCondition,
     database::StoreDatabase,
+    engine::StoreError,
     expiry::{ExpiryStatus, ResponseExpiry},
     growth::{self, Finding, GrowthDetector},
 };
@@ -49,6 +51,8 @@ impl Maintenance<'_> {
                 // The wrong clock is reported separately, and the other nodes take care of expiry.
                 None => ExpiryStatus::UpToDate,
             };
+            // The health probe reports store failures, and the next pass tries again.
+            let _ = self.remove_detached_rows().await;
             let uptime = started_at.elapsed() + self.clock.advanced();
             if uptime < checked_at + CHECK_INTERVAL {
                 continue;
@@ -64,6 +68,17 @@ impl Maintenance<'_> {
                 }
             }
         }
+    }
+
+    /// Removes the collection rows of deleted entities, for at most one interval.
+    async fn remove_detached_rows(&self) -> Result<(), StoreError> {
+        let started_at = Instant::now();
+        while started_at.elapsed() < EXPIRY_INTERVAL
+            && let Some(module) = self.database.module_with_detached_rows().await?
+        {
+            self.database.remove_detached_rows(&module).await?;
+        }
+        Ok(())
     }
 
     fn publish(&self, findings: &[Finding]) {

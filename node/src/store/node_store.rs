@@ -1,10 +1,10 @@
 //! Drives the node's store queues and monitors the health of the store, even while it is idle.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -21,16 +21,20 @@ use tokio::{
 };
 
 use super::{
-    batch::{BatchPosition, CommitMarker, FencingToken, WriteRequest},
+    batch::{BatchPosition, CommitMarker, FencingToken, SkipReason, WriteRequest},
     committer::Committer,
     condition::{StoreCondition, StoreIdentity},
     database::StoreDatabase,
+    deletions,
     engine::{EntityLookup, LookupResult, StoreError},
     fence::{self, FenceClaim},
+    index_stamps::{self, StampUpdate, StoredStamps},
     maintenance::Maintenance,
     mark,
     pacing::Pace,
-    queue::{GroupQueue, GroupResults},
+    queue::{self, GroupQueue, GroupResults},
+    range_read::{RangePage, RangeRead},
+    tombstones::Tombstones,
 };
 use crate::{config::Settings, machine::ClusterClock};
 
@@ -40,6 +44,17 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time that the engine gets to look for a promoted standby before the node vouches for its current database.
 const PRIMARY_SEARCH_TIME: Duration = Duration::from_millis(1500);
+
+/// Maximum number of range reads in a group.
+const READS_PER_GROUP: usize = 16;
+
+/// The result of raising a shard's fence.
+#[derive(Debug, Clone)]
+pub(super) struct RaisedFence {
+    /// Index of a block of unused sequence numbers.
+    pub(super) block: i64,
+    pub(super) stamps: Arc<StoredStamps>,
+}
 
 /// The store shared by all durable modules on a node.
 #[derive(Debug)]
@@ -51,10 +66,16 @@ pub(crate) struct NodeStore {
     /// Whether health checks should write to the store as well as read from it.
     probes_writes: AtomicBool,
     probe_now: Notify,
-    pub(super) commits: GroupQueue<WriteRequest, bool>,
+    pub(super) commits: GroupQueue<WriteRequest, Option<SkipReason>>,
     pub(super) loads: GroupQueue<EntityLookup, LookupResult>,
-    /// Pending fence updates. The response is a block of unused outbox sequence numbers.
-    pub(super) raises: GroupQueue<FenceClaim, i64>,
+    pub(super) raises: GroupQueue<FenceClaim, RaisedFence>,
+    pub(super) stamps: GroupQueue<StampUpdate, ()>,
+    reads: GroupQueue<RangeRead, RangePage>,
+    /// Requests to bring `tombstones` up to date, each after executing the statements that it contains.
+    deletions: GroupQueue<Vec<String>, ()>,
+    tombstones: watch::Sender<Tombstones>,
+    /// The ID of the cluster, preceded by an asterisk.
+    future_modules: OnceLock<String>,
     committer: OnceCell<Committer>,
     data_dir: Option<PathBuf>,
     dedupe_ttl: Duration,
@@ -72,6 +93,11 @@ impl NodeStore {
             commits: GroupQueue::new(database.timeout),
             loads: GroupQueue::new(database.timeout),
             raises: GroupQueue::new(database.timeout),
+            stamps: GroupQueue::new(database.timeout),
+            reads: GroupQueue::new(database.timeout),
+            deletions: GroupQueue::new(database.timeout),
+            tombstones: watch::Sender::default(),
+            future_modules: OnceLock::new(),
             database,
             committer: OnceCell::new(),
             data_dir: settings.node.data_dir.clone(),
@@ -82,6 +108,11 @@ impl NodeStore {
 
     pub(crate) fn condition(&self) -> watch::Receiver<StoreCondition> {
         self.condition.subscribe()
+    }
+
+    /// Returns the random ID of the store, or `None` if the node has not connected yet.
+    pub(crate) fn id(&self) -> Option<String> {
+        Some(self.condition.borrow().identity.as_ref()?.id.clone())
     }
 
     /// Returns the current [`StoreCondition::revision`].
@@ -154,6 +185,38 @@ impl NodeStore {
         }
     }
 
+    /// Reads a range of an index or collection. The result includes every change that any node has confirmed.
+    ///
+    /// This method is cancel safe.
+    pub(crate) async fn read(&self, read: RangeRead) -> Result<RangePage, StoreError> {
+        self.reads.submit(read, queue::MAX_BYTES / READS_PER_GROUP).await
+    }
+
+    /// Returns the node's copy of the deleted prefixes, which can be about a second out of date.
+    pub(crate) fn tombstones(&self) -> &watch::Sender<Tombstones> {
+        &self.tombstones
+    }
+
+    /// Returns the name under which deletions are recorded for the modules that this cluster may add later.
+    pub(crate) fn future_modules(&self) -> &str {
+        self.future_modules.get().map_or("*", String::as_str)
+    }
+
+    /// Returns `true` if the key starts with a deleted prefix, as far as the node knows.
+    pub(crate) fn is_deleted(&self, module: &str, key: &Key) -> bool {
+        self.tombstones.borrow().covers(module, self.future_modules(), key.as_bytes())
+    }
+
+    /// Brings the node's copy of the deleted prefixes up to date. This method is cancel safe.
+    pub(crate) async fn refresh_tombstones(&self) -> Result<(), StoreError> {
+        self.update_deletions(Vec::new()).await
+    }
+
+    /// Executes statements that change deletions in a single transaction, and then refreshes the tombstones.
+    pub(crate) async fn update_deletions(&self, statements: Vec<String>) -> Result<(), StoreError> {
+        self.deletions.submit(statements, 0).await
+    }
+
     /// Returns `true` if requests have been failing for so long that new changes should be rejected up front.
     pub(crate) fn should_fail_fast(&self) -> bool {
         self.commits.has_given_up() || self.loads.has_given_up()
@@ -170,6 +233,7 @@ impl NodeStore {
 
     /// Processes store requests for this node's shards. Must be called after joining the cluster. Never returns.
     pub(crate) async fn run(&self, cluster: &str, me: &Incarnation, clock: ClusterClock) {
+        self.future_modules.get_or_init(|| format!("*{cluster}"));
         let confirmed = match &self.data_dir {
             Some(data_dir) => mark::read(data_dir).await,
             None => None,
@@ -192,6 +256,10 @@ impl NodeStore {
             self.commits.serve(|| self.pace(committer), |writes| self.commit(committer, writes)),
             self.loads.serve(|| self.pace(committer), |lookups| self.load(committer, lookups)),
             self.raises.serve(|| Pace::ONE_AT_A_TIME, |claims| self.raise(committer, claims)),
+            self.stamps.serve(|| Pace::ONE_AT_A_TIME, |updates| self.stamp(committer, updates)),
+            self.reads.serve(|| Pace::RANGE_READS, |reads| self.read_ranges(committer, reads)),
+            self.deletions.serve(|| Pace::ONE_AT_A_TIME, |changes| self.change_deletions(committer, changes)),
+            self.tombstone_loop(committer),
             self.probe_loop(committer),
             self.report_loop(committer),
             self.mark_loop(),
@@ -222,24 +290,110 @@ impl NodeStore {
         self.commits.submit(WriteRequest::default(), 0).await.map(drop)
     }
 
-    async fn commit(&self, committer: &Committer, writes: Vec<WriteRequest>) -> GroupResults<bool> {
+    async fn commit(&self, committer: &Committer, writes: Vec<WriteRequest>) -> GroupResults<Option<SkipReason>> {
         let was_ready = committer.is_ready();
         let results = committer.attempt(writes).await?;
         if !was_ready {
             // Loads depend on a verified store, so their earlier failures say nothing about the present.
             self.loads.end_outage();
             self.raises.end_outage();
+            self.stamps.end_outage();
+            self.reads.end_outage();
+            self.deletions.end_outage();
         }
         Ok(results)
     }
 
-    async fn raise(&self, committer: &Committer, claims: Vec<FenceClaim>) -> GroupResults<i64> {
-        if !committer.is_ready() {
-            self.commit_empty_batch().await.map_err(StoreError::into_outage)?;
+    /// Waits until the node is connected to the database that the cluster has agreed on.
+    async fn verify(&self, committer: &Committer) -> Result<(), StoreError> {
+        if committer.is_ready() {
+            return Ok(());
         }
+        self.commit_empty_batch().await.map_err(StoreError::into_outage)
+    }
+
+    async fn raise(&self, committer: &Committer, claims: Vec<FenceClaim>) -> GroupResults<RaisedFence> {
+        self.verify(committer).await?;
         let statements = fence::raise(self.database.dialect(), &claims);
         let block = self.checked(|after| self.database.engine.raise(after, statements)).await?;
-        Ok(vec![Ok(block); claims.len()])
+        // Previous owners can no longer change the stamps of these shards.
+        let mut by_module: BTreeMap<&str, Arc<StoredStamps>> = BTreeMap::new();
+        let mut results = Vec::with_capacity(claims.len());
+        for claim in &claims {
+            let module = claim.shard.module();
+            if !by_module.contains_key(module) {
+                let stamps = self.database.index_stamps(module).await;
+                by_module.insert(module, Arc::new(self.retry_if_stale(stamps).await?));
+            }
+            results.push(Ok(RaisedFence { block, stamps: Arc::clone(&by_module[module]) }));
+        }
+        Ok(results)
+    }
+
+    async fn stamp(&self, committer: &Committer, updates: Vec<StampUpdate>) -> GroupResults<()> {
+        self.verify(committer).await?;
+        let statements = index_stamps::script(self.database.dialect(), &updates);
+        self.checked(|after| self.database.engine.execute(after, statements)).await?;
+        Ok(vec![Ok(()); updates.len()])
+    }
+
+    async fn read_ranges(&self, committer: &Committer, reads: Vec<RangeRead>) -> GroupResults<RangePage> {
+        self.verify(committer).await?;
+        let pages = self.checked(|after| self.database.engine.read(after, reads)).await?;
+        Ok(pages.into_iter().map(Ok).collect())
+    }
+
+    async fn change_deletions(&self, committer: &Committer, changes: Vec<Vec<String>>) -> GroupResults<()> {
+        self.verify(committer).await?;
+        let statements = changes.concat();
+        if !statements.is_empty() {
+            let dialect = self.database.dialect();
+            let script = [dialect.serialize(), dialect.force_index_scans(), statements].concat().join("; ");
+            self.checked(|after| self.database.engine.execute(after, script)).await?;
+            // Advance our position, so that we notice if the store loses this transaction.
+            self.commit_empty_batch().await?;
+        }
+        let refreshed = self.read_tombstones().await;
+        self.retry_if_stale(refreshed).await?;
+        Ok(vec![Ok(()); changes.len()])
+    }
+
+    async fn read_tombstones(&self) -> Result<(), StoreError> {
+        // If the store may have gone back in time, start over. Keep using the old copy until the new one is complete.
+        let store_revision = self.revision();
+        let is_outdated = self.tombstones.borrow().store_revision != store_revision;
+        let mut revision = if is_outdated { 0 } else { self.tombstones.borrow().revision };
+        let mut changes = Vec::new();
+        loop {
+            let page = self.database.deletions_after(revision).await?;
+            let next = page.get(deletions::CHUNK - 1).map(|(last, _)| *last);
+            changes.extend(page);
+            let Some(next) = next else { break };
+            revision = next;
+        }
+        if is_outdated || !changes.is_empty() {
+            self.tombstones.send_modify(|tombstones| {
+                if is_outdated {
+                    *tombstones = Tombstones::default();
+                    tombstones.store_revision = store_revision;
+                }
+                for (revision, deletion) in changes {
+                    tombstones.apply(revision, deletion);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Polls for deletions that were requested on other nodes.
+    async fn tombstone_loop(&self, committer: &Committer) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if committer.is_ready() {
+                // The health probe reports store failures.
+                let _ = self.refresh_tombstones().await;
+            }
+        }
     }
 
     async fn load(&self, committer: &Committer, lookups: Vec<EntityLookup>) -> GroupResults<LookupResult> {
@@ -263,6 +417,11 @@ impl NodeStore {
     {
         let after = self.database.expected().expect("the store was verified");
         let result = self.database.with_timeout(request(after)).await;
+        self.retry_if_stale(result).await
+    }
+
+    /// Turns [`StoreError::Stale`] into an error that makes a queue retry the request.
+    async fn retry_if_stale<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if matches!(result, Err(StoreError::Stale)) {
             // Find out whether the store failed over or lost data, or whether the request went to the wrong server.
             self.commit_empty_batch().await.map_err(StoreError::into_outage)?;

@@ -25,6 +25,8 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) const ONE_AT_A_TIME: Self = Self { depth: 1, spacing: Duration::ZERO };
+    /// Range reads are independent of each other, so each group runs on its own connection.
+    pub(super) const RANGE_READS: Self = Self { depth: 4, spacing: Duration::ZERO };
 }
 
 /// The lowest recent latencies of the store.

@@ -4,6 +4,7 @@
 //! commits ────────────▶ 1 connection, pipelined ─┐
 //! loads ──────────────▶ 1 connection, pipelined ─┤
 //! fences, migrations ─▶ 1 connection ────────────┼─▶ primary ◀─ scout, 1 short-lived connection
+//! range reads ────────▶ pool of 4, pipelined ────┤
 //! all other queries ──▶ pool of 4 ───────────────┘
 //! ```
 //!
@@ -13,6 +14,7 @@
 mod commit;
 mod connections;
 mod primary;
+mod range_read;
 mod server;
 mod session;
 mod throttle;
@@ -31,6 +33,8 @@ use super::{
     condition::StoreIdentity,
     dialect::Dialect,
     engine::{ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue},
+    pacing::Pace,
+    range_read::{RangePage, RangeRead},
 };
 use connections::{ConnectionPool, PipelinedConnection};
 use primary::Primary;
@@ -49,6 +53,7 @@ pub(super) struct PostgresEngine {
     commits: PipelinedConnection,
     loads: PipelinedConnection,
     activations: PipelinedConnection,
+    reads: ConnectionPool,
     pool: ConnectionPool,
 }
 
@@ -59,6 +64,7 @@ impl PostgresEngine {
             commits: PipelinedConnection::new(&primary),
             loads: PipelinedConnection::new(&primary),
             activations: PipelinedConnection::new(&primary),
+            reads: ConnectionPool::new(&primary, Pace::RANGE_READS.depth),
             pool: ConnectionPool::new(&primary, POOL_SIZE),
             primary,
         }
@@ -89,6 +95,12 @@ impl PostgresEngine {
         let result = result?;
         committed?;
         Ok(result)
+    }
+
+    async fn fetch(&self, client: &Client, statement: &Statement) -> Result<Vec<Columns>, Error> {
+        let Statement { sql, values, after, .. } = statement;
+        let rows = self.transaction(client, after.as_deref(), client.query_typed(sql, &parameters(values))).await?;
+        rows.iter().map(columns).collect()
     }
 }
 
@@ -182,16 +194,20 @@ impl StoreEngine for PostgresEngine {
         block.ok_or_else(|| StoreError::Rejected("table `outpost_activations` is empty".to_owned()))
     }
 
-    async fn query(&self, Statement { sql, values, after }: Statement) -> Result<Vec<Columns>, StoreError> {
-        let rows = self.pool.run(async |client| {
-            let rows =
-                self.transaction(client, after.as_deref(), client.query_typed(sql, &parameters(&values))).await?;
-            rows.iter().map(columns).collect()
-        });
-        rows.await
+    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
+        let script = format!("{statements}; {}", check(&after));
+        self.activations.run(async |client| client.batch_execute(&script).await).await
     }
 
-    async fn update(&self, Statement { sql, values, after }: Statement) -> Result<u64, StoreError> {
+    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
+        if statement.is_for_activation {
+            self.activations.run(async |client| self.fetch(client, &statement).await).await
+        } else {
+            self.pool.run(async |client| self.fetch(client, &statement).await).await
+        }
+    }
+
+    async fn update(&self, Statement { sql, values, after, .. }: Statement) -> Result<u64, StoreError> {
         let updated = self.pool.run(async |client| {
             self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
         });
@@ -209,6 +225,19 @@ impl StoreEngine for PostgresEngine {
     ) -> Result<Vec<LookupResult>, StoreError> {
         self.loads.run(async |client| load(client, &after, &lookups).await).await
     }
+
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
+        self.reads.run(async |client| read_all(client, &after, &reads).await).await
+    }
+}
+
+/// Sends all reads without waiting for a response in between.
+async fn read_all(client: &Client, after: &CommitMarker, reads: &[RangeRead]) -> Result<Vec<RangePage>, Error> {
+    let mut pending = Vec::with_capacity(reads.len());
+    for read in reads {
+        pending.push(range_read::run(client, after, read));
+    }
+    futures_util::future::join_all(pending).await.into_iter().collect()
 }
 
 async fn load(client: &Client, after: &CommitMarker, lookups: &[EntityLookup]) -> Result<Vec<LookupResult>, Error> {

@@ -26,7 +26,7 @@ use super::{engine::StoreError, pacing::Pace};
 /// Maximum number of requests in a group.
 const MAX_REQUESTS: usize = 1024;
 /// Size in bytes at which a group is considered full.
-const MAX_BYTES: usize = 4 << 20;
+pub(super) const MAX_BYTES: usize = 4 << 20;
 /// Maximum delay between retries.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Minimum time to wait for an attempt, which can take several round trips if it has to open a connection.
@@ -205,7 +205,10 @@ impl<Q: Clone, A> GroupQueue<Q, A> {
                 sleep_until(sent.retry_at).await;
             }
         } else if sent.in_flight.len() < pace.depth && sent.retries.is_empty() && !self.is_failing() {
-            sleep_until(sent.last_sent + pace.spacing).await;
+            // Even a sleep that has already expired would wait for the timer's next tick.
+            if !pace.spacing.is_zero() {
+                sleep_until(sent.last_sent + pace.spacing).await;
+            }
         } else {
             std::future::pending::<()>().await;
         }

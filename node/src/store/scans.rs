@@ -100,20 +100,29 @@ impl StoreDatabase {
         Ok(self.query(READ, values).await?.into_iter().map(DueEntity::read).collect())
     }
 
-    /// Returns the page of entities following `after`, ordered by key hash. Pages are limited to about 1 MiB.
+    /// Returns the page of entities in the hash range that follows `after`, ordered by key hash. Pages are limited to
+    /// about 1 MiB.
     pub(crate) async fn entities(
         &self,
         module: &str,
+        range: HashRange,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<ListedEntity>, StoreError> {
-        const READ: &str = "SELECT key, version, state, reminders, changed_ms, reminder_count FROM ( SELECT *, sum(length(state) + \
-             length(reminders)) OVER (ORDER BY hash, key) AS through FROM ( SELECT * FROM outpost_entities WHERE \
-             module = $1 AND (hash, key) > ($2, $3) ORDER BY hash, key LIMIT $4 ) AS page ) AS sized WHERE through - \
-             length(state) - length(reminders) < 1048576 ORDER BY hash, key";
-        let hash = after.map_or(-1, |key| key.key_hash().into());
-        let key = after.map_or(&[][..], Key::as_bytes);
-        self.listed(READ, vec![module.into(), hash.into(), key.into(), (limit as i64).into()]).await
+        const READ: &str = "SELECT key, version, state, reminders, changed_ms, reminder_count FROM ( \
+                 SELECT *, sum(length(state) + length(reminders)) OVER (ORDER BY hash, key) AS through FROM ( \
+                     SELECT * FROM outpost_entities WHERE module = $1 AND (hash, key) > ($2, $3) AND hash <= $4 \
+                     ORDER BY hash, key LIMIT $5 \
+                 ) AS page \
+             ) AS sized WHERE through - length(state) - length(reminders) < 1048576 ORDER BY hash, key";
+        let values = vec![
+            module.into(),
+            i64::from(after.map_or(range.first(), Key::key_hash)).into(),
+            after.map_or(&[][..], Key::as_bytes).into(),
+            i64::from(range.last()).into(),
+            (limit as i64).into(),
+        ];
+        self.listed(READ, values).await
     }
 
     pub(crate) async fn entity(&self, module: &str, key: &Key) -> Result<Option<ListedEntity>, StoreError> {

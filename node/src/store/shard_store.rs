@@ -7,26 +7,40 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicI64, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
 
 use arc_swap::ArcSwapOption;
-use outpost_proto::{id::ModuleName, shard::Key};
+use outpost_proto::{
+    id::ModuleName,
+    shard::{HashRange, Key},
+};
+use tokio::sync::Notify;
 
 use super::{
-    batch::{CallDigest, EntityChange, FencingToken, Row, StoredResponse, WriteRequest},
+    batch::{CallDigest, EntityChange, FencingToken, Row, SkipReason, StoredResponse, WriteRequest},
     engine::{EntityLookup, LookupResult, StoreError},
     entry::OutboxReport,
     fence::FenceClaim,
+    index_stamps::{DeclaredIndex, IndexStamp, StampUpdate},
     node_store::NodeStore,
+    tombstones::Deletion,
 };
 
 /// Estimated size of an outbox report in bytes.
 const REPORT_SIZE: usize = 256;
 /// Number of outbox sequence numbers in a block. This leaves room for 134 million blocks.
 const BLOCK_SIZE: i64 = 1 << 36;
+
+/// The result of taking over a shard.
+#[derive(Debug)]
+pub(crate) struct Activation {
+    /// Sequence numbers for outbox entries, all of which are higher than those used by previous owners.
+    pub(crate) numbers: Range<i64>,
+    pub(crate) stamps: Vec<IndexStamp>,
+}
 
 #[derive(Debug)]
 pub(crate) struct ShardStore {
@@ -38,6 +52,10 @@ pub(crate) struct ShardStore {
     unconfirmed_saves: AtomicU64,
     /// Number of unconfirmed saves that have since been resolved by a later batch.
     settled: AtomicU64,
+    /// Notified when a save ends with an unknown outcome.
+    pub(crate) on_unconfirmed_save: Notify,
+    /// Serial number of the next update to the shard's index stamps.
+    next_serial: AtomicI64,
 }
 
 impl ShardStore {
@@ -48,25 +66,68 @@ impl ShardStore {
             fencing_token: ArcSwapOption::empty(),
             unconfirmed_saves: AtomicU64::new(0),
             settled: AtomicU64::new(0),
+            on_unconfirmed_save: Notify::new(),
+            next_serial: AtomicI64::new(0),
         }
     }
 
-    /// Raises the shard's fence, which locks out all previous owners.
+    /// Raises the shard's fence, which locks out all previous owners, and records which indexes it maintains.
     ///
-    /// `recorded` is the ID of the cluster's store. Returns the sequence numbers that the shard may give to its outbox
-    /// entries, all of which are higher than those used by previous owners.
-    pub(crate) async fn raise(&self, recorded: Option<&str>, claim: FenceClaim) -> Result<Range<i64>, StoreError> {
+    /// `recorded` is the ID of the cluster's store, and `has_unsaved` is set if the shard has entities that are not in
+    /// the store yet.
+    pub(crate) async fn raise(
+        &self,
+        recorded: Option<&str>,
+        claim: FenceClaim,
+        range: HashRange,
+        indexes: &[DeclaredIndex],
+        has_unsaved: bool,
+    ) -> Result<Activation, StoreError> {
         let era = self.node.era_of(recorded)?;
         let fencing_token = Arc::new(FencingToken { shard: self.shard.clone(), token: claim.token(), era });
-        let block = self.node.raises.submit(claim, 0).await?;
+        let raised = self.node.raises.submit(claim, 0).await?;
+        let numbers = raised.block * BLOCK_SIZE..(raised.block + 1) * BLOCK_SIZE;
+        self.next_serial.store(numbers.start, SeqCst);
+        let stamps = raised.stamps.plan(range, indexes, has_unsaved);
+        if stamps != raised.stamps.overlapping(range) {
+            self.write_stamps(Arc::clone(&fencing_token), range, stamps.clone()).await?;
+        }
         // Committing an empty batch verifies the token. It also advances our position, so we will notice if the store
         // later loses the fence update.
-        self.node
-            .commits
-            .submit(WriteRequest { fencing_token: Some(Arc::clone(&fencing_token)), ..WriteRequest::default() }, 0)
-            .await?;
+        let verify = WriteRequest { fencing_token: Some(Arc::clone(&fencing_token)), ..WriteRequest::default() };
+        // A previous owner may have finished a deletion that this node has not heard of yet.
+        tokio::try_join!(self.node.commits.submit(verify, 0), self.node.refresh_tombstones())?;
         self.fencing_token.store(Some(fencing_token));
-        Ok(block * BLOCK_SIZE..(block + 1) * BLOCK_SIZE)
+        Ok(Activation { numbers, stamps })
+    }
+
+    /// Replaces the shard's index stamps. This has no effect if the shard has a new owner.
+    pub(crate) async fn save_stamps(&self, range: HashRange, stamps: Vec<IndexStamp>) -> Result<(), StoreError> {
+        let fencing_token = self.fencing_token()?;
+        self.write_stamps(Arc::clone(&fencing_token), range, stamps).await?;
+        // Advance our position, so that we notice if the store loses the update.
+        let verify = WriteRequest { fencing_token: Some(fencing_token), ..WriteRequest::default() };
+        self.node.commits.submit(verify, 0).await.map(drop)
+    }
+
+    async fn write_stamps(
+        &self,
+        fencing_token: Arc<FencingToken>,
+        range: HashRange,
+        stamps: Vec<IndexStamp>,
+    ) -> Result<(), StoreError> {
+        let serial = self.next_serial.fetch_add(1, SeqCst);
+        self.node.stamps.submit(StampUpdate { fencing_token, range, serial, stamps }, 0).await
+    }
+
+    /// Records that the shard has removed everything that a deletion covers.
+    pub(crate) async fn confirm_deletion(&self, deletion: &Deletion, range: HashRange) -> Result<(), StoreError> {
+        self.node.database.add_deleted_range(deletion, range, &*self.fencing_token()?).await
+    }
+
+    /// Returns `true` if the key starts with a deleted prefix, as far as the node knows.
+    pub(crate) fn is_deleted(&self, key: &Key) -> bool {
+        self.node.is_deleted(self.shard.module(), key)
     }
 
     /// Returns the era in which the fence was raised.
@@ -92,10 +153,10 @@ impl ShardStore {
 
     /// Commits a change.
     ///
-    /// Returns `false` if the change was skipped because the outbox entry that triggered it had already been deleted.
+    /// Returns `None` if the change was applied, or else the reason why it was skipped.
     ///
     /// If this returns [`StoreError::Unavailable`] or the future is dropped, the outcome is unknown until the next load.
-    pub(crate) async fn save(&self, change: Arc<EntityChange>) -> Result<bool, StoreError> {
+    pub(crate) async fn save(&self, change: Arc<EntityChange>) -> Result<Option<SkipReason>, StoreError> {
         let bytes = change.size();
         self.write(Duration::ZERO, WriteRequest { change: Some(change), ..WriteRequest::default() }, bytes).await
     }
@@ -117,9 +178,14 @@ impl ShardStore {
         Ok(())
     }
 
-    async fn write(&self, linger: Duration, write: WriteRequest, bytes: usize) -> Result<bool, StoreError> {
+    async fn write(
+        &self,
+        linger: Duration,
+        write: WriteRequest,
+        bytes: usize,
+    ) -> Result<Option<SkipReason>, StoreError> {
         let write = WriteRequest { fencing_token: Some(self.fencing_token()?), ..write };
-        let mut unconfirmed = UnconfirmedSave(Some(&self.unconfirmed_saves));
+        let mut unconfirmed = UnconfirmedSave(Some(self));
         let saved = self.node.commits.submit_with_linger(linger, write, bytes).await;
         if !matches!(saved, Err(StoreError::Unavailable(_))) {
             unconfirmed.0 = None;
@@ -143,12 +209,13 @@ impl ShardStore {
 }
 
 /// A guard that counts a save as unconfirmed unless it is disarmed before being dropped.
-struct UnconfirmedSave<'a>(Option<&'a AtomicU64>);
+struct UnconfirmedSave<'a>(Option<&'a ShardStore>);
 
 impl Drop for UnconfirmedSave<'_> {
     fn drop(&mut self) {
-        if let Some(unconfirmed_saves) = self.0 {
-            unconfirmed_saves.fetch_add(1, SeqCst);
+        if let Some(store) = self.0 {
+            store.unconfirmed_saves.fetch_add(1, SeqCst);
+            store.on_unconfirmed_save.notify_one();
         }
     }
 }

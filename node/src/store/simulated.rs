@@ -5,7 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
@@ -20,6 +20,7 @@ use super::{
     dialect::Dialect,
     engine::{Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError},
     entry::DEAD_LETTER,
+    range_read::{RangePage, RangeRead},
     sqlite::SqliteEngine,
 };
 use crate::machine::simulated::machine;
@@ -142,6 +143,52 @@ pub fn stored_entity(module: &str, key: &Key) -> Option<(Vec<u8>, Vec<u8>)> {
     peek_row(READ, module, key, |row| Ok((row.get::<_, String>(0)?.into_bytes(), row.get(1)?)))
 }
 
+/// Returns the number of row changes that the store has made, or 0 if it has not been opened yet. Must not be called
+/// while any node is running.
+#[must_use]
+pub fn store_changes() -> i64 {
+    peek_rows("SELECT total_changes()", (), |row| row.get::<_, i64>(0)).pop().unwrap_or(0)
+}
+
+/// Returns each entry of an index along with its entity's key. Must not be called while any node is running.
+#[must_use]
+pub fn stored_index_entries(module: &str, name: &str) -> BTreeSet<(Vec<u8>, Vec<u8>)> {
+    const READ: &str = "SELECT entry, key FROM outpost_index_entries WHERE module = ?1 AND name = ?2";
+    let entries = peek_rows(READ, (module, name), |row| Ok((row.get::<_, Vec<u8>>(0)?, row.get::<_, Vec<u8>>(1)?)));
+    entries.into_iter().collect()
+}
+
+/// Returns `true` if an index can be queried. Must not be called while any node is running.
+#[must_use]
+pub fn is_index_ready(module: &str, name: &str) -> bool {
+    const READ: &str = "SELECT 1 FROM outpost_indexes WHERE module = ?1 AND name = ?2";
+    !peek_rows(READ, (module, name), |row| row.get::<_, i64>(0)).is_empty()
+}
+
+/// Returns the JSON values in an entity's collection, in order. Must not be called while any node is running.
+#[must_use]
+pub fn stored_rows(module: &str, key: &Key, name: &str) -> Vec<String> {
+    const READ: &str = "SELECT value FROM outpost_collection_rows WHERE name = ?3 \
+                        AND id = (SELECT id FROM outpost_collections WHERE module = ?1 AND key = ?2) ORDER BY entry";
+    peek_rows(READ, (module, key.as_bytes(), name), |row| row.get::<_, String>(0))
+}
+
+/// Executes a query. Returns no rows if the database or its tables have not been created yet.
+fn peek_rows<T>(
+    statement: &str,
+    values: impl rusqlite::Params,
+    read: impl FnMut(&rusqlite::Row<'_>) -> rusqlite::Result<T>,
+) -> Vec<T> {
+    let rows = DATABASE.with(|database| {
+        database.peek(|sql| -> rusqlite::Result<Vec<T>> {
+            let mut select = sql.prepare_cached(statement)?;
+            let rows = select.query_map(values, read)?;
+            rows.collect()
+        })
+    });
+    rows.and_then(Result::ok).unwrap_or_default()
+}
+
 /// The status of an entity's oldest outbox entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstEntry {
@@ -192,7 +239,7 @@ fn is_connected(restarts: u64) -> bool {
 /// Returns `true` if at least one of the batch's changes was applied.
 fn has_applied_change(batch: &WriteBatch, committed: &CommitResult) -> bool {
     let mut changes = batch.changes.iter().enumerate();
-    changes.any(|(index, (token_index, _))| committed.held[*token_index] && !committed.duplicates.contains(&index))
+    changes.any(|(index, (token_index, _))| committed.held[*token_index] && !committed.skipped.contains_key(&index))
 }
 
 impl FaultyEngine {
@@ -249,6 +296,14 @@ impl StoreEngine for FaultyEngine {
 
     async fn raise(&self, after: Arc<CommitMarker>, statements: String) -> Result<i64, StoreError> {
         self.send(self.0.raise(after, statements)).await
+    }
+
+    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
+        self.send(self.0.execute(after, statements)).await
+    }
+
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
+        self.send(self.0.read(after, reads)).await
     }
 
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {

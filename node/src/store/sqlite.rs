@@ -1,9 +1,12 @@
 //! The SQLite storage engine, which uses a write-ahead log that is fsynced on every commit.
 //!
 //! All writes go through a single connection, so they are queued in order rather than competing for the file lock.
-//! Loads and scans each have their own connection.
+//! Loads, range reads and scans each have their own connection.
+
+mod ordered;
 
 use std::{
+    collections::BTreeMap,
     fs::{DirBuilder, OpenOptions},
     io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
@@ -20,15 +23,19 @@ use rusqlite::{
 use tokio::sync::Mutex;
 
 use super::{
-    batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, StoredResponse, WriteBatch},
+    batch::{BatchPosition, CommitMarker, CommitResult, EntityChange, Row, SkipReason, StoredResponse, WriteBatch},
     condition::StoreIdentity,
     dialect::Dialect,
     engine::{
         ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue, sql_time,
     },
     entry::{EntryId, OutboxEntry, OutboxReport},
+    range_read::{RangePage, RangeRead},
 };
-use crate::machine::disk;
+use crate::machine::{
+    disk,
+    probes::{self, SafetyRule},
+};
 
 /// Delay between attempts to lock the database. SQLite's default backoff would let a busy process starve the others.
 const BUSY_RETRY_DELAY: Duration = Duration::from_micros(100);
@@ -44,6 +51,7 @@ pub(super) struct SqliteEngine {
     file: Option<PathBuf>,
     writes: LazyFileConnection,
     loads: LazyFileConnection,
+    reads: LazyFileConnection,
     scans: LazyFileConnection,
 }
 
@@ -63,9 +71,16 @@ impl SqliteEngine {
         let writes = LazyFileConnection::default();
         if file.is_none() {
             // In-memory databases are private to a connection, so all requests have to share one.
-            return Self { file, loads: Arc::clone(&writes), scans: Arc::clone(&writes), writes };
+            let shared = &writes;
+            return Self {
+                file,
+                loads: Arc::clone(shared),
+                reads: Arc::clone(shared),
+                scans: Arc::clone(shared),
+                writes,
+            };
         }
-        Self { file, writes, loads: LazyFileConnection::default(), scans: LazyFileConnection::default() }
+        Self { file, writes, loads: Arc::default(), reads: Arc::default(), scans: Arc::default() }
     }
 
     /// Gives the simulation direct access to the database.
@@ -170,6 +185,7 @@ impl OpenFile {
         let settings = "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 67108864; \
                         PRAGMA wal_autocheckpoint = 4000";
         connection.execute_batch(settings).map_err(error)?;
+        connection.set_prepared_statement_cache_capacity(64);
         // The first read creates the write-ahead log, which then exists for as long as any connection is open.
         connection.query_one("PRAGMA schema_version", (), |_| Ok(())).map_err(error)?;
         // Use the path reported by SQLite, which has symlinks resolved.
@@ -347,12 +363,18 @@ impl StoreEngine for SqliteEngine {
         raised.await
     }
 
-    async fn query(&self, Statement { sql: text, values, after }: Statement) -> Result<Vec<Columns>, StoreError> {
-        self.transact_after(after, &self.scans, TransactionBehavior::Deferred, move |sql| query(sql, text, values))
-            .await
+    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
+        let behavior = TransactionBehavior::Immediate;
+        self.transact_after(Some(after), &self.writes, behavior, move |sql| sql.execute_batch(&statements)).await
     }
 
-    async fn update(&self, Statement { sql: text, values, after }: Statement) -> Result<u64, StoreError> {
+    async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
+        let Statement { sql: text, values, after, is_for_activation } = statement;
+        let slot = if is_for_activation { &self.loads } else { &self.scans };
+        self.transact_after(after, slot, TransactionBehavior::Deferred, move |sql| query(sql, text, values)).await
+    }
+
+    async fn update(&self, Statement { sql: text, values, after, .. }: Statement) -> Result<u64, StoreError> {
         self.transact_after(after, &self.writes, TransactionBehavior::Immediate, move |sql| update(sql, text, values))
             .await
     }
@@ -373,10 +395,18 @@ impl StoreEngine for SqliteEngine {
         });
         loaded.await
     }
+
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
+        let pages = self.transact_after(Some(after), &self.reads, TransactionBehavior::Deferred, move |sql| {
+            reads.iter().map(|read| ordered::read(sql, read)).collect()
+        });
+        pages.await
+    }
 }
 
 fn schema_version(sql: &Connection) -> rusqlite::Result<i64> {
-    if !sql.table_exists(None, "outpost_store")? {
+    // `Connection::table_exists` consults the connection's cached schema, and would miss another node's migration.
+    if !sql.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'outpost_store'")?.exists(())? {
         return Ok(0);
     }
     sql.query_one("SELECT format FROM outpost_store", (), |row| row.get(0))
@@ -418,18 +448,49 @@ fn commit(sql: &Connection, instance: &str, batch: &WriteBatch) -> rusqlite::Res
     let held =
         fencing_tokens.iter().map(|fencing_token| fence.exists([fencing_token.shard.as_str(), &fencing_token.token]));
     let held: Vec<bool> = held.collect::<Result<_, _>>()?;
-    let mut duplicates = Vec::new();
-    for (index, (token_index, change)) in changes.iter().enumerate().filter(|(_, (token_index, _))| held[*token_index])
-    {
-        match &change.taken {
-            Some(id) if !delete_entry(sql, id)? => duplicates.push(index),
-            _ => write(sql, fencing_tokens[*token_index].shard.module(), change, *now)?,
+    let mut skipped = BTreeMap::new();
+    for (index, (token_index, change)) in changes.iter().enumerate() {
+        if held[*token_index]
+            && let Some(reason) = apply_change(sql, fencing_tokens[*token_index].shard.module(), change, *now)?
+        {
+            skipped.insert(index, reason);
         }
     }
     for report in reports.iter().filter(|(token_index, _)| held[*token_index]).flat_map(|(_, reports)| &**reports) {
         apply_report(sql, report)?;
     }
-    Ok(Some(CommitResult { held, duplicates }))
+    Ok(Some(CommitResult { held, skipped }))
+}
+
+/// Applies a change, or returns the reason for skipping it.
+fn apply_change(
+    sql: &Connection,
+    module: &str,
+    change: &EntityChange,
+    now: Timestamp,
+) -> rusqlite::Result<Option<SkipReason>> {
+    if let Some(index) = ordered::find_conflict(sql, module, change)?
+        && !probes::is_broken(SafetyRule::UniqueValueHasOneHolder)
+    {
+        return match &change.taken {
+            Some(id) if !has_entry(sql, id)? => Ok(Some(SkipReason::Duplicate)),
+            _ => Ok(Some(SkipReason::Conflict(index))),
+        };
+    }
+    if let Some(id) = &change.taken
+        && !delete_entry(sql, id)?
+    {
+        return Ok(Some(SkipReason::Duplicate));
+    }
+    write(sql, module, change, now)?;
+    ordered::write(sql, module, change)?;
+    Ok(None)
+}
+
+fn has_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
+    const FIND: &str = "SELECT 1 FROM outpost_outbox WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 \
+                        AND number = ?5 AND nonce = ?6";
+    sql.prepare_cached(FIND)?.exists(params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce])
 }
 
 /// Deletes an outbox entry. Returns `true` if it existed.

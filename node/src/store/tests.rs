@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use outpost_proto::{
     id::{Incarnation, ModuleName, NodeId, Timestamp},
-    shard::Key,
+    shard::{HashRange, Key},
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,6 +19,7 @@ use super::{
     fence::{Claimant, FenceClaim},
     location::StoreLocation,
     node_store::NodeStore,
+    range_read::{RangePage, RangeRead},
     shard_store::ShardStore,
     sqlite::SqliteEngine,
 };
@@ -58,6 +59,14 @@ impl StoreEngine for WithholdingEngine {
         self.sqlite.raise(after, statements).await
     }
 
+    async fn execute(&self, after: Arc<CommitMarker>, statements: String) -> Result<(), StoreError> {
+        self.sqlite.execute(after, statements).await
+    }
+
+    async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
+        self.sqlite.read(after, reads).await
+    }
+
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
         self.sqlite.query(statement).await
     }
@@ -89,15 +98,7 @@ fn row(state: &str) -> Option<Row> {
 }
 
 fn change(state: &str) -> EntityChange {
-    EntityChange {
-        key: Key::new("ada"),
-        row: row(state),
-        reminder_count: 0,
-        due: None,
-        response: None,
-        sent: Vec::new(),
-        taken: None,
-    }
+    EntityChange::new(Key::new("ada"), row(state))
 }
 
 fn database(engine: Arc<dyn StoreEngine>) -> Arc<StoreDatabase> {
@@ -129,7 +130,8 @@ async fn owner(node: &Arc<NodeStore>, epoch: u64) -> ShardStore {
     let shard = ShardStore::new(Arc::clone(node), ModuleName::parse("cart").unwrap());
     let id = node.condition().borrow().identity.clone().unwrap().id;
     let claimant = Claimant { owner: "blue".to_owned(), replaces: Vec::new(), holder: "n1".to_owned() };
-    shard.raise(Some(&id), FenceClaim { shard: ModuleName::parse("cart").unwrap(), epoch, claimant }).await.unwrap();
+    let claim = FenceClaim { shard: ModuleName::parse("cart").unwrap(), epoch, claimant };
+    shard.raise(Some(&id), claim, HashRange::ALL, &[], false).await.unwrap();
     shard
 }
 
@@ -159,7 +161,7 @@ async fn previous_owner_is_fenced_in_batch_shared_with_successor() {
         let former = owner(node, 1).await;
         let present = owner(node, 2).await;
         let saved = tokio::join!(present.save(change("present").into()), former.save(change("former").into()));
-        assert_eq!(saved, (Ok(true), Err(StoreError::Fenced)));
+        assert_eq!(saved, (Ok(None), Err(StoreError::Fenced)));
         assert_eq!(present.load(&Key::new("ada")).await.unwrap(), row("present"));
     })
     .await;

@@ -30,6 +30,12 @@ pub(crate) enum Problem {
     Checkpoint,
     /// An entity's stored reminders cannot be decoded.
     CorruptEntity,
+    /// An index cannot be built, for example because two entities have the same unique value.
+    Index,
+    /// A query has recently failed to read from the store or to decode an item.
+    Query,
+    /// The deletion of a key prefix keeps failing.
+    Deletion,
     /// Dead-lettered deliveries are waiting for an operator to retry or discard them.
     DeadLetters,
     /// Deliveries are overdue, failing repeatedly, or piling up.
@@ -38,6 +44,8 @@ pub(crate) enum Problem {
     LargeEntity,
     /// The module is failing its health checks and is not allowed to restart.
     Health,
+    /// An index is still being built. Only queries on that index are affected.
+    IndexBuild,
     /// The store is growing or slowing down without limit. The module itself is working normally.
     StoreGrowth,
 }
@@ -50,10 +58,14 @@ impl Problem {
         Self::Store,
         Self::Checkpoint,
         Self::CorruptEntity,
+        Self::Index,
+        Self::Query,
+        Self::Deletion,
         Self::DeadLetters,
         Self::Backlog,
         Self::LargeEntity,
         Self::Health,
+        Self::IndexBuild,
         Self::StoreGrowth,
     ];
 
@@ -66,12 +78,21 @@ impl Problem {
             Self::Store => "store",
             Self::Checkpoint => "checkpoint",
             Self::CorruptEntity => "corrupt-entity",
+            Self::Index => "index",
+            Self::Query => "query",
+            Self::Deletion => "deletion",
             Self::DeadLetters => "dead-letters",
             Self::Backlog => "backlog",
             Self::LargeEntity => "large-entity",
             Self::Health => "health",
+            Self::IndexBuild => "index-build",
             Self::StoreGrowth => "store-growth",
         }
+    }
+
+    /// Returns `false` if all of a module's shards report the same text, because they share the store and its indexes.
+    fn is_specific_to_shard(self) -> bool {
+        !matches!(self, Self::StoreUnreachable | Self::StoreGrowth | Self::IndexBuild | Self::Query)
     }
 
     /// Returns the bit that represents this kind in [`ActiveProblems::mask`].
@@ -154,7 +175,8 @@ impl ActiveProblems {
 
     /// Returns the names of the active problem kinds that impair the module.
     pub(super) fn kinds(&self) -> Vec<String> {
-        let impairing = self.present.keys().filter(|problem| **problem != Problem::StoreGrowth);
+        let impairing =
+            self.present.keys().filter(|problem| !matches!(problem, Problem::IndexBuild | Problem::StoreGrowth));
         impairing.map(|problem| problem.kind().to_owned()).collect()
     }
 
@@ -171,8 +193,7 @@ impl ActiveProblems {
         let shards = self.present.get(&problem)?;
         let (shard, ProblemReport { text, .. }) = shards.first_key_value()?;
         Some(match shards.len() {
-            // The store is shared by the whole node, so these problems are not specific to any shard.
-            _ if matches!(problem, Problem::StoreUnreachable | Problem::StoreGrowth) => text.clone(),
+            _ if !problem.is_specific_to_shard() => text.clone(),
             1 if shard.is_shard() => format!("in shard {shard}: {text}"),
             1 => text.clone(),
             count => format!("in {count} shards, including {shard}: {text}"),

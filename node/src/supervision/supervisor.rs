@@ -335,7 +335,11 @@ impl Supervisor {
         self.present.store(record.problems.mask(), Ordering::Relaxed);
         let line = format!("{}: {}", problem.kind(), record.problems.line(problem).unwrap_or_default());
         if self.note_in(&mut record, now, Incident::ProblemStarted, problem.kind(), &line) {
-            tracing::error!(module = %shard, problem = problem.kind(), "{text}");
+            if problem == Problem::IndexBuild {
+                tracing::info!(module = shard.module(), "{text}");
+            } else {
+                tracing::error!(module = %shard, problem = problem.kind(), "{text}");
+            }
         }
     }
 

@@ -132,7 +132,7 @@ impl State {
         let interfaces = || record.modules.values().filter_map(|declared| declared.interface.as_ref());
         let unknown: Vec<&String> = interfaces().filter(|digest| !self.interfaces.contains_key(*digest)).collect();
         let has_all_interfaces = unknown.iter().all(|digest| new_interfaces.contains_key(*digest));
-        let is_comparable = record.modules.values().any(|it| it.interface.is_some() || it.schema.is_some());
+        let is_comparable = record.modules.values().any(|it| it.interface.is_some() || it.has_schemas());
         // Another version may have registered after the node ran its check, or an interface that the node omitted may
         // have been dropped since then.
         if !has_all_interfaces || (*compared < self.interfaces_since && is_comparable) {
@@ -140,7 +140,7 @@ impl State {
         }
         let has_new_schema = record.modules.iter().any(|(module, own)| {
             let mut theirs = self.programs().filter_map(|program| program.get(module));
-            own.schema.is_some() && !theirs.any(|declared| declared.schema == own.schema)
+            own.has_schemas() && !theirs.any(|it| it.schema == own.schema && it.collections == own.collections)
         });
         if has_new_schema {
             self.interfaces_since = self.index;

@@ -11,7 +11,7 @@ use prost_reflect::{
 };
 
 use super::*;
-use crate::schema::{Definition, Field, StateSchema, ValueShape};
+use crate::schema::{CollectionSchema, Definition, Field, StateSchema, ValueShape};
 use crate::{
     assignment::AssignmentChange,
     scheduler::world::node_record,
@@ -290,6 +290,81 @@ fn release_that_adds_an_alias_can_be_rolled_back() {
         let found = CompatChecker::default().incompatibilities(&state, &node("b"), &joining, &BTreeMap::new(), false);
         assert_eq!(found.len(), rejections, "{found:?}");
     }
+}
+
+/// Builds the schema of a collection whose rows are lists of a struct. Each field is given with whether it is required.
+fn collection(position: &str, version: u32, fields: &[(&str, bool)]) -> CollectionSchema {
+    let mut all = BTreeMap::new();
+    for &(name, is_required) in fields {
+        all.insert(name.to_owned(), Field { shape: ValueShape::Opaque, is_required, aliases: Vec::new() });
+    }
+    let root = ValueShape::List(Box::new(ValueShape::Defined(0)));
+    let definitions = vec![Definition::Struct { fields: all, denies_unknown: false }];
+    CollectionSchema { position: vec![position.to_owned()], rows: StateSchema { version, root, definitions } }
+}
+
+/// Builds a node record with a durable module that has a single collection.
+fn with_collection(version: &str, name: &str, schema: CollectionSchema) -> Node {
+    let mut record = with_schema(version, Definition::Enum(BTreeMap::new()));
+    let mut declared = record.modules[&named("m")].clone();
+    declared.collections.insert(name.to_owned(), schema.into());
+    record.modules = BTreeMap::from([(named("m"), declared)]).into();
+    record
+}
+
+/// Returns the problems that `joining` runs into when it replaces `old` on the same node.
+fn problems_replacing(old: &Node, joining: &Node, is_debug_build: bool) -> Vec<String> {
+    let mut state = State::default();
+    state.nodes.insert(node("a"), old.clone());
+    let found =
+        CompatChecker::default().incompatibilities(&state, &node("a"), joining, &BTreeMap::new(), is_debug_build);
+    found.into_iter().map(|it| it.problem).collect()
+}
+
+#[test]
+fn irreversible_collection_changes_are_rejected_in_both_directions() {
+    let old = with_collection("1.0.0", "lines", collection("integer", 1, &[("a", false)]));
+    for (schema, change, is_silent) in [
+        (collection("string", 1, &[("a", false)]), "position type changed from (integer) to (string)", true),
+        (collection("integer", 1, &[("b", false)]), "field `a` was removed from `row[]` and `b` was added", true),
+        (collection("integer", 2, &[("a", false)]), "row version changed from 1 to 2", false),
+        (collection("integer", 1, &[("a", false), ("b", true)]), "field `row[].b` exists in only one version", false),
+    ] {
+        let new = with_collection("2.0.0", "lines", schema.clone());
+        let expected = format!("in collection `lines`, {change}");
+        for found in [problems_replacing(&old, &new, false), problems_replacing(&new, &old, false)] {
+            assert!(matches!(&found[..], [only] if only.contains(&expected)), "{found:?}");
+        }
+        let rebuilt = problems_replacing(&old, &with_collection("1.0.0", "lines", schema), true);
+        assert_eq!(rebuilt.len(), usize::from(is_silent), "only silent changes should block a rebuild: {rebuilt:?}");
+    }
+}
+
+#[test]
+fn collections_and_optional_row_fields_can_be_added_and_removed() {
+    let old = with_collection("1.0.0", "lines", collection("integer", 1, &[("a", true)]));
+    for new in [
+        with_collection("2.0.0", "lines", collection("integer", 1, &[("a", true), ("b", false)])),
+        with_collection("2.0.0", "notes", collection("string", 2, &[("c", true)])),
+        with_schema("2.0.0", Definition::Enum(BTreeMap::new())),
+    ] {
+        assert_eq!(problems_replacing(&old, &new, false), [""; 0]);
+        assert_eq!(problems_replacing(&new, &old, false), [""; 0]);
+    }
+}
+
+#[test]
+fn new_collection_schema_makes_concurrent_checks_stale() {
+    let mut state = State::default();
+    let mut results = Vec::new();
+    for (generation, name, version, compared) in [(1, "a", 1, 0), (2, "b", 2, 1), (3, "c", 3, 1)] {
+        let modules = with_collection("1.0.0", "lines", collection("integer", version, &[])).modules;
+        let record = Node { modules, ..node_record(generation, BTreeMap::new()) };
+        let registration =
+            Registration { node: node(name), record, new_interfaces: BTreeMap::new(), compared, before: Vec::new() };
+        results.push(apply(&mut state, Command::Register(registration)));
+    }
+    assert!(matches!(results[..], [Ok(_), Ok(_), Err(Rejection::StaleCompatCheck { .. })]), "{results:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Generates the `KeyedFoo` trait for an entity service, and an implementation of tonic's service trait on top of it.
 
+use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::{File, Ident, Item, parse_quote};
 
@@ -7,17 +8,22 @@ use crate::handle::{Method, key_accessor};
 
 /// Generates the `KeyedFoo` trait and its adapter, to be added to tonic's server module.
 ///
-/// Every method must be unary and have a key.
+/// Every method must take a single request, and methods that have a key must be unary.
 pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
     let keyed = format_ident!("Keyed{service_trait}");
     let mut names = Vec::new();
     let mut declared = Vec::new();
     let mut served = Vec::new();
     for (index, method) in (0_u16..).zip(methods) {
-        let Method { ident, path, docs, request, response, options, takes_arc, .. } = method;
+        let Method { ident, path, docs, request, response, options, .. } = method;
         let name = path.rsplit('/').next();
         let (field, key) = key_accessor(&options.key, &quote!(request.get_ref()));
         names.push(quote! { (#name, #field) });
+        if options.key.is_empty() {
+            declared.push(keyless_declaration(method));
+            served.push(keyless_adapter(&keyed, method));
+            continue;
+        }
         let mutable = (!options.reads).then(|| quote!(mut));
         declared.push(quote! {
             #(#docs)*
@@ -27,7 +33,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 request: #request,
             ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
         });
-        let receiver = if *takes_arc { quote!(self: ::std::sync::Arc<Self>) } else { quote!(&self) };
+        let receiver = receiver(method);
         let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #key).await?; };
         let run = |entity| {
             quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(keyed.methods(), #entity, request.into_inner()))).await }
@@ -65,7 +71,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         });
     }
     let file: File = parse_quote! {
-        /// Generated trait containing the service's methods, each of which receives the entity for the request's key.
+        /// Generated trait containing the service's methods, which receive the entity for the request's key.
         ///
         /// A method that takes `&mut Entity` has exclusive access to the entity and runs to completion even if the
         /// caller cancels the call. Returning `Ok` commits its changes, and returning `Err` rolls them back.
@@ -73,6 +79,9 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         /// once, and a retry receives the original response.
         ///
         /// Methods marked `idempotency_level = NO_SIDE_EFFECTS` take `&Entity` and can run concurrently.
+        ///
+        /// Methods marked `keyless = ANY` receive no entity, and typically read entities through `Queries`. They are
+        /// not transactions, and are cancelled along with the call.
         pub trait #keyed: ::std::marker::Send + ::std::marker::Sync + 'static {
             /// The state stored for each entity.
             type State: ::outpost::EntityState;
@@ -88,4 +97,36 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         }
     };
     file.items
+}
+
+fn receiver(method: &Method) -> TokenStream {
+    if method.takes_arc { quote!(self: ::std::sync::Arc<Self>) } else { quote!(&self) }
+}
+
+/// Generates the declaration of a keyless method in the `KeyedFoo` trait.
+fn keyless_declaration(method: &Method) -> TokenStream {
+    let Method { ident, docs, request, .. } = method;
+    let response = method.local_response();
+    quote! {
+        #(#docs)*
+        fn #ident(
+            &self,
+            request: #request,
+        ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
+    }
+}
+
+/// Generates the items of tonic's service trait that forward a keyless method to the `KeyedFoo` trait.
+fn keyless_adapter(keyed: &Ident, method: &Method) -> TokenStream {
+    let Method { ident, request, stream_type, .. } = method;
+    let receiver = receiver(method);
+    let response = method.local_response();
+    let stream_type = stream_type.as_ref().map(|name| quote! { type #name = #response; });
+    quote! {
+        #stream_type
+        async fn #ident(#receiver, request: ::tonic::Request<#request>) -> ::std::result::Result<::tonic::Response<#response>, ::tonic::Status> {
+            let methods = ::outpost::KeyedService::<M, T>::methods(&self);
+            <M as #keyed>::#ident(methods, request.into_inner()).await.map(::tonic::Response::new)
+        }
+    }
 }

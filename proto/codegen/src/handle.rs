@@ -245,6 +245,8 @@ pub(crate) struct Method {
     pub(crate) response: Type,
     client_streams: bool,
     server_streams: bool,
+    /// Name of the associated type for the response stream, if tonic's trait declares one.
+    pub(crate) stream_type: Option<Ident>,
     /// Whether the trait method takes `self: Arc<Self>` instead of `&self` (tonic's `use_arc_self` option).
     pub(crate) takes_arc: bool,
 }
@@ -252,16 +254,16 @@ pub(crate) struct Method {
 fn methods(service_trait: &ItemTrait, service: &Service, options: &Options) -> Vec<Method> {
     let mut declared = service.methods.iter();
     // tonic emits the associated type for a response stream immediately before the method that returns it.
-    let mut stream_item = None;
+    let mut stream_type = None;
     let mut methods = Vec::new();
     for item in &service_trait.items {
         match item {
-            TraitItem::Type(stream) => stream_item = Some(stream_item_type(stream)),
+            TraitItem::Type(stream) => stream_type = Some(stream),
             TraitItem::Fn(function) => {
                 let proto = declared.next().expect("tonic's trait should have one function per RPC");
                 let path = format!("/{}/{}", full_name(service), proto.proto_name);
                 let options = options.get(&path).cloned().unwrap_or_default();
-                methods.push(Method::new(function, proto, path, options, stream_item.take()));
+                methods.push(Method::new(function, proto, path, options, stream_type.take()));
             }
             _ => {}
         }
@@ -275,7 +277,7 @@ impl Method {
         proto: &prost_build::Method,
         path: String,
         options: MethodOptions,
-        stream_item: Option<Type>,
+        stream_type: Option<&TraitItemType>,
     ) -> Self {
         let mut inputs = function.sig.inputs.iter();
         let takes_arc = matches!(inputs.next(), Some(FnArg::Receiver(receiver)) if receiver.colon_token.is_some());
@@ -294,14 +296,15 @@ impl Method {
             options,
             docs: documentation(&function.attrs),
             request: if proto.client_streaming { argument(&request) } else { request },
-            response: match stream_item {
-                Some(item) => item,
+            response: match stream_type {
+                Some(stream) => stream_item_type(stream),
                 // With `generate_default_stubs`, tonic returns a `BoxStream<_>` instead of an associated type.
                 None if proto.server_streaming => argument(&response),
                 None => response,
             },
             client_streams: proto.client_streaming,
             server_streams: proto.server_streaming,
+            stream_type: stream_type.map(|stream| stream.ident.clone()),
             takes_arc,
         }
     }
@@ -321,7 +324,7 @@ impl Method {
     }
 
     /// Returns the response type used by the `Local` trait, which is either the message or a boxed stream of messages.
-    fn local_response(&self) -> Type {
+    pub(crate) fn local_response(&self) -> Type {
         let message = &self.response;
         if self.server_streams {
             parse_quote! { ::outpost::codegen::BoxStream<#message> }

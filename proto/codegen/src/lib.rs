@@ -446,7 +446,6 @@ mod tests {
             ("tags", "(Ask);", "`Ask.tags` is repeated"),
             ("weight", "(Ask);", "must be an integer, string, bytes, bool or enum"),
             ("id", "(Ask) { option (outpost.v1.keyless) = EACH; }", "return a stream"),
-            ("id", "(stream Ask); option (outpost.v1.entities) = true;", "must be unary"),
         ] {
             let text = error_message(&format!(
                 "syntax = 'proto3'; import 'outpost/v1/options.proto';\n\
@@ -470,6 +469,62 @@ mod tests {
         method_error(&format!(
             "rpc Watch(Ask) returns (stream Event) {{\n  option (outpost.v1.resume) = {{ {response} {request} }};\n}}"
         ))
+    }
+
+    #[test]
+    fn unsupported_entity_methods_are_rejected_with_a_remedy() {
+        let key = "option (outpost.v1.method_key) = 'name';";
+        let any = "option (outpost.v1.keyless) = ANY;";
+        for (kind, option, remedy) in [
+            ("Ask) returns (Event", "", "must have a key or be keyless; add `option (outpost.v1.key)"),
+            (
+                "Ask) returns (stream Event",
+                key,
+                "must be unary if it has a key; add `option (outpost.v1.keyless) = ANY",
+            ),
+            ("Ask) returns (stream Event", "option (outpost.v1.keyless) = EACH;", "EACH`; use `keyless = ANY`"),
+            ("stream Ask) returns (Event", key, "stream of requests; move the method to another service"),
+            ("stream Ask) returns (stream Event", any, "stream of requests; move the method to another service"),
+        ] {
+            let text = method_error(&format!("rpc Add({kind}) {{ {option} }} option (outpost.v1.entities) = true;"));
+            assert!(text.starts_with("DIR/shop/cart.proto:8:1: method `Add`") && text.contains(remedy), "{text}");
+        }
+    }
+
+    #[test]
+    fn keyless_stream_cannot_be_resumed_outside_an_entity_service() {
+        let text = method_error(
+            "rpc Watch(Ask) returns (stream Event) { option (outpost.v1.keyless) = ANY;\n\
+             option (outpost.v1.resume) = { response_field: 'sequence' request_field: 'after' }; }",
+        );
+        assert!(text.contains("method `Watch` cannot use `resume`") && text.contains("`entities = true`"), "{text}");
+    }
+
+    #[test]
+    fn keyless_entity_methods_receive_no_entity() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("cart.proto");
+        let proto = "syntax = 'proto3'; package shop; import 'outpost/v1/options.proto';\n\
+                     message Ask { string id = 1; }\n\
+                     service Cart { option (outpost.v1.key) = 'id'; option (outpost.v1.entities) = true;\n\
+                     rpc List(Ask) returns (Ask) { option (outpost.v1.keyless) = ANY; }\n\
+                     rpc Watch(Ask) returns (stream Ask) { option (outpost.v1.keyless) = ANY;\n\
+                     option (outpost.v1.resume) = { response_field: 'id' request_field: 'id' }; }\n\
+                     rpc Add(Ask) returns (Ask); }";
+        fs::write(&file, proto).unwrap();
+        configure().out_dir(dir.path()).compile(&[file]).unwrap();
+        let code: String = fs::read_to_string(dir.path().join("shop.rs")).unwrap().split_whitespace().collect();
+        for expected in [
+            "fnlist(&self,request:super::Ask",
+            "fnwatch(&self,request:super::Ask",
+            "fnadd(&self,entity:&mut",
+            "typeWatchStream=::outpost::codegen::BoxStream<super::Ask>;",
+            // A keyed method finds its name and key field by its position among all methods.
+            r#"methods:&[("List",""),("Watch",""),("Add","id")]"#,
+            "&OUTPOST_ENTITIES,2u16,",
+        ] {
+            assert!(code.contains(expected), "expected `{expected}` in {code}");
+        }
     }
 
     #[test]

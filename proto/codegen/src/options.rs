@@ -39,7 +39,7 @@ pub(crate) struct MethodOptions {
     pub(crate) resume: Option<Resume>,
     /// Field path to the key within the request, or empty if the method has no key.
     pub(crate) key: Vec<FieldRef>,
-    /// Whether the method receives the entity for its key.
+    /// Whether the method belongs to an entity service. If it also has a key, it receives the entity for that key.
     pub(crate) entity: bool,
     /// Whether the method has read-only access to its entity.
     pub(crate) reads: bool,
@@ -89,8 +89,7 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
         if let Err(problem) = check_subscriber(&method) {
             errors.push(option_error(pool, &method, SUBSCRIBE, problem));
         }
-        let entity =
-            routing::option(&method.parent_service().options(), "outpost.v1.entities") == Some(Value::Bool(true));
+        let entity = routing::has_entities(&method);
         let level = method.method_descriptor_proto().options.as_ref().map(|options| options.idempotency_level());
         let own = MethodOptions {
             key: key(&method, entity).unwrap_or_else(|problem| {
@@ -123,15 +122,35 @@ fn check_subscriber(method: &MethodDescriptor) -> Result<(), String> {
 
 /// Returns the field path to the key within a method's request.
 fn key(method: &MethodDescriptor, entity: bool) -> Result<Vec<FieldRef>, String> {
-    let fields = Routing::declared(method)?.map_or(Ok(Vec::new()), |routing| routing.fields(method))?;
-    if entity && (fields.is_empty() || method.is_client_streaming() || method.is_server_streaming()) {
-        return Err(format!(
-            "method `{}` must be unary and have a key because it belongs to an entity service; add `option \
-             (outpost.v1.key) = \"FIELD\";` to the service, or move the method to another service in the same module",
-            method.name()
-        ));
+    let routing = Routing::declared(method)?;
+    if entity {
+        check_entity_method(method, routing.as_ref())?;
     }
+    let fields = routing.map_or(Ok(Vec::new()), |routing| routing.fields(method))?;
     Ok(fields.iter().map(FieldRef::of).collect())
+}
+
+/// Checks that a method of an entity service is either unary with a key, or takes a single request and is keyless.
+fn check_entity_method(method: &MethodDescriptor, routing: Option<&Routing>) -> Result<(), String> {
+    let problem = match routing {
+        _ if method.is_client_streaming() => {
+            "cannot take a stream of requests; move the method to another service in the same module"
+        }
+        None => {
+            "must have a key or be keyless; add `option (outpost.v1.key) = \"FIELD\";` to the service, or `option \
+             (outpost.v1.keyless) = ANY;` to the method"
+        }
+        Some(Routing::Key(_)) if method.is_server_streaming() => {
+            "must be unary if it has a key; add `option (outpost.v1.keyless) = ANY;` to the method and read the entity \
+             through `Queries`, or move the method to another service in the same module"
+        }
+        Some(Routing::Each) => {
+            "cannot use `keyless = EACH`; use `keyless = ANY` and read the entities of all shards through `Queries`, \
+             or move the method to another service in the same module"
+        }
+        Some(Routing::Key(_) | Routing::Any) => return Ok(()),
+    };
+    Err(format!("method `{}` belongs to an entity service and {problem}", method.name()))
 }
 
 impl FieldRef {

@@ -7,6 +7,7 @@ mod histories;
 mod idempotency;
 mod migrations;
 mod plans;
+mod queries;
 mod servers;
 mod urls;
 mod values;

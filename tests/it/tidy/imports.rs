@@ -59,7 +59,7 @@ impl Crate {
             if let Item::Mod(child) = item
                 && !is_test(child)
                 && let name = child.ident.to_string()
-                && let source = dir.join(format!("{name}.rs"))
+                && let source = dir.join(path_attribute(child).unwrap_or_else(|| format!("{name}.rs")))
                 && source.exists()
             {
                 self.add(joined(&module, &name), &source, &dir.join(&name));
@@ -204,4 +204,13 @@ fn name_of(item: &Item) -> Option<String> {
         _ => return None,
     };
     Some(name.to_string())
+}
+
+/// Returns the value of a module's `#[path]` attribute.
+fn path_attribute(module: &syn::ItemMod) -> Option<String> {
+    let attribute = module.attrs.iter().find(|attribute| attribute.path().is_ident("path"))?;
+    match &attribute.meta.require_name_value().ok()?.value {
+        syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(path), .. }) => Some(path.value()),
+        _ => None,
+    }
 }

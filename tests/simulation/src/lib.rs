@@ -25,6 +25,8 @@ pub mod app;
 pub mod book;
 pub mod chaos;
 pub mod clients;
+mod index_checks;
+mod indexes;
 pub mod interpose;
 pub mod machine;
 pub mod network;

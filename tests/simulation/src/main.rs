@@ -144,6 +144,10 @@ enum Broken {
     SilentStatus,
     /// Keep delivering from memory after the store may have lost commits, instead of reading the outbox again.
     NoRescan,
+    /// Keep an entity's previous index entry when its value changes.
+    StaleIndex,
+    /// Commit a change that claims the unique value of another entity.
+    TwoHolders,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -179,6 +183,8 @@ impl Options {
             Broken::OvertakenEvent => SafetyRule::DeliveryIsOrderedByKey,
             Broken::SilentStatus => SafetyRule::StatusReportsProblems,
             Broken::NoRescan => SafetyRule::OutboxIsReadAfterFailover,
+            Broken::StaleIndex => SafetyRule::IndexFollowsState,
+            Broken::TwoHolders => SafetyRule::UniqueValueHasOneHolder,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,

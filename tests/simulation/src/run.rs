@@ -22,7 +22,7 @@ use crate::{
     book::{self, Calls, Violation},
     chaos::{Chaos, Fault},
     clients::{self, ClientControl, ClientStrategy, MAX_WAITING},
-    interpose,
+    index_checks, indexes, interpose,
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, NetworkHandle, Quality},
     paths::Hops,
@@ -281,6 +281,7 @@ impl World {
         }
         book::settle();
         self.check_status();
+        index_checks::check();
         for (service, admit) in SERVICES.iter().zip(admit) {
             if admit.len() > 1 {
                 let names: Vec<&str> = admit.iter().map(|index| self.sites[*index].name.as_str()).collect();
@@ -386,6 +387,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(panic.to_string());
     }));
     simulation::break_rule(plan.broken);
+    indexes::configure(plan.broken);
     simulation::watch(ProbeHooks { calls: book::hops, responses: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut world = World::new(&mut random, data);
@@ -509,6 +511,7 @@ fn scenario(
     book::last_check();
     store::last_check(&running);
     shards::last_check(store::is_rollback_unnoticed());
+    index_checks::last_check();
     if fine() {
         for site in &mut world.sites {
             let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();

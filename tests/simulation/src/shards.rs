@@ -3,7 +3,7 @@
 //! - `tally` is in-memory. It starts with a single shard, which the operator splits.
 //! - `vault` is durable and starts with two shards. Its entities have reminders and are evicted quickly. During fault
 //!   injection, its store drops requests and responses and commits batches late. Each list has a twin that is kept in
-//!   sync through events.
+//!   sync through events. The lists also have indexes and a collection, which `index_checks` checks.
 //!
 //! When the store is rolled back, the checks exempt exactly those entries that the rollback removed from a list. An
 //! event whose delivery was undone must be delivered again, but may be overtaken by events that were already underway.
@@ -18,7 +18,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost::{BoxError, Context, Entities, Entity, Key, Module, Shards, Topic, simulation};
+use outpost::{BoxError, Context, Entities, Entity, Key, Module, Queries, Shards, Topic, simulation};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Status};
 
@@ -26,6 +26,7 @@ use crate::{
     app::CALL,
     book,
     clients::{self, ClientControl, ClientStrategy},
+    indexes::{self, KEYS, List},
     machine::{MachineEnv, turn},
     status::{self, Target},
     v1::{
@@ -38,17 +39,14 @@ use crate::{
 };
 
 const TALLY: &str = "tally";
-const VAULT: &str = "vault";
+pub(crate) const VAULT: &str = "vault";
 /// The services of the two modules.
 pub const SERVICES: [&str; 2] = ["register.v1.Tally", "register.v1.Vault"];
-/// Number of keys. This is kept small so that calls contend for the same entity.
-const KEYS: u32 = 6;
+const QUERY_INTERVAL: Duration = Duration::from_millis(250);
 /// Prefix of entries written by a method that fails or is cancelled. Such entries must never be committed.
 const UNCOMMITTED: &str = "uncommitted-";
 /// Status code of deliberately injected errors.
 const PLANNED: Code = Code::OutOfRange;
-
-type List = Vec<String>;
 
 #[derive(Debug, Default)]
 struct Notes {
@@ -76,13 +74,14 @@ thread_local! {
 pub fn modules() -> [Module; 2] {
     let tally =
         async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
-    let vault = async |ctx: Context, lists: Entities<List>, pushed: Topic<Pushed>| {
+    let vault = async |ctx: Context, lists: Entities<List>, pushed: Topic<Pushed>, queries: Queries<List>| {
+        ctx.spawn("query", query(queries));
         let lists = lists.idle_timeout(Duration::from_millis(80));
         Ok::<_, BoxError>(VaultServer::new(lists.serve(Vault { shard: Shard(ctx), pushed })))
     };
     [
         Module::new(TALLY, tally).public_methods(["Append"]).sharded(Shards::new(1)),
-        Module::new(VAULT, vault).public_methods(["Append"]).durable().sharded(Shards::new(2)),
+        indexes::declare(Module::new(VAULT, vault).public_methods(["Append"]).durable().sharded(Shards::new(2))),
     ]
 }
 
@@ -183,7 +182,10 @@ impl KeyedVault for Vault {
         }
         let id = if entry.fails { format!("{UNCOMMITTED}{}", entry.id) } else { entry.id.clone() };
         self.pushed.publish(list, &Pushed { key: entry.key + KEYS, id })?;
-        self.shard.push(list, entry).await
+        let row = entry.id.clone();
+        let listed = self.shard.push(list, entry).await?;
+        indexes::ENTRIES.push(list, &row)?;
+        Ok(listed)
     }
 
     async fn on_pushed(&self, twin: &mut Entity<List>, Pushed { id, .. }: Pushed) -> Result<Listed, Status> {
@@ -218,7 +220,11 @@ pub async fn call(name: String, habit: ClientStrategy, board: Arc<MachineEnv>, o
         });
         // Reconnect after recovery, because a connection may have been lost unnoticed during the faults.
         let channel = channels.entry((node, calm)).or_insert_with(|| clients::channel(&board, node)).clone();
-        let id = format!("{name}-{number}");
+        let mut id = format!("{name}-{number}");
+        let claims = module == VAULT && !calm && rand::random_ratio(1, 5);
+        if claims {
+            id = indexes::with_claim(&id);
+        }
         let work_ms = if rand::random_ratio(1, 3) { rand::random_range(0..300) } else { 0 };
         let reminds = module == VAULT && !calm && rand::random_ratio(1, 4);
         let entry = KeyedEntry { key, id: id.clone(), work_ms, reminds, fails: !calm && rand::random_ratio(1, 8) };
@@ -243,7 +249,11 @@ pub async fn call(name: String, habit: ClientStrategy, board: Arc<MachineEnv>, o
         orders.borrow_mut().in_flight -= 1;
         let outcome = response.map(|listed| responded(module, entry, listed.get_ref(), &earlier));
         book::ended(&id, clients::end_of(&outcome));
-        let error = outcome.as_ref().err().filter(|status| status.code() != PLANNED);
+        let is_rejected = claims && outcome.as_ref().is_err_and(|status| status.code() == Code::AlreadyExists);
+        if is_rejected {
+            indexes::rejected(&id);
+        }
+        let error = outcome.as_ref().err().filter(|status| status.code() != PLANNED && !is_rejected);
         let is_outage = status::call_ended(Target { node, module, key: Some(key) }, limit, error);
         failing = (habit == ClientStrategy::Persistent && is_outage).then_some((node, module, key));
         if let (Err(status), true) = (outcome, calm) {
@@ -280,6 +290,46 @@ fn responded(
     });
 }
 
+/// Queries the `length` index forever, checking that each page reflects all calls that were acknowledged before it.
+async fn query(lists: Queries<List>) {
+    loop {
+        sleep(QUERY_INTERVAL).await;
+        let earlier: Vec<Vec<String>> = (0..KEYS).map(acknowledged).collect();
+        // A query can fail while the store is disturbed, but it must never return a wrong result.
+        let result = lists.index(indexes::LENGTH).await;
+        if let Ok(page) = result
+            && !indexes::is_disabled()
+        {
+            check_page(&page.items, &earlier);
+        }
+    }
+}
+
+fn check_page(items: &[(Key, List)], earlier: &[Vec<String>]) {
+    let places: Vec<(usize, &[u8])> = items.iter().map(|(key, list)| (list.len(), key.as_bytes())).collect();
+    if !places.is_sorted_by(|one, other| one < other) {
+        let text = format!("a page has duplicate or unordered rows; lengths and keys: {places:?}");
+        return book::violation("INV-21, order", text);
+    }
+    for (number, ids) in (0..KEYS).zip(earlier) {
+        let key = Key::new(&number);
+        let found = items.iter().find(|(listed, _)| *listed == key);
+        for id in ids {
+            if !found.is_some_and(|(_, list)| list.contains(id)) && !is_lost(id) {
+                let text = format!("{id} was acknowledged for key {number}, but is missing from a later query");
+                return book::violation("INV-21, stale query", text);
+            }
+        }
+    }
+}
+
+/// Returns the IDs of the calls to a `vault` list that have been acknowledged so far.
+fn acknowledged(key: u32) -> Vec<String> {
+    let calls = NOTES.with_borrow(|notes| notes.responded.get(&(VAULT, key)).cloned()).unwrap_or_default();
+    calls.into_iter().map(|(id, _)| id).collect()
+}
+
+/// Returns `true` if a rollback of the store removed this entry from its list.
 fn is_lost(id: &str) -> bool {
     NOTES.with_borrow(|notes| notes.lost.contains(id))
 }

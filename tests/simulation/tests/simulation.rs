@@ -118,6 +118,8 @@ fn simulation_detects_each_broken_rule() {
         ("silent-status", FEW, ["INV-17"; 2]),
         // An event whose delivery was undone is either overtaken by new events or never delivered again.
         ("no-rescan --only store-rollback", SEEDS, ["INV-13, order", "INV-13, stuck"]),
+        ("stale-index", FEW, ["INV-21, entries"; 2]),
+        ("two-holders", FEW, ["INV-22, two holders"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();

@@ -6,6 +6,7 @@
 //! - `resources`: resources, a custom command and worker modules
 //! - `wallets`: the wallets example
 //! - `post`: an event publisher and two subscribers
+//! - `inventory` or `previous-inventory`: items with indexes and a collection, with or without the `tag` index
 //! - `job`: a module on every node with a job that logs forever
 //! - `counter`: durable counters in four shards
 //! - `whole`, `precopied`, `checkpointed` or a database address: the `store` module with that kind of state. If
@@ -33,6 +34,8 @@ fn main() -> ExitCode {
         "resources" => return outpost_tests::resources::app().main(),
         "post" => return outpost_tests::post::app(&Arc::default()).main(),
         "wallets" => return wallets::app().main(),
+        "inventory" => return outpost_tests::inventory::app().main(),
+        "previous-inventory" => return outpost_tests::inventory::previous_app().main(),
         "job" => Module::worker("office", office).on_every_node(),
         "counter" => counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),

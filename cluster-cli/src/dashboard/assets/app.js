@@ -2,12 +2,13 @@
 
 import { fetchJson, followEvents, logIn } from "./api.js";
 import { clusterPage } from "./cluster.js";
+import { entitiesPage, entityPage } from "./entities.js";
 import { graphPage } from "./graph.js";
 import { modulePage } from "./module.js";
 import { events, h, patch } from "./view.js";
 
 const eventsPage = (all, matches) => [h("h1", {}, "Events"), events(all.filter((it) => matches(Object.values(it).join(" "))))];
-const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, events: eventsPage };
+const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, events: eventsPage, entities: entitiesPage, entity: entityPage };
 // Refresh interval in milliseconds.
 const REFRESH_INTERVAL = 1000;
 const MAX_EVENTS = 5000;
@@ -15,8 +16,10 @@ const MAX_EVENTS = 5000;
 const [main, filter, pause, error] = ["main", "#filter", "#pause", "#error"].map((name) => document.querySelector(name));
 let controller = new AbortController();
 
-function show(page, data) {
-  filter.oninput = () => patch(main, page(data, (text) => text.toLowerCase().includes(filter.value.trim().toLowerCase())));
+function show(page, data, view) {
+  const matches = (text) => text.toLowerCase().includes(filter.value.trim().toLowerCase());
+  const redraw = () => view.signal.aborted || filter.oninput();
+  filter.oninput = () => patch(main, page(data, matches, { ...view, redraw }));
   filter.oninput();
   error.hidden = true;
   const { application, seen_by, window } = data.head ?? {};
@@ -25,12 +28,20 @@ function show(page, data) {
   if (data.head) document.querySelector("#application").textContent = document.title = `Outpost: ${application}`;
 }
 
+// Loads and renders the current page. Returns `true` if the page must not be refreshed periodically.
 async function load(signal) {
   logIn();
-  const path = /^#(graph|events|module\/[\w-]+)$/.exec(location.hash)?.[1] ?? "cluster";
-  for (const tab of document.querySelectorAll("nav a")) tab.ariaCurrent = tab.hash === `#${path}`;
-  const render = (data) => signal.aborted || show(PAGES[path.split("/")[0]], data);
-  if (path !== "events") return render(await fetchJson(path));
+  const [, path = "cluster", search] = /^#(graph|events|entities|(?:module|entities|entity)\/[\w-]+)(?:\?(.*))?$/.exec(location.hash) ?? [];
+  const [name, module] = path.split("/");
+  const query = new URLSearchParams(search);
+  const isStored = name.startsWith("entit");
+  for (const tab of document.querySelectorAll("nav a")) tab.ariaCurrent = tab.hash === `#${isStored ? "entities" : path}`;
+  const render = (data) => signal.aborted || show(PAGES[name], data, { path, module, query, signal });
+  if (path !== "events") {
+    render(await fetchJson(`${path}?${query}`));
+    // Polling the entity browser would put constant load on the store, and move rows while they are being read.
+    return isStored;
+  }
   let all = [];
   await followEvents(signal, (more) => render((all = [...all, ...more].slice(-MAX_EVENTS))));
 }
@@ -41,9 +52,10 @@ async function watch() {
   const { signal } = (controller = new AbortController());
   while (!signal.aborted && !document.hidden && pause.ariaPressed !== "true") {
     const period = new Promise((resolve) => setTimeout(resolve, REFRESH_INTERVAL));
-    await load(signal).catch(({ message }) => {
+    const isFinal = await load(signal).catch(({ message }) => {
       if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `Failed to refresh: ${message}` });
     });
+    if (isFinal) return;
     await period;
   }
 }
@@ -52,18 +64,29 @@ const KEYS = {
   c: () => location.assign("#cluster"),
   g: () => location.assign("#graph"),
   e: () => location.assign("#events"),
+  n: () => location.assign("#entities"),
   p: () => pause.click(),
   "/": () => filter.select(),
 };
 
 addEventListener("keydown", (event) => {
   if (event.target === filter) return ["Enter", "Escape"].includes(event.key) && main.focus({ preventScroll: true });
+  if (event.target.form) return;
   if (!KEYS[event.key] || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   event.preventDefault();
   KEYS[event.key]();
 });
 
+addEventListener("submit", (event) => {
+  event.preventDefault();
+  const hash = `#${event.target.dataset.path}?${new URLSearchParams(new FormData(event.target))}`;
+  if (hash === location.hash) dispatchEvent(new Event("hashchange"));
+  else location.assign(hash);
+});
+
 addEventListener("hashchange", () => {
+  // Inputs are reused by `patch`, and would otherwise keep showing the text that was typed on the previous page.
+  for (const form of document.forms) form.reset();
   [filter.value, pause.ariaPressed] = ["", false];
   main.focus();
   scrollTo(0, 0);

@@ -74,7 +74,11 @@ groups:
             Module {{ $labels.module }} has been failing to start on {{ $labels.instance }} for more than 5 minutes.
             Check the node logs or run `outpost status` to see the error from its factory.
       - alert: OutpostModuleImpaired
-        expr: max by (job, namespace, module, kind) (outpost_module_problems{kind!~"dead-letters|backlog|store-growth"}) > 0
+        # An index build is a normal part of a deployment. The other excluded kinds have their own alerts.
+        expr: >-
+          max by (job, namespace, module, kind) (
+            outpost_module_problems{kind!~"dead-letters|backlog|store-growth|index|index-build|query|deletion"}
+          ) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -82,6 +86,33 @@ groups:
           description: >-
             Module {{ $labels.module }} has been reporting a problem of kind {{ $labels.kind }} for more than 2 minutes
             and may be unable to save or load its state. Run `outpost status` to see the error.
+      - alert: OutpostQueriesFailing
+        expr: max by (job, namespace, module) (outpost_module_problems{kind="query"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Queries are failing.
+          description: >-
+            Queries on module {{ $labels.module }} have been failing to read or decode stored data for more than
+            2 minutes. Run `outpost status` to see the error.
+      - alert: OutpostIndexBuildFailing
+        expr: max by (job, namespace, module) (outpost_module_problems{kind="index"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Index cannot be built.
+          description: >-
+            An index of module {{ $labels.module }} cannot be built, and queries on it will fail until the cause is
+            fixed. Run `outpost status` to see the index and the error.
+      - alert: OutpostDeletionFailing
+        expr: max by (job, namespace, module) (outpost_module_problems{kind="deletion"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Prefix deletion is failing.
+          description: >-
+            Module {{ $labels.module }} has been failing to delete a key prefix for more than 15 minutes, so some of
+            its data is still stored. Run `outpost status` to see the error.
       - alert: OutpostStoreGrowing
         expr: max by (job, namespace) (outpost_module_problems{kind="store-growth"}) > 0
         for: 15m

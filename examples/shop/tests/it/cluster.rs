@@ -3,8 +3,9 @@
 use outpost_testkit::{TestCluster, nodes, until};
 use shop::v1::{
     Address, Card, CartAddRequest, CartGetRequest, CartHandle, CartLine, ChargeRequest, ChargeResponse, CheckoutHandle,
-    Money, Order, OrderStatus, OrdersGetRequest, OrdersHandle, PaymentHandle, PlaceOrderRequest, RefundRequest,
-    RefundResponse, Review, ReviewsHandle, ReviewsListRequest, ShipRequest, ShippingHandle, UploadRequest,
+    Money, Order, OrderStatus, OrdersCreateRequest, OrdersGetRequest, OrdersHandle, OrdersListRequest, PaymentHandle,
+    PlaceOrderRequest, RefundRequest, RefundResponse, Review, ReviewsHandle, ReviewsListRequest, ShipRequest,
+    ShippingHandle, UploadRequest,
     orders_get_request::Selector,
     payment_server::{Payment, PaymentServer},
 };
@@ -64,6 +65,32 @@ async fn cart_survives_a_move() {
         cluster.move_module("cart", node).await;
         assert_eq!(lines(&cart).await, [CartLine { product_id: "mug".into(), quantity: 2 }]);
     }
+}
+
+#[tokio::test]
+async fn all_orders_of_a_user_are_listed_newest_first() {
+    let cluster = nodes(1).start(shop::app).await;
+    let orders: OrdersHandle = cluster.handle("n1");
+    let mut expected = Vec::new();
+    for (number, user) in ["adam"].into_iter().chain(["ada"; 105]).enumerate() {
+        let create =
+            OrdersCreateRequest { idempotency_key: number.to_string(), user_id: user.into(), ..Default::default() };
+        let order = orders.create(create).await.unwrap().into_inner().order.unwrap();
+        if user == "ada" {
+            expected.push((order.created_at_unix_ms, order.id));
+        }
+    }
+    expected.sort_by(|one, other| other.cmp(one));
+
+    let mut request = OrdersListRequest { user_id: "ada".into(), limit: Some(50), page_token: String::new() };
+    let mut listed = Vec::new();
+    for size in [50, 50, 5] {
+        let page = orders.list(request.clone()).await.unwrap().into_inner();
+        assert_eq!((page.orders.len(), page.next_page_token.is_empty()), (size, size < 50));
+        listed.extend(page.orders.into_iter().map(|order| (order.created_at_unix_ms, order.id)));
+        request.page_token = page.next_page_token;
+    }
+    assert_eq!(listed, expected);
 }
 
 struct DecliningPayment;
@@ -169,11 +196,8 @@ async fn orders_survive_the_crash_of_their_node() {
     let home = cluster.host_of("orders").await;
     let other = cluster.node_without("orders").await;
     let orders: OrdersHandle = cluster.handle(&other);
-    let create = shop::v1::OrdersCreateRequest {
-        idempotency_key: "key".into(),
-        user_id: "ada".into(),
-        ..shop::v1::OrdersCreateRequest::default()
-    };
+    let create =
+        OrdersCreateRequest { idempotency_key: "key".into(), user_id: "ada".into(), ..OrdersCreateRequest::default() };
     let created = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
     cluster.kill(&home);
     let found = until("`orders` to fail over", async || order(&orders, &created.id).await.map_err(|e| e.to_string()));

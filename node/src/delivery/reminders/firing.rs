@@ -42,6 +42,14 @@ impl Firing {
 
     pub(super) async fn fire(mut self) {
         let reminders = Arc::clone(&self.reminders);
+        // An expiry doesn't call the module, so it can neither crash the node nor use up attempts.
+        if self.alarm.reminder.is_expiry() {
+            match reminders.owner.expire(&self.key, &self.alarm.reminder).await {
+                Ok(()) => reminders.schedule.count_delivery(),
+                Err(error) => self.postpone_reason = Some(error.to_string()),
+            }
+            return;
+        }
         let checkpoints = reminders.engine.context.ownership.checkpoints();
         let mut earlier = self.alarm.reminder.attempts();
         if self.alarm.has_started {

@@ -19,6 +19,8 @@ use crate::{
 
 /// Prefix that marks a call ID as belonging to a reminder.
 const ID_PREFIX: &str = "outpost-reminder-";
+/// Name of the built-in reminder that deletes its entity. It has no method.
+pub(crate) const EXPIRY: &str = "outpost.expiry";
 
 /// A durable timer that calls one of an entity's own methods at a later time.
 ///
@@ -74,6 +76,11 @@ impl From<Call> for Reminder {
 }
 
 impl Call {
+    /// Returns the call for an [`EXPIRY`] reminder.
+    pub(crate) fn expiry(key: &Key) -> Self {
+        Self { method: String::new(), key: Some(key.clone()), request: Bytes::new(), trace: String::new() }
+    }
+
     /// Converts this call into a reminder that fires once after `delay`.
     ///
     /// The delay is measured from the time the method that schedules the reminder returns.
@@ -223,6 +230,10 @@ impl SavedReminder {
     /// Returns `true` if `other` refers to the same firing of the same reminder, ignoring attempt history.
     pub(crate) fn is_same_firing(&self, other: &Self) -> bool {
         self.id == other.id && self.due_ms == other.due_ms
+    }
+
+    pub(super) fn is_expiry(&self) -> bool {
+        self.method.is_empty()
     }
 
     pub(crate) fn is_dead_letter(&self) -> bool {

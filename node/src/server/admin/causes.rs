@@ -115,6 +115,8 @@ impl CauseKey {
             "" => Self::text(&symptom.text),
             kind if kind == Problem::StoreUnreachable.kind() => Self::StoreOutage,
             kind if kind == Problem::StoreGrowth.kind() => Self::StoreGrowth,
+            // Each node can be stuck on a different index or entity, and the operator has to fix all of them.
+            kind if kind == Problem::Index.kind() => Self::text(&symptom.text),
             kind => Self::kind(module.module(), kind),
         }
     }

@@ -14,16 +14,25 @@ use outpost_proto::{
     shard::MAX_KEY,
 };
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
 
 use super::{AdminError, AdminService, reports, with_reason};
 use crate::{
-    host::{deliveries::DeliverySelector, entity_admin::StoreAdmin},
+    host::{
+        deliveries::DeliverySelector,
+        entity_admin::{DataBrowser, StoreAdmin},
+    },
     security::Operator,
 };
 
 /// Time window during which all pages of an import share a single audit log entry.
 const AUDIT_WINDOW: Duration = Duration::from_secs(60);
+/// Maximum duration of a request that waits for the store. This is shorter than the CLI's timeout, whose message would
+/// blame the node.
+const STORE_TIMEOUT: Duration = Duration::from_secs(9);
+/// Maximum length of an import ID, in bytes.
+const MAX_IMPORT_ID: usize = 32;
 
 /// Imports that were recently recorded in the audit log, keyed by operator name and entry text.
 #[derive(Debug, Default)]
@@ -41,22 +50,37 @@ impl RecentImports {
     }
 }
 
-fn recorded(state: &State) -> Option<&str> {
+pub(super) async fn with_store_timeout<T>(request: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    timeout(STORE_TIMEOUT, request).await.map_err(|_| AdminError::StoreTimeout(STORE_TIMEOUT))?
+}
+
+pub(super) fn recorded(state: &State) -> Option<&str> {
     state.store.as_ref().map(|store| &*store.id)
 }
 
 impl AdminService {
     /// Looks up a durable module and checks that the operator is allowed to change it.
-    fn stored_module(&self, operator: &Operator, state: &State, name: &str) -> Result<ModuleName, AdminError> {
+    pub(super) fn stored_module(
+        &self,
+        operator: &Operator,
+        state: &State,
+        name: &str,
+    ) -> Result<ModuleName, AdminError> {
         let (module, declared) = self.module(state, name)?;
         operator.may_change(&module)?;
         if declared.uses_store { Ok(module) } else { Err(AdminError::NotDurable(module)) }
     }
 
     fn catalog(&self, module: &str) -> Result<&dyn StoreAdmin, AdminError> {
-        self.node_info.catalog(module).ok_or_else(|| {
-            AdminError::Store("no store is configured on this node; connect to a different node".to_owned())
-        })
+        self.node_info.catalog(module).ok_or(AdminError::NoStore)
+    }
+
+    /// Returns access to a module's indexes and collections, if the operator is allowed to read its entities.
+    pub(super) fn browser(&self, operator: &Operator, name: &str) -> Result<&dyn DataBrowser, AdminError> {
+        let state = self.state();
+        let module = self.stored_module(operator, &state, name)?;
+        let browser = self.catalog(name)?.browser(recorded(&state));
+        browser.map_err(|error| AdminError::Store(error.to_string()))?.ok_or(AdminError::NotDurable(module))
     }
 
     pub(super) async fn read_entities(
@@ -107,6 +131,10 @@ impl AdminService {
         if let Some(bad) = request.entities.iter().find(|entity| !(1..=MAX_KEY).contains(&entity.key.len())) {
             return Err(AdminError::InvalidKeyLength(bad.key.len()));
         }
+        let needs_id = request.entities.iter().any(|entity| entity.has_more_rows || entity.is_continuation);
+        if !(usize::from(needs_id)..=MAX_IMPORT_ID).contains(&request.import_id.len()) {
+            return Err(AdminError::InvalidImportId { len: request.import_id.len(), limit: MAX_IMPORT_ID });
+        }
         if !request.check_only {
             self.audit_put(operator, module, request).await?;
         }
@@ -133,7 +161,8 @@ impl AdminService {
         module: ModuleName,
         request: &PutEntitiesRequest,
     ) -> Result<(), AdminError> {
-        let deleted = request.entities.iter().filter(|entity| entity.state.is_none()).count();
+        let deleted =
+            request.entities.iter().filter(|entity| entity.state.is_none() && !entity.is_continuation).count();
         // Entity keys are left out of the entry because they may contain personal data and the audit log is long-lived.
         let (kind, what) = match deleted {
             0 if request.overwrite => ("entity-import", "import entities (overwriting existing ones)".to_owned()),

@@ -1,8 +1,11 @@
 //! Admin API errors and their mapping to gRPC status codes.
 
+use std::time::Duration;
+
 use outpost_placement::{DocumentError, Rejection};
 use outpost_proto::{
     id::{ModuleName, NodeId},
+    shard::Key,
     text::lines,
 };
 use tonic::{Code, Status};
@@ -71,6 +74,22 @@ pub(crate) enum AdminError {
     NotDurable(ModuleName),
     #[error("invalid entity key length {0}: keys must be between 1 and 1024 bytes")]
     InvalidKeyLength(usize),
+    #[error("invalid import ID length {len}: expected 1 to {limit} bytes")]
+    InvalidImportId { len: usize, limit: usize },
+    #[error("no durable modules found")]
+    NoDurableModules,
+    #[error("prefix {0:?} has not been deleted; run `outpost entity deletions` to list the deleted prefixes")]
+    PrefixNotDeleted(Key),
+    #[error(
+        "cannot release prefix {prefix:?} while it is being deleted from {}; run `outpost entity deletions` to see the \
+         progress",
+        .modules.join(", ")
+    )]
+    DeletionPending { prefix: Key, modules: Vec<String> },
+    #[error("no store is configured on this node; connect to a different node")]
+    NoStore,
+    #[error("request timed out after {0:?}; run `outpost status` to check the store and the cluster")]
+    StoreTimeout(Duration),
     #[error("{0}")]
     InvalidEntity(String),
     #[error("{0}")]
@@ -162,6 +181,7 @@ impl From<AdminError> for Status {
             AdminError::ModuleNotFound { .. }
             | AdminError::ShardNotFound { .. }
             | AdminError::NodeNotFound { .. }
+            | AdminError::PrefixNotDeleted(_)
             | AdminError::VersionNotFound { .. } => Code::NotFound,
             AdminError::NotForShard(_)
             | AdminError::TooLong { .. }
@@ -169,6 +189,7 @@ impl From<AdminError> for Status {
             | AdminError::InvalidClusterId(_)
             | AdminError::MissingReason
             | AdminError::InvalidKeyLength(_)
+            | AdminError::InvalidImportId { .. }
             | AdminError::InvalidEntity(_)
             | AdminError::InvalidVoterCount(_)
             | AdminError::Faults(_) => Code::InvalidArgument,
@@ -179,6 +200,8 @@ impl From<AdminError> for Status {
             | AdminError::WouldLoseState { .. }
             | AdminError::NotScalable(_)
             | AdminError::NotDurable(_)
+            | AdminError::NoDurableModules
+            | AdminError::DeletionPending { .. }
             | AdminError::StillAlive(_) => Code::FailedPrecondition,
             AdminError::CommandRejected(refused) => match refused {
                 Rejection::SpecChanged { .. }
@@ -203,7 +226,9 @@ impl From<AdminError> for Status {
                 | OperatorDenial::Module { .. }
                 | OperatorDenial::ClusterWide { .. } => Code::PermissionDenied,
             },
-            AdminError::Store(_) | AdminError::Propose(_) => Code::Unavailable,
+            AdminError::Store(_) | AdminError::NoStore | AdminError::StoreTimeout(_) | AdminError::Propose(_) => {
+                Code::Unavailable
+            }
         };
         Status::new(code, error.to_string())
     }

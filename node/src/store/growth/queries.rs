@@ -102,7 +102,7 @@ async fn abandoned_senders(
 ///
 /// Administrators and managed services can restrict these views, so a failure is not counted as a store error.
 async fn try_query(database: &StoreDatabase, sql: &'static str) -> Vec<Columns> {
-    let statement = Statement { sql, values: Vec::new(), after: database.expected() };
+    let statement = Statement { sql, values: Vec::new(), after: database.expected(), is_for_activation: false };
     let query = async {
         let rows = database.engine.query(statement).await;
         Ok(rows.inspect_err(|error| tracing::debug!(%error, "skipped a store growth check")).unwrap_or_default())

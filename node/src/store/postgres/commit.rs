@@ -1,6 +1,6 @@
-//! Encodes a batch as arguments to the `outpost_commit_3` SQL function, using one array per column.
+//! Encodes a batch as arguments to the `outpost_commit_4` SQL function, using one array per column.
 
-use std::sync::LazyLock;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 use outpost_proto::shard::AsKey as _;
 use tokio_postgres::{
@@ -9,17 +9,17 @@ use tokio_postgres::{
 };
 
 use crate::store::{
-    batch::{CommitResult, EntityChange, WriteBatch},
+    batch::{CommitResult, EntityChange, IndexEdit, RowEdit, SkipReason, WriteBatch},
     engine::sql_time,
     entry::{EntryId, OutboxEntry},
 };
 
-/// Number of parameters that `outpost_commit_3` takes.
-const PARAMETERS: usize = 42;
+/// Number of parameters that `outpost_commit_4` takes.
+const PARAMETERS: usize = 59;
 
 static COMMIT: LazyLock<String> = LazyLock::new(|| {
     let parameters: Vec<String> = (1..=PARAMETERS).map(|number| format!("${number}")).collect();
-    format!("SELECT * FROM outpost_commit_3({})", parameters.join(", "))
+    format!("SELECT * FROM outpost_commit_4({})", parameters.join(", "))
 });
 
 /// The function arguments, in positional order.
@@ -75,6 +75,8 @@ pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitRes
     add_changes(&mut arguments, batch);
     add_sent(&mut arguments, batch);
     add_edits(&mut arguments, batch);
+    add_index_edits(&mut arguments, batch);
+    add_collections(&mut arguments, batch);
 
     let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
         arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
@@ -82,10 +84,18 @@ pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitRes
     // the commit.
     let row = client.query_typed_one(&COMMIT, &parameters).await?;
     let held: Vec<i64> = row.try_get(0)?;
-    let duplicates: Vec<i64> = row.try_get(1)?;
+    let mut skipped = BTreeMap::new();
+    for change in row.try_get::<_, Vec<i64>>(1)? {
+        skipped.insert(change as usize - 1, SkipReason::Duplicate);
+    }
+    let rejected: Vec<i64> = row.try_get(2)?;
+    for (change, index) in rejected.into_iter().zip(row.try_get::<_, Vec<String>>(3)?) {
+        let reason = if index.is_empty() { SkipReason::Contended } else { SkipReason::Conflict(index) };
+        skipped.insert(change as usize - 1, reason);
+    }
     Ok(CommitResult {
         held: (0..fencing_tokens.len()).map(|index| held.contains(&sql_index(index))).collect(),
-        duplicates: duplicates.into_iter().map(|sql_index| sql_index as usize - 1).collect(),
+        skipped,
     })
 }
 
@@ -142,4 +152,53 @@ fn add_edits<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     arguments.ids(&edits, |edit| edit.id);
     arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts.clone());
     arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.due);
+}
+
+/// A change along with its SQL array index and its module.
+#[derive(Clone, Copy)]
+struct BatchedChange<'a> {
+    index: i64,
+    module: &'a str,
+    change: &'a EntityChange,
+}
+
+fn batched_changes(batch: &WriteBatch) -> impl Iterator<Item = BatchedChange<'_>> {
+    batch.changes.iter().enumerate().map(|(index, (fencing_token, change))| BatchedChange {
+        index: sql_index(index),
+        module: batch.fencing_tokens[*fencing_token].shard.module(),
+        change,
+    })
+}
+
+fn add_index_edits<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
+    let mut edits: Vec<(BatchedChange<'a>, &'a IndexEdit)> = Vec::new();
+    for owner in batched_changes(batch) {
+        edits.extend(owner.change.index_edits.iter().map(|edit| (owner, edit)));
+    }
+    arguments.column(Type::INT8_ARRAY, &edits, |(owner, _)| owner.index);
+    arguments.column(Type::TEXT_ARRAY, &edits, |(owner, _)| owner.module);
+    arguments.column(Type::INT8_ARRAY, &edits, |(owner, _)| i64::from(owner.change.key.key_hash()));
+    arguments.column(Type::BYTEA_ARRAY, &edits, |(owner, _)| owner.change.key.as_bytes());
+    arguments.column(Type::TEXT_ARRAY, &edits, |(_, edit)| &edit.name);
+    arguments.column(Type::BYTEA_ARRAY, &edits, |(_, edit)| &edit.entry);
+    arguments.column(Type::INT8_ARRAY, &edits, |(_, edit)| edit.action as i64);
+}
+
+fn add_collections<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
+    let owners: Vec<BatchedChange<'a>> = batched_changes(batch).filter(|it| it.change.collections.is_new_id).collect();
+    arguments.column(Type::INT8_ARRAY, &owners, |owner| owner.index);
+    arguments.column(Type::TEXT_ARRAY, &owners, |owner| owner.module);
+    arguments.column(Type::BYTEA_ARRAY, &owners, |owner| owner.change.key.as_bytes());
+    arguments.column(Type::BYTEA_ARRAY, &owners, |owner| &owner.change.collections.id);
+
+    let mut rows: Vec<(BatchedChange<'a>, &'a RowEdit)> = Vec::new();
+    for owner in batched_changes(batch) {
+        rows.extend(owner.change.collections.rows.iter().map(|row| (owner, row)));
+    }
+    arguments.column(Type::INT8_ARRAY, &rows, |(owner, _)| owner.index);
+    arguments.column(Type::BYTEA_ARRAY, &rows, |(owner, _)| &owner.change.collections.id);
+    arguments.column(Type::TEXT_ARRAY, &rows, |(_, row)| row.name);
+    arguments.column(Type::BYTEA_ARRAY, &rows, |(_, row)| &row.entry);
+    arguments.column(Type::INT8_ARRAY, &rows, |(_, row)| Some(row.value.as_ref()?.version));
+    arguments.column(Type::TEXT_ARRAY, &rows, |(_, row)| Some(String::from_utf8_lossy(&row.value.as_ref()?.json)));
 }

@@ -146,7 +146,9 @@ async fn node_serves_on_a_newer_schema(engine: Engine) {
     counters.add(add("ada", 1)).await.unwrap();
     cluster.stop("n1").await;
     let mut migration = "UPDATE outpost_store SET format = 1000".to_owned();
-    for table in ["store", "fence", "positions", "activations", "entities", "answers", "outbox"] {
+    let for_queries = ["index_entries", "index_ranges", "indexes", "collections", "collection_rows", "deletions"];
+    let tables = ["store", "fence", "positions", "activations", "entities", "answers", "outbox"];
+    for table in tables.into_iter().chain(for_queries) {
         migration += &format!("; ALTER TABLE outpost_{table} ADD COLUMN added INTEGER NOT NULL DEFAULT 0");
     }
     engine.sql(&migration).await;

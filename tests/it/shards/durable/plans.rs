@@ -14,7 +14,11 @@ use outpost_tests::{
     },
 };
 
-use super::{growth::HeldSnapshot, *};
+use super::{
+    growth::HeldSnapshot,
+    queries::fixture::{Card, CardClient, CardRig, EMAIL, LINES, Op, RANK, Reader, indexed},
+    *,
+};
 
 /// Maximum number of blocks that one execution may read. Scanning any of the backlogs takes more than that.
 const MAX_BLOCKS: u64 = 300;
@@ -27,8 +31,8 @@ const COUNTING: [&str; 3] = [
 ];
 
 /// Fragments of statements that the workload must execute, so that it cannot silently stop covering a path.
-const REQUIRED: [&str; 15] = [
-    "LEFT JOIN LATERAL",
+const REQUIRED: &[&str] = &[
+    "WHERE asked.call IS NULL",
     "UPDATE outpost_positions",
     "INSERT INTO outpost_entities",
     "DELETE FROM outpost_entities",
@@ -43,6 +47,27 @@ const REQUIRED: [&str; 15] = [
     "SELECT parts",
     "DELETE FROM outpost_checkpoints",
     "pg_stat_archiver",
+    "SELECT key FROM outpost_index_entries WHERE module = $1",
+    "name = _names[_claim]",
+    "INSERT INTO outpost_index_entries",
+    "DELETE FROM outpost_index_entries",
+    "SELECT page.entry",
+    "INSERT INTO outpost_index_ranges",
+    "FROM outpost_index_ranges AS ranges",
+    "FROM (SELECT hash FROM outpost_entities",
+    "UPDATE outpost_collections SET key = NULL",
+    "INSERT INTO outpost_collection_rows",
+    "DELETE FROM outpost_collection_rows WHERE id = _row.id",
+    "SELECT entry, version, value FROM outpost_collection_rows",
+    "SELECT module FROM outpost_collections",
+    "DELETE FROM outpost_collection_rows WHERE ctid",
+    "DELETE FROM outpost_collections",
+    "INSERT INTO outpost_deletions",
+    "FROM outpost_deletions WHERE revision >",
+    "INSERT INTO outpost_deletion_ranges",
+    "SELECT hash, receiver, stream, number, key FROM outpost_outbox",
+    "AS chunk WHERE key >=",
+    "at_ms + 0 <=",
 ];
 
 const BACKLOG: &str = "
@@ -60,6 +85,14 @@ const BACKLOG: &str = "
     INSERT INTO outpost_answers SELECT 'other', '', int8send(n), n, '' FROM generate_series(1, 30000) AS n;
     INSERT INTO outpost_answers
     SELECT 'counter', 'ada', int8send(n), (1::bigint << 50) + n, '' FROM generate_series(1, 30000) AS n;
+    -- Index entries, collections and deleted prefixes that the workload doesn't select.
+    INSERT INTO outpost_index_entries
+    SELECT 'cards', name, int8send(n), n, int8send(n)
+    FROM unnest(ARRAY['', 'email', 'rank']) AS name, generate_series(1, 20000) AS n;
+    INSERT INTO outpost_collections SELECT int8send(n), 'cards', int8send(n) FROM generate_series(1, 40000) AS n;
+    INSERT INTO outpost_collection_rows SELECT int8send(n), 'lines', '', 1, '0' FROM generate_series(1, 40000) AS n;
+    INSERT INTO outpost_deletions
+    SELECT 'other', int8send(n), n, 'released', 0, n FROM generate_series(1000, 40000) AS n;
     INSERT INTO outpost_checkpoints
     SELECT 'other/' || n, repeat('0', 200), 0, 1, 1, '' FROM generate_series(1, 10000) AS n";
 
@@ -182,6 +215,25 @@ async fn make_calls(cluster: &TestCluster, desk: &Desk, key: &str) {
     cluster.wait_idle().await;
 }
 
+/// Writes and reads indexes and collections, and then deletes them by prefix.
+async fn use_queries(cluster: &TestCluster, rig: &CardRig, tenant: &str) {
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    let cards = CardClient::on(cluster, "n1");
+    let prefix = format!("{tenant}/");
+    let key = format!("{prefix}1");
+    let card = Card { group: tenant.to_owned(), email: tenant.to_owned(), ..Card::default() };
+    let push = Op::Push(String::new());
+    let undeliverable = Op::Send("outsider".to_owned(), vec![Op::Fail]);
+    cards.edit_once(&key, tenant, &[Op::Set(card.clone()), push.clone(), push, undeliverable]).await.unwrap();
+    cards.edit(&key, &[Op::Set(Card { rank: 1, ..card.clone() }), Op::Remove(1)]).await.unwrap();
+    cards.set("outsider", &Card::default()).await.unwrap();
+    until("the index to be ready", async || queries.find(EMAIL, &card.email).await.map_err(|it| it.to_string())).await;
+    assert_eq!(queries.index(RANK).prefix(tenant).descending().await.unwrap().items.len(), 1);
+    assert_eq!(queries.collection(LINES, &key).await.unwrap().items.len(), 1);
+    deleter.delete(&prefix).await.unwrap();
+    within("the deletion", deleter.wait(&prefix)).await.unwrap();
+}
+
 async fn run_operator_commands(cluster: &TestCluster) {
     for module in ["counter", "source"] {
         let request = EntitiesRequest { module: module.to_owned(), limit: 20, count: true, ..Default::default() };
@@ -200,9 +252,11 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
     let Some(mut database) = ExplainingServer::start().await else { return };
     let desk = Arc::new(Desk::default());
     let shared = Arc::clone(&desk);
+    let rig = CardRig::new(indexed);
+    let cards = Arc::clone(&rig);
     let program = move || {
         let checkpointed = visits().state(StateClass::Checkpointed { every: Duration::from_millis(100) });
-        post::app(&shared).add(DURABLE(counter(&Arc::default(), PLAIN))).add(checkpointed)
+        cards.add_to(post::app(&shared), "n1").add(DURABLE(counter(&Arc::default(), PLAIN))).add(checkpointed)
     };
     let setup = nodes(1).set("store.url", &database.server.url()).set("delivery.max_attempts", "1");
     let mut cluster = setup.start(program).await;
@@ -210,12 +264,14 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
     // Have the node's connections cache plans for empty tables.
     database.server.sql("ANALYZE").await;
     make_calls(&cluster, &desk, "warm-up").await;
+    use_queries(&cluster, &rig, "warm-up").await;
     database.server.sql(BACKLOG).await;
     database.executions().await;
 
     for (statistics, update) in [("empty", ""), ("zero-density", ZERO_DENSITY), ("accurate", "ANALYZE")] {
         database.server.sql(update).await;
         make_calls(&cluster, &desk, statistics).await;
+        use_queries(&cluster, &rig, statistics).await;
         run_operator_commands(&cluster).await;
 
         // A restart activates all shards, restores the checkpoint and makes expiry start from the oldest response.
@@ -223,6 +279,8 @@ async fn cost_of_a_statement_is_independent_of_statistics_and_backlog() {
         let expired =
             "INSERT INTO outpost_answers SELECT 'counter', '', int8send(n), 50000, '' FROM generate_series(1, 20) AS n";
         database.server.sql(expired).await;
+        // Without their stamps, the shards build their indexes again.
+        database.server.sql("DELETE FROM outpost_index_ranges WHERE module = 'cards'").await;
         cluster.restart("n1").await;
         database.check(&cluster, statistics).await;
     }

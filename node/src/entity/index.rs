@@ -1,0 +1,160 @@
+//! The [`Index`] type, which declares how entities can be looked up.
+
+use std::{any::Any, fmt, sync::Arc};
+
+use super::{
+    ordered::{self, IndexValue},
+    value::{Entity, EntityState},
+};
+use crate::module::{
+    Module,
+    data::{IndexDefinition, StateType},
+};
+
+/// A secondary index that maps entities with the state `T` to values of type `V`.
+///
+/// Declare an index as a constant, register it with [`Module::index`], and read it through [`Queries`](crate::Queries).
+///
+/// An entity's entries are written in the same transaction as its state, and only if they have changed. A query that
+/// starts after a call has returned therefore sees that call's changes, on any node.
+///
+/// The function must be pure: its result may only depend on the entity's key and state, not on the time or the
+/// configuration. It runs on every change, so it
+/// should also be cheap. If it panics, the change is rolled back.
+///
+/// # Adding and changing indexes
+///
+/// A new index is built in the background while the module keeps serving. Until it is complete, queries on it fail with
+/// `UNAVAILABLE`, and `outpost status` shows the progress.
+///
+/// Whenever the executable or its version changes, Outpost compares the stored entries with the results of the current function, and rebuilds
+/// the index as soon as it finds a difference. Queries can return outdated entries until then, and fail during the
+/// rebuild. To avoid both, add the new function under a new name, and switch the queries over in a second deployment.
+///
+/// # Limits
+///
+/// An entity can have up to 256 values in an index, each of at most 1,024 bytes. A change that exceeds these limits is
+/// rolled back and fails with `INVALID_ARGUMENT`.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::{Entity, Index};
+///
+/// #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+/// struct Ticket {
+///     reference: Option<String>,
+///     assignee: String,
+///     opened_at: u64,
+///     is_open: bool,
+///     tags: Vec<String>,
+/// }
+///
+/// /// Open tickets, by assignee and then by age.
+/// const OPEN: Index<Ticket, (String, u64)> =
+///     Index::new("open", |ticket| ticket.is_open.then(|| (ticket.assignee.clone(), ticket.opened_at)));
+/// const TAGS: Index<Ticket, String> = Index::many("tags", |ticket| ticket.tags.clone());
+/// const REFERENCE: Index<Ticket, String> = Index::unique("reference", |ticket| ticket.reference.clone());
+///
+/// let ticket = Entity::detached("17", Ticket { tags: vec!["billing".into()], ..Ticket::default() });
+/// assert_eq!(OPEN.values(&ticket), []);
+/// assert_eq!(TAGS.values(&ticket), ["billing"]);
+/// ```
+pub struct Index<T, V> {
+    pub(super) name: &'static str,
+    function: ValueFunction<T, V>,
+    pub(super) is_unique: bool,
+}
+
+enum ValueFunction<T, V> {
+    Optional(fn(&Entity<T>) -> Option<V>),
+    Many(fn(&Entity<T>) -> Vec<V>),
+}
+
+impl<T, V: IndexValue> Index<T, V> {
+    /// Creates an index with at most one value per entity. Return `None` to leave an entity out of the index.
+    ///
+    /// The name must consist of 1 to 63 ASCII letters, digits, `-` or `_`, and be unique within the module.
+    pub const fn new(name: &'static str, value: fn(&Entity<T>) -> Option<V>) -> Self {
+        Self { name, function: ValueFunction::Optional(value), is_unique: false }
+    }
+
+    /// Creates an index with any number of values per entity, such as its tags.
+    ///
+    /// A query returns an entity once for each of its values that match.
+    pub const fn many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
+        Self { name, function: ValueFunction::Many(values), is_unique: false }
+    }
+
+    /// Creates an index in which each value belongs to at most one entity, across all shards and nodes.
+    ///
+    /// A change that takes another entity's value is rolled back entirely, and the call fails with `ALREADY_EXISTS`. The
+    /// value becomes available again when its entity changes it or is deleted.
+    ///
+    /// Uniqueness is guaranteed once the index is complete. If existing entities share a value, the build doesn't
+    /// finish until they have been changed, and `outpost status` names one of them.
+    pub const fn unique(name: &'static str, value: fn(&Entity<T>) -> Option<V>) -> Self {
+        Self { name, function: ValueFunction::Optional(value), is_unique: true }
+    }
+
+    /// Creates a [unique](Index::unique) index with any number of values per entity, such as a user's email addresses.
+    pub const fn unique_many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
+        Self { name, function: ValueFunction::Many(values), is_unique: true }
+    }
+
+    /// Returns the values that the index has for an entity. This is mainly useful in unit tests.
+    pub fn values(&self, entity: &Entity<T>) -> Vec<V> {
+        match self.function {
+            ValueFunction::Optional(value) => value(entity).into_iter().collect(),
+            ValueFunction::Many(values) => values(entity),
+        }
+    }
+
+    pub(super) fn definition(&self) -> String {
+        format!("{}{}", if self.is_unique { "unique " } else { "" }, ordered::describe::<V>())
+    }
+}
+
+impl Module {
+    /// Adds an [`Index`] over the module's durable entities.
+    ///
+    /// The module fails to start unless it is durable and its factory has an [`Entities`](crate::Entities) or
+    /// [`DurableMap`](crate::DurableMap) parameter with the state type `T`.
+    #[must_use]
+    pub fn index<T: EntityState, V: IndexValue>(mut self, index: Index<T, V>) -> Self {
+        self.data.indexes.push(IndexDefinition {
+            name: index.name,
+            state_type: StateType::of::<T>(),
+            is_unique: index.is_unique,
+            definition: index.definition().into(),
+            components: V::KINDS,
+            values: Arc::new(move |entity: &dyn Any| {
+                let entity = entity.downcast_ref().expect("the state type is validated at startup");
+                index.values(entity).iter().map(ordered::encode).collect()
+            }),
+        });
+        self
+    }
+}
+
+impl<T, V> Clone for Index<T, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T, V> Copy for Index<T, V> {}
+
+impl<T, V> Clone for ValueFunction<T, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T, V> Copy for ValueFunction<T, V> {}
+
+impl<T, V> fmt::Debug for Index<T, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Index").field("name", &self.name).field("is_unique", &self.is_unique).finish_non_exhaustive()
+    }
+}

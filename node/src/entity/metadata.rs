@@ -1,0 +1,187 @@
+//! The record of an entity's index entries and collections. This module performs no I/O.
+//!
+//! **Invariant (INV-21):** an entity's row lists exactly the index entries that exist for it, because both are written
+//! in the same commit. Any version of the program can therefore remove them, even one that doesn't declare the index.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use outpost_proto::shard::Key;
+use prost::Message;
+
+use crate::{
+    machine::probes::{self, SafetyRule},
+    store::{
+        batch::{CollectionEdits, IndexAction, IndexEdit, RowEdit, RowValue},
+        index_stamps::KEY_INDEX,
+    },
+};
+
+/// The part of an entity's row that Outpost maintains for queries.
+///
+/// It is appended to the encoded reminders, which use tag 1. The tags must never change.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct EntityMetadata {
+    /// Whether the entity has an entry in the key index.
+    #[prost(bool, tag = "2")]
+    pub(super) is_listed: bool,
+    /// The entity's values in the declared indexes, in sorted order.
+    #[prost(message, repeated, tag = "3")]
+    pub(super) values: Vec<IndexedValue>,
+    /// The random ID that the entity's collection rows are stored under.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub(super) collections_id: Option<Vec<u8>>,
+    /// The highest position that has ever been written to each collection.
+    #[prost(btree_map = "string, bytes", tag = "5")]
+    pub(super) last_positions: BTreeMap<String, Vec<u8>>,
+    /// The ID of an import that has not written all of the entity's rows yet. Empty otherwise.
+    #[prost(bytes = "vec", tag = "6")]
+    pub(super) unfinished_import: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(super) struct IndexedValue {
+    #[prost(string, tag = "1")]
+    pub(super) index: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) value: Vec<u8>,
+    #[prost(bool, tag = "3")]
+    pub(super) is_unique: bool,
+}
+
+impl IndexedValue {
+    /// Returns the bytes that the store orders the entry by.
+    ///
+    /// Appending the key lets entities share a value. Without it, the table's primary key enforces uniqueness.
+    pub(super) fn entry(&self, key: &Key) -> Vec<u8> {
+        if self.is_unique { self.value.clone() } else { [&self.value[..], &[0], key.as_bytes()].concat() }
+    }
+
+    fn edit(&self, key: &Key, action: IndexAction) -> IndexEdit {
+        IndexEdit { name: self.index.clone(), entry: self.entry(key), action }
+    }
+}
+
+/// The collection writes of the current transaction.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PendingRows {
+    /// The new value for each collection and encoded position, or `None` if the row was removed.
+    pub(super) writes: BTreeMap<(&'static str, Vec<u8>), Option<RowValue>>,
+    pub(super) last_positions: BTreeMap<&'static str, Vec<u8>>,
+    /// Approximate size of the writes, in bytes.
+    pub(super) bytes: usize,
+    /// Whether the entity was deleted, which discards the rows that were stored before.
+    pub(super) is_reset: bool,
+    /// The new value of [`EntityMetadata::unfinished_import`], or `None` to leave it unchanged.
+    pub(super) unfinished_import: Option<Vec<u8>>,
+}
+
+impl EntityMetadata {
+    /// Returns the metadata of an entity that is not in the store.
+    pub(super) fn empty() -> &'static Self {
+        static EMPTY: LazyLock<EntityMetadata> = LazyLock::new(EntityMetadata::default);
+        &EMPTY
+    }
+
+    /// Wraps the metadata in an `Arc`. All entities without indexed values or collections share one allocation.
+    pub(super) fn into_shared(self) -> Option<Arc<Self>> {
+        static LISTED: LazyLock<Arc<EntityMetadata>> =
+            LazyLock::new(|| Arc::new(EntityMetadata { is_listed: true, ..EntityMetadata::default() }));
+        if self == **LISTED {
+            Some(Arc::clone(&LISTED))
+        } else if self == *Self::empty() {
+            None
+        } else {
+            Some(Arc::new(self))
+        }
+    }
+
+    pub(super) fn contains(&self, value: &IndexedValue) -> bool {
+        self.values.binary_search(value).is_ok()
+    }
+
+    /// Returns the edits that turn this entity's index entries into those of `new`.
+    pub(super) fn index_edits(&self, new: &Self, key: &Key) -> Vec<IndexEdit> {
+        let mut edits = Vec::new();
+        if self.is_listed != new.is_listed {
+            let action = if new.is_listed { IndexAction::Add } else { IndexAction::Remove };
+            edits.push(IndexEdit { name: KEY_INDEX.to_owned(), entry: key.as_bytes().to_vec(), action });
+        }
+        for value in &self.values {
+            if !new.contains(value) && !probes::is_broken(SafetyRule::IndexFollowsState) {
+                edits.push(value.edit(key, IndexAction::Remove));
+            }
+        }
+        for value in &new.values {
+            if !self.contains(value) {
+                edits.push(value.edit(key, if value.is_unique { IndexAction::Claim } else { IndexAction::Add }));
+            }
+        }
+        edits
+    }
+
+    /// Carries the collections of `old` over to this metadata, and applies a transaction's writes to them.
+    pub(super) fn apply_rows(&mut self, old: &Self, pending: PendingRows) -> CollectionEdits {
+        if !pending.is_reset {
+            self.collections_id.clone_from(&old.collections_id);
+            self.unfinished_import.clone_from(&old.unfinished_import);
+        }
+        // An import replaces the rows, but must not make `push` reuse positions that followers have seen.
+        if !pending.is_reset || (self.is_listed && pending.unfinished_import.is_some()) {
+            self.last_positions.clone_from(&old.last_positions);
+        }
+        if let Some(id) = pending.unfinished_import {
+            self.unfinished_import = id;
+        }
+        for (name, position) in pending.last_positions {
+            self.collections_id.get_or_insert_with(|| rand::random::<[u8; 16]>().to_vec());
+            let last = self.last_positions.entry(name.to_owned()).or_default();
+            if position > *last {
+                *last = position;
+            }
+        }
+        let mut rows = Vec::new();
+        if self.collections_id.is_some() {
+            for ((name, entry), value) in pending.writes {
+                rows.push(RowEdit { name, entry, value });
+            }
+        }
+        CollectionEdits { id: self.collections_id.clone(), is_new_id: self.collections_id != old.collections_id, rows }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_values(values: &[(&str, u8, bool)]) -> EntityMetadata {
+        let mut metadata = EntityMetadata { is_listed: true, ..EntityMetadata::default() };
+        for &(index, value, is_unique) in values {
+            metadata.values.push(IndexedValue { index: index.to_owned(), value: vec![value], is_unique });
+        }
+        metadata
+    }
+
+    #[test]
+    fn only_values_that_changed_are_written() {
+        let old = with_values(&[("email", 1, true), ("tag", 1, false), ("tag", 2, false)]);
+        let new = with_values(&[("email", 2, true), ("tag", 2, false)]);
+        let key = Key::new("k");
+        assert_eq!(old.index_edits(&old, &key), []);
+        let edits: Vec<_> = old.index_edits(&new, &key).into_iter().map(|it| (it.entry, it.action)).collect();
+        let removed_tag = (vec![1, 0, b'k'], IndexAction::Remove);
+        assert_eq!(edits, [(vec![1], IndexAction::Remove), removed_tag, (vec![2], IndexAction::Claim)]);
+    }
+
+    #[test]
+    fn recreated_entity_does_not_inherit_rows() {
+        let put = PendingRows { last_positions: BTreeMap::from([("lines", vec![7])]), ..PendingRows::default() };
+        let mut first = EntityMetadata::default();
+        assert!(first.apply_rows(EntityMetadata::empty(), put.clone()).is_new_id);
+        assert!(!EntityMetadata::default().apply_rows(&first, put.clone()).is_new_id);
+        let edits = EntityMetadata::default().apply_rows(&first, PendingRows { is_reset: true, ..put });
+        assert!(edits.is_new_id && edits.id.is_some());
+    }
+}

@@ -1,0 +1,237 @@
+//! The node-wide description of a durable module's data, which its shards and all queries share.
+
+use std::{
+    any::{Any, TypeId},
+    collections::HashMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
+
+use super::{
+    error::{IndexError, QueryError},
+    metadata::IndexedValue,
+    ordered::{IndexValue, MAX_VALUE_LEN},
+};
+use crate::{
+    broadcast::hub::BroadcastHub,
+    context::panics::panic_text,
+    machine::disk,
+    module::{
+        Module,
+        data::{CollectionDefinition, IndexDefinition},
+    },
+    store::{
+        engine::StoreError,
+        index_stamps::{DeclaredIndex, KEY_INDEX, KEY_INDEX_DEFINITION},
+        indexes::IndexProgress,
+        node_store::NodeStore,
+    },
+};
+
+/// Maximum number of values that an entity can have in one index.
+const MAX_VALUES: usize = 256;
+/// Maximum number of a module's shards on one node that delete a prefix at the same time.
+const MAX_CONCURRENT_PURGES: usize = 4;
+/// How long the progress of a module's indexes is cached.
+const PROGRESS_TTL: Duration = Duration::from_millis(500);
+/// How long a failed query continues to be reported as a problem.
+const FAILURE_REPORT_DURATION: Duration = Duration::from_secs(30);
+
+pub(crate) struct EntityModel {
+    pub(super) module: Arc<str>,
+    pub(super) store: Arc<NodeStore>,
+    state_type: TypeId,
+    /// The `Versions<T>` of the entity state.
+    pub(super) versions: Arc<dyn Any + Send + Sync>,
+    pub(super) indexes: Vec<IndexDefinition>,
+    /// The key index, followed by `indexes`.
+    pub(super) declared: Vec<DeclaredIndex>,
+    pub(super) collections: Vec<CollectionDefinition>,
+    hub: OnceLock<Arc<BroadcastHub>>,
+    /// The live queries that have watchers on this node.
+    pub(super) live_queries: Mutex<HashMap<Vec<u8>, Weak<dyn Any + Send + Sync>>>,
+    /// Lets one shard at a time build its indexes, so that a build adds little latency to calls.
+    pub(super) sweeps: Semaphore,
+    pub(super) purges: Semaphore,
+    /// Wakes the shards that report problems with indexes and queries.
+    pub(super) on_problem: Notify,
+    query_failure: Mutex<Option<(Instant, String)>>,
+    progress: tokio::sync::Mutex<Option<(Instant, Vec<IndexProgress>)>>,
+}
+
+debug_fields!(EntityModel { module });
+
+impl EntityModel {
+    /// Returns the model for a module, or `None` if it has no durable entities. `version` is the application's version.
+    fn new(module: &Module, version: &str, store: &Arc<NodeStore>) -> Option<Self> {
+        let state_type = module.stored_type()?;
+        // A companion dispatcher has no keys, and must not be mistaken for a module that deletions apply to.
+        let definition = if module.delivers_for.is_some() { "unused" } else { KEY_INDEX_DEFINITION };
+        let keys = DeclaredIndex { name: KEY_INDEX, definition: definition.into(), program: "outpost".into() };
+        let mut declared = vec![keys];
+        for index in &module.data.indexes {
+            let build = blake3::hash(format!("{version} {}", disk::program_digest()).as_bytes());
+            let program = build.to_hex()[..16].into();
+            declared.push(DeclaredIndex { name: index.name, definition: Arc::clone(&index.definition), program });
+        }
+        Some(Self {
+            module: module.name.as_str().into(),
+            store: Arc::clone(store),
+            state_type,
+            versions: module.states.first()?.versions.clone()?,
+            indexes: module.data.indexes.clone(),
+            declared,
+            collections: module.data.collections.clone(),
+            hub: OnceLock::new(),
+            live_queries: Mutex::default(),
+            sweeps: Semaphore::new(1),
+            purges: Semaphore::new(MAX_CONCURRENT_PURGES),
+            on_problem: Notify::new(),
+            query_failure: Mutex::default(),
+            progress: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Connects the model to the node's broadcasts, which only exist once the node is running.
+    pub(super) fn attach(self: &Arc<Self>, hub: &Arc<BroadcastHub>) -> Arc<Self> {
+        self.hub.get_or_init(|| Arc::clone(hub));
+        Arc::clone(self)
+    }
+
+    pub(super) fn hub(&self) -> &Arc<BroadcastHub> {
+        self.hub.get().expect("a model is attached before a factory receives it")
+    }
+
+    /// Checks that the module declares a collection with this name and positions of type `P`.
+    pub(super) fn check_collection<P: IndexValue>(&self, name: &'static str) -> Result<(), QueryError> {
+        if self.collections.iter().any(|it| it.name == name && it.position == P::KINDS) {
+            return Ok(());
+        }
+        Err(QueryError::Undeclared { kind: "collection", name })
+    }
+
+    /// Returns the sorted values of an `Entity<T>` in all indexes.
+    pub(super) fn values_of(&self, entity: &dyn Any) -> Result<Vec<IndexedValue>, IndexError> {
+        let mut values = Vec::new();
+        for index in &self.indexes {
+            add_values(index, entity, &mut values)?;
+        }
+        values.sort_unstable();
+        Ok(values)
+    }
+
+    /// Returns the progress of each declared index, starting with the key index.
+    pub(super) async fn progress(&self) -> Result<Vec<IndexProgress>, StoreError> {
+        let mut cached = self.progress.lock().await;
+        if let Some((read_at, progress)) = &*cached
+            && read_at.elapsed() < PROGRESS_TTL
+        {
+            return Ok(progress.clone());
+        }
+        let stored = self.store.database.index_progress(&self.module).await?;
+        let mut progress = Vec::new();
+        for DeclaredIndex { name, definition, .. } in &self.declared {
+            let found = stored.iter().find(|it| it.name == *name && *it.definition == **definition);
+            progress.push(found.cloned().unwrap_or_else(|| IndexProgress {
+                name: (*name).to_owned(),
+                definition: definition.to_string(),
+                ..IndexProgress::default()
+            }));
+        }
+        *cached = Some((Instant::now(), progress.clone()));
+        Ok(progress)
+    }
+
+    /// Records why a query failed. The reason is only shown to operators.
+    pub(super) fn report_query_failure(&self, text: String) {
+        if self.query_failure().is_none() {
+            tracing::error!(module = %self.module, "{text}");
+        }
+        *self.query_failure.lock() = Some((Instant::now(), text));
+        self.on_problem.notify_waiters();
+    }
+
+    /// Returns the reason why a query has recently failed.
+    pub(super) fn query_failure(&self) -> Option<String> {
+        let (failed_at, text) = self.query_failure.lock().clone()?;
+        (failed_at.elapsed() < FAILURE_REPORT_DURATION).then_some(text)
+    }
+}
+
+/// Appends the distinct values of an `Entity<T>` in one index. Appends nothing if it returns an error.
+pub(super) fn add_values(
+    index: &IndexDefinition,
+    entity: &dyn Any,
+    values: &mut Vec<IndexedValue>,
+) -> Result<(), IndexError> {
+    let name = index.name;
+    let computed = catch_unwind(AssertUnwindSafe(|| (index.values)(entity)));
+    let mut computed = computed.map_err(|panic| IndexError::Panicked { name, message: panic_text(&*panic) })?;
+    computed.sort_unstable();
+    computed.dedup();
+    if computed.len() > MAX_VALUES {
+        return Err(IndexError::TooManyValues { name, count: computed.len(), limit: MAX_VALUES });
+    }
+    if let Some(value) = computed.iter().find(|value| value.len() > MAX_VALUE_LEN) {
+        return Err(IndexError::ValueTooLarge { name, size: value.len(), limit: MAX_VALUE_LEN });
+    }
+    for value in computed {
+        values.push(IndexedValue { index: name.to_owned(), value, is_unique: index.is_unique });
+    }
+    Ok(())
+}
+
+/// The models of all durable modules in a program. Empty if the node has no store.
+#[derive(Debug, Default)]
+pub(crate) struct ProgramModels(Vec<Arc<EntityModel>>);
+
+impl ProgramModels {
+    pub(crate) fn new(modules: &[Module], version: &str, store: Option<&Arc<NodeStore>>) -> Self {
+        let models = modules.iter().filter_map(|module| EntityModel::new(module, version, store?));
+        Self(models.map(Arc::new).collect())
+    }
+
+    pub(crate) fn get(&self, module: &str) -> Option<&Arc<EntityModel>> {
+        self.0.iter().find(|model| *model.module == *module)
+    }
+
+    /// Returns the models that `module` may use.
+    pub(crate) fn visible_to(&self, module: &Module, program: &[Module]) -> VisibleModels {
+        let own = self.get(&module.name).cloned();
+        let mut visible = VisibleModels { readable: own.iter().cloned().collect(), own, deletable: Vec::new() };
+        for other in program {
+            let Some(model) = self.get(&other.name) else { continue };
+            if other.data.readers.contains(&module.name) {
+                visible.readable.push(Arc::clone(model));
+            }
+            // A companion dispatcher has no entities of its own.
+            if other.delivers_for.is_none() {
+                visible.deletable.push(Arc::clone(model));
+            }
+        }
+        visible
+    }
+}
+
+/// The models that one module has access to.
+#[derive(Debug, Default)]
+pub(crate) struct VisibleModels {
+    pub(super) own: Option<Arc<EntityModel>>,
+    /// The models that the module may query, starting with its own.
+    readable: Vec<Arc<EntityModel>>,
+    /// The models that deleting a prefix applies to.
+    pub(super) deletable: Vec<Arc<EntityModel>>,
+}
+
+impl VisibleModels {
+    pub(super) fn readable<T: 'static>(&self) -> Option<&Arc<EntityModel>> {
+        self.readable.iter().find(|model| model.state_type == TypeId::of::<T>())
+    }
+}

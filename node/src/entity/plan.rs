@@ -1,0 +1,263 @@
+//! Executes a query, without regard to the types of its values.
+
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
+
+use outpost_proto::shard::Key;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    error::QueryError,
+    model::EntityModel,
+    ordered::{END, MAX_VALUE_LEN, Part},
+    page_token::{PageCursor, TokenKey},
+};
+use crate::{
+    store::{
+        batch::RowValue,
+        engine::StoreError,
+        index_stamps::{DeclaredIndex, KEY_INDEX},
+        range_read::{MAX_PAGE_BYTES, RangePage, RangeRead, RangeRow, RangeSource, prefix_end},
+    },
+    util::Backoff,
+};
+
+const DEFAULT_LIMIT: u32 = 100;
+pub(super) const MAX_LIMIT: u32 = 1000;
+/// Maximum time that a read waits in the store's queue and for its response.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a query waits for an unfinished index. This covers the startup of a cluster and the build of a small index.
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
+const READY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(250));
+
+#[derive(Debug, Clone)]
+pub(super) struct QueryPlan {
+    /// The module that is queried, or `None` for a detached entity.
+    pub(super) model: Option<Arc<EntityModel>>,
+    /// The range to read. Its limit is the size of a page.
+    pub(super) read: RangeRead,
+    /// The encoded components that all values must start with.
+    pub(super) prefix: Vec<u8>,
+    pub(super) token: String,
+    /// Whether the store can contain matching rows.
+    pub(super) has_stored_rows: bool,
+    /// The uncommitted writes of the current transaction, which take precedence over the stored rows.
+    pub(super) pending: BTreeMap<Vec<u8>, Option<RowValue>>,
+}
+
+/// A page whose rows have not been decoded. Every row has a value.
+#[derive(Debug)]
+pub(super) struct EncodedPage {
+    pub(super) rows: Vec<RangeRow>,
+    pub(super) next_token: String,
+    /// The range of entries that determine the contents of the page.
+    pub(super) covered: RangeRead,
+}
+
+impl QueryPlan {
+    fn new(model: Option<Arc<EntityModel>>, name: &'static str, source: RangeSource) -> Self {
+        let read = RangeRead {
+            module: model.as_ref().map_or_else(|| "detached".into(), |model| Arc::clone(&model.module)),
+            name,
+            source,
+            from: Vec::new(),
+            to: vec![END],
+            is_descending: false,
+            limit: DEFAULT_LIMIT as usize,
+        };
+        Self { model, read, prefix: Vec::new(), token: String::new(), has_stored_rows: true, pending: BTreeMap::new() }
+    }
+
+    pub(super) fn index(model: &Arc<EntityModel>, index: &DeclaredIndex) -> Self {
+        Self::new(Some(Arc::clone(model)), index.name, RangeSource::Index { definition: Arc::clone(&index.definition) })
+    }
+
+    pub(super) fn keys(model: &Arc<EntityModel>, prefix: &[u8]) -> Self {
+        let mut plan = Self::index(model, &model.declared[0]);
+        plan.read.from = prefix.to_vec();
+        plan.read.to = prefix_end(prefix);
+        plan
+    }
+
+    pub(super) fn collection(model: Option<Arc<EntityModel>>, name: &'static str, key: Key) -> Self {
+        Self::new(model, name, RangeSource::Collection { key })
+    }
+
+    /// Describes the index or collection, for error messages.
+    pub(super) fn subject(&self) -> String {
+        let RangeRead { module, name, source, .. } = &self.read;
+        match source {
+            RangeSource::Index { .. } if *name == KEY_INDEX => format!("the list of keys of module `{module}`"),
+            RangeSource::Index { .. } => format!("index `{name}` of module `{module}`"),
+            RangeSource::Collection { .. } => format!("collection `{name}` of module `{module}`"),
+        }
+    }
+
+    /// Returns the prefix followed by `part`.
+    fn extend_prefix(&self, part: &Part<'_>) -> Result<Vec<u8>, QueryError> {
+        let mut value = self.prefix.clone();
+        part.encode(&mut value);
+        if value.len() > MAX_VALUE_LEN {
+            return Err(QueryError::ValueTooLarge { subject: self.subject(), size: value.len(), limit: MAX_VALUE_LEN });
+        }
+        Ok(value)
+    }
+
+    /// Requires the next component to equal `part`.
+    pub(super) fn add_prefix(&mut self, part: &Part<'_>) -> Result<(), QueryError> {
+        self.prefix = self.extend_prefix(part)?;
+        self.select(self.prefix.clone());
+        Ok(())
+    }
+
+    /// Requires the next component to be a string that starts with `text`.
+    pub(super) fn set_starts_with(&mut self, text: &str) -> Result<(), QueryError> {
+        let mut start = self.extend_prefix(&Part::String(text.into()))?;
+        // Without its terminator, the string is a prefix of all longer ones.
+        start.pop();
+        self.select(start);
+        Ok(())
+    }
+
+    fn select(&mut self, start: Vec<u8>) {
+        self.read.to = [&start[..], &[END]].concat();
+        self.read.from = start;
+    }
+
+    /// Requires the next component to be in a range.
+    pub(super) fn set_range(&mut self, start: Bound<Part<'_>>, end: Bound<Part<'_>>) -> Result<(), QueryError> {
+        match start {
+            Bound::Included(part) => self.read.from = self.extend_prefix(&part)?,
+            Bound::Excluded(part) => self.read.from = [self.extend_prefix(&part)?, vec![END]].concat(),
+            Bound::Unbounded => {}
+        }
+        match end {
+            Bound::Included(part) => self.read.to = [self.extend_prefix(&part)?, vec![END]].concat(),
+            Bound::Excluded(part) => self.read.to = self.extend_prefix(&part)?,
+            Bound::Unbounded => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_limit(&mut self, limit: u32) {
+        self.read.limit = if limit == 0 { DEFAULT_LIMIT } else { limit.min(MAX_LIMIT) } as usize;
+    }
+
+    /// Returns bytes that identify the query, apart from its limit and token.
+    pub(super) fn identity(&self) -> Vec<u8> {
+        let RangeRead { module, name, source, from, to, is_descending, .. } = &self.read;
+        let source = match source {
+            RangeSource::Index { definition } => Part::String((**definition).into()),
+            RangeSource::Collection { key } => Part::Bytes(key.as_bytes().into()),
+        };
+        let mut identity = Vec::new();
+        for bytes in [module.as_bytes(), name.as_bytes(), from, to] {
+            Part::Bytes(bytes.into()).encode(&mut identity);
+        }
+        source.encode(&mut identity);
+        Part::Bool(*is_descending).encode(&mut identity);
+        identity
+    }
+
+    fn token_key(&self) -> Result<TokenKey, QueryError> {
+        let Some(model) = &self.model else { return Ok(TokenKey::new("", &self.identity())) };
+        let store_id = model.store.id().ok_or_else(|| QueryError::Store { subject: self.subject() })?;
+        Ok(TokenKey::new(&store_id, &self.identity()))
+    }
+
+    /// Reads one page. This method is cancel safe.
+    pub(super) async fn fetch(&self) -> Result<EncodedPage, QueryError> {
+        let limit = self.read.limit;
+        let mut covered = self.read.clone();
+        let mut id = None;
+        if !self.token.is_empty() {
+            let cursor = self.token_key()?.open(&self.token).ok_or(QueryError::InvalidToken)?;
+            covered.skip_past(&cursor.entry);
+            id = cursor.id;
+        }
+        // One extra row tells us whether another page follows.
+        let mut remaining = RangeRead { limit: limit + 1 + self.pending.len().min(limit), ..covered.clone() };
+        let mut rows = Vec::new();
+        let mut has_more = true;
+        // This only repeats if the transaction has removed many of the stored rows.
+        while has_more && rows.len() <= limit && rows.iter().map(RangeRow::size).sum::<usize>() <= MAX_PAGE_BYTES {
+            let page = self.read_stored(&remaining).await?;
+            if id.is_some() && id != page.id {
+                return Err(QueryError::StaleToken { subject: self.subject() });
+            }
+            has_more = remaining.is_truncated(&page);
+            let mut merged = remaining.clone();
+            if has_more && let Some(last) = page.rows.last() {
+                merged.stop_at(&last.entry);
+                remaining.skip_past(&last.entry);
+            }
+            id = page.id;
+            rows.extend(self.merge_pending(page.rows, &merged));
+        }
+
+        has_more |= rows.len() > limit;
+        let mut next_token = String::new();
+        if has_more && let Some(last) = rows.last() {
+            covered.stop_at(&last.entry);
+            let entry = rows[rows.len().min(limit) - 1].entry.clone();
+            next_token = self.token_key()?.seal(&PageCursor { id, entry });
+        }
+        rows.truncate(limit);
+        Ok(EncodedPage { rows, next_token, covered })
+    }
+
+    /// Applies the pending writes in `range` to the rows that the store has for it.
+    fn merge_pending(&self, mut rows: Vec<RangeRow>, range: &RangeRead) -> Vec<RangeRow> {
+        if !self.pending.is_empty() {
+            rows.retain(|row| !self.pending.contains_key(&row.entry));
+            for (entry, value) in self.pending.iter().filter(|(entry, _)| range.contains(entry)) {
+                rows.push(RangeRow { entry: entry.clone(), key: Key::new(""), value: value.clone() });
+            }
+            rows.sort_by(|one, other| one.entry.cmp(&other.entry));
+            if range.is_descending {
+                rows.reverse();
+            }
+        }
+        rows.retain(|row| row.value.is_some());
+        rows
+    }
+
+    /// Reads from the store, waiting briefly if the index is not ready.
+    pub(super) async fn read_stored(&self, read: &RangeRead) -> Result<RangePage, QueryError> {
+        let model = match &self.model {
+            Some(model) if self.has_stored_rows => model,
+            _ => return Ok(RangePage::default()),
+        };
+        let started_at = Instant::now();
+        let mut attempts = 0;
+        loop {
+            let page = match timeout(READ_TIMEOUT, model.store.read(read.clone())).await {
+                Ok(Ok(page)) => page,
+                Ok(Err(error)) => return Err(self.store_error(model, &error)),
+                Err(_) => return Err(self.store_error(model, &format!("timed out after {READ_TIMEOUT:?}"))),
+            };
+            if page.id.is_some() || matches!(read.source, RangeSource::Collection { .. }) {
+                return Ok(page);
+            }
+            if started_at.elapsed() >= READY_TIMEOUT {
+                return Err(self.not_ready(model).await.unwrap_or_else(|error| self.store_error(model, &error)));
+            }
+            attempts += 1;
+            sleep(READY_BACKOFF.delay(attempts)).await;
+        }
+    }
+
+    async fn not_ready(&self, model: &EntityModel) -> Result<QueryError, StoreError> {
+        model.on_problem.notify_waiters();
+        let progress = model.progress().await?.into_iter().find(|index| index.name == self.read.name);
+        Ok(QueryError::NotReady { subject: self.subject(), reason: progress.unwrap_or_default().describe() })
+    }
+
+    fn store_error(&self, model: &EntityModel, error: &dyn std::fmt::Display) -> QueryError {
+        let subject = self.subject();
+        // An outage is reported once for the whole node.
+        if !model.store.is_unreachable() {
+            model.report_query_failure(format!("failed to read {subject}: {error}"));
+        }
+        QueryError::Store { subject }
+    }
+}

@@ -1,0 +1,152 @@
+//! Removes a shard's share of a deleted key prefix.
+//!
+//! ```text
+//! tombstone: loads and saves fail ─▶ delete the entities ─▶ discard their pending calls ─▶ confirm the range
+//! the shard that confirms the last range also removes cached responses and collection rows, and marks it as done
+//! ```
+//!
+//! **Invariant (INV-24):** a shard only confirms its range while it rejects all calls to the prefix, and after every
+//! call that was already running has finished. Later owners learn about the tombstone before they serve.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::{FutureExt as _, future::try_join_all};
+use outpost_proto::shard::{HashRange, Key};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    live::EntityRuntime,
+    storage::EntityStorage,
+    transaction::{DedupeRecords, EntityTransaction},
+    value::{Entity, EntityState},
+};
+use crate::{
+    BoxError,
+    context::error::CallError,
+    store::{
+        index_stamps::KEY_INDEX,
+        tombstones::{Deletion, covered_hashes},
+    },
+    supervision::Problem,
+};
+
+/// Number of entities that a shard deletes concurrently.
+const PAGE: usize = 32;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a deletion has to keep failing before it is reported.
+const REPORT_DELAY: Duration = Duration::from_secs(10);
+
+impl<T: EntityState> EntityRuntime<T> {
+    /// Carries out the module's pending deletions in this shard. Never returns.
+    pub(super) async fn purge_loop(&self, storage: &EntityStorage) {
+        let supervisor = self.context.tasks.supervisor();
+        let shard = self.context.module();
+        let mut tombstones = storage.rows.node.tombstones().subscribe();
+        let mut confirmed = BTreeSet::new();
+        let mut failing_since = None;
+        loop {
+            // A confirmation may have been lost if the store's revision has changed.
+            let revision = storage.rows.node.revision();
+            let pending = tombstones.borrow_and_update().pending(shard.module());
+            confirmed.retain(|(id, at)| *at == revision && pending.iter().any(|deletion| deletion.id == *id));
+            let mut failure = None;
+            for deletion in &pending {
+                if confirmed.contains(&(deletion.id, revision)) {
+                    continue;
+                }
+                match self.purge(storage, deletion).boxed().await {
+                    Ok(()) => drop(confirmed.insert((deletion.id, revision))),
+                    Err(error) => {
+                        failure = Some(format!("failed to delete prefix {:?}: {error}", Key::new(&deletion.prefix)))
+                    }
+                }
+            }
+            if let Some(text) = failure {
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= REPORT_DELAY {
+                    supervisor.report_problem(Problem::Deletion, shard, &text);
+                }
+                sleep(RETRY_DELAY).await;
+            } else {
+                failing_since = None;
+                supervisor.resolve_problem(Problem::Deletion, shard);
+                // This can't fail, because `storage` keeps the sender alive.
+                let _ = tombstones.changed().await;
+            }
+        }
+    }
+
+    async fn purge(&self, storage: &EntityStorage, deletion: &Deletion) -> Result<(), BoxError> {
+        let node = &storage.rows.node;
+        let range = self.context.range();
+        let mut stamps = storage.stamps.subscribe();
+        stamps.wait_for(|stamps| stamps.iter().any(|stamp| stamp.name == KEY_INDEX && stamp.is_complete)).await?;
+        let _turn = storage.model.purges.acquire().await;
+
+        if covered_hashes(&node.database.deleted_ranges(deletion).await?, range) < range.size() {
+            // The ranges are also empty once a deletion has finished. Its prefix may then have been released, and we
+            // would discard the calls of new entities.
+            node.refresh_tombstones().await?;
+            if !node.tombstones().borrow().is_pending(deletion) {
+                return Ok(());
+            }
+            self.delete_entities(storage, &deletion.prefix).await?;
+            let discarded = node.database.discard_sent(deletion, range).await;
+            // Even a failed statement may have deleted some entries.
+            if discarded != Ok(0)
+                && let Some(dispatcher) = &storage.dispatcher
+            {
+                dispatcher.rescan();
+            }
+            discarded?;
+            storage.rows.confirm_deletion(deletion, range).await?;
+        }
+        if covered_hashes(&node.database.deleted_ranges(deletion).await?, HashRange::ALL) == HashRange::ALL.size() {
+            node.database.discard_responses(deletion, self.context.clock.now()).await?;
+            while node.database.remove_detached_rows(&deletion.module).await? {}
+            node.update_deletions(vec![node.database.finish_deletion(deletion)]).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_entities(&self, storage: &EntityStorage, prefix: &[u8]) -> Result<(), BoxError> {
+        // Start with the entities in memory. Taking their locks waits for the calls that are still running, whose
+        // entities might not be in the store yet.
+        let mut keys: Vec<Key> = self.table.cells().iter().map(|cell| cell.key.clone()).collect();
+        keys.retain(|key| key.as_bytes().starts_with(prefix));
+        for chunk in keys.chunks(PAGE) {
+            self.delete_all(storage, chunk).await?;
+        }
+        storage.rows.settle().await?;
+        let database = &storage.rows.node.database;
+        let range = self.context.range();
+        let mut after = None;
+        loop {
+            let keys = database.keys_with_prefix(&storage.model.module, range, prefix, after.as_ref(), PAGE).await?;
+            let Some(last) = keys.last() else { return Ok(()) };
+            after = Some(last.clone());
+            self.delete_all(storage, &keys).await?;
+        }
+    }
+
+    async fn delete_all(&self, storage: &EntityStorage, keys: &[Key]) -> Result<(), CallError> {
+        let mut deletes = Vec::with_capacity(keys.len());
+        for key in keys {
+            deletes.push(self.delete_one(storage, key).boxed());
+        }
+        let deleted = try_join_all(deletes).await;
+        // No method ran, so the application's own watchers have not been notified.
+        storage.model.hub().invalidate();
+        deleted.map(drop)
+    }
+
+    async fn delete_one(&self, storage: &EntityStorage, key: &Key) -> Result<(), CallError> {
+        let cell = self.open_cell(key.clone()).await?;
+        let locked = self.lock(&cell).await?;
+        // The prefix may have been released while this shard was working from an outdated copy.
+        if !storage.rows.is_deleted(key) {
+            return Ok(());
+        }
+        let transaction = EntityTransaction::replace(self, &cell, locked, Entity::empty(key.clone())).await?;
+        transaction.commit(DedupeRecords::default(), Vec::new()).await
+    }
+}

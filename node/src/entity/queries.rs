@@ -1,0 +1,248 @@
+//! The [`Queries`] factory parameter.
+
+use std::{fmt, marker::PhantomData, sync::Arc};
+
+use futures_util::stream::BoxStream;
+use outpost_proto::shard::{AsKey, Key, MAX_KEY};
+use tonic::Status;
+
+use super::{
+    collection::{Collection, CollectionValue},
+    error::QueryError,
+    follow,
+    index::Index,
+    model::{EntityModel, VisibleModels},
+    notices,
+    ordered::{self, IndexValue},
+    page::RowDecoder,
+    plan::QueryPlan,
+    query::{Query, failed_stream},
+    value::EntityState,
+    versions::Versions,
+};
+use crate::{
+    module::{FactoryInputs, Module, Parameter, Requirements, data::StateType},
+    store::{batch::RowValue, range_read::RangeRow},
+};
+
+/// Read access to all durable entities with the state `T`, across all shards.
+///
+/// Add a `Queries<T>` parameter to a module's factory to obtain one. The entities must belong to that module, or to one
+/// that lists it in [`Module::readable_by`]. This type is cheap to clone.
+///
+/// Queries read the store directly, so they neither wake entities nor wait for their locks, and they keep working while
+/// shards move. A query sees every change whose call had returned when the query started, on any node. It never sees
+/// uncommitted changes, not even those of the method that runs it.
+///
+/// Don't run a query in the factory itself. On a new store, indexes only become ready once the module has started.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::{Index, Queries};
+/// use tonic::Status;
+///
+/// #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+/// struct User {
+///     email: Option<String>,
+/// }
+///
+/// const EMAIL: Index<User, String> = Index::unique("email", |user| Some(user.email.as_ref()?.to_lowercase()));
+///
+/// async fn user_id(users: &Queries<User>, email: &str) -> Result<String, Status> {
+///     match users.find(EMAIL, &email.to_lowercase()).await? {
+///         Some((key, _user)) => Ok(key.to_string()),
+///         None => Err(Status::not_found("unknown email address")),
+///     }
+/// }
+/// ```
+pub struct Queries<T> {
+    /// The owner's model, or `None` if the node has no store.
+    model: Option<Arc<EntityModel>>,
+    _state: PhantomData<fn() -> T>,
+}
+
+impl<T: EntityState> Queries<T> {
+    /// Creates a value that is not connected to a node, for use in unit tests. All of its queries fail.
+    #[must_use]
+    pub fn detached() -> Self {
+        Self { model: None, _state: PhantomData }
+    }
+
+    /// Starts a query over an index, which yields `(key, state)` pairs.
+    pub fn index<V: IndexValue>(&self, index: Index<T, V>) -> Query<(Key, T), V> {
+        let plan = self.model().and_then(|model| {
+            let definition = index.definition();
+            let found = model.declared.iter().find(|it| it.name == index.name && *it.definition == *definition);
+            let found = found.ok_or(QueryError::Undeclared { kind: "index", name: index.name })?;
+            Ok(QueryPlan::index(model, found))
+        });
+        Query::new(plan, self.decoder())
+    }
+
+    /// Returns the key and state of the entity that has `value` in a unique index.
+    ///
+    /// If the index is not unique, this returns the matching entity with the lowest key.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as a [`Query`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn find<V: IndexValue>(&self, index: Index<T, V>, value: &V) -> Result<Option<(Key, T)>, Status> {
+        self.index(index).only(value).await
+    }
+
+    /// Returns the committed state of one entity, or `None` if it doesn't exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as a [`Query`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub fn get(&self, key: &(impl AsKey + ?Sized)) -> impl Future<Output = Result<Option<T>, Status>> + Send {
+        let key = Key::new(key);
+        let mut query = self.keys(&key);
+        if let Ok(plan) = &mut query.plan {
+            plan.read.stop_at(key.as_bytes());
+        }
+        async move { Ok(query.await?.items.pop().map(|(_, state)| state)) }
+    }
+
+    /// Starts a query over the entities whose keys start with `prefix`, which yields `(key, state)` pairs.
+    ///
+    /// This doesn't require an index. Keys are ordered bytewise, so `"10"` comes before `"9"`. An empty prefix selects
+    /// all entities.
+    pub fn keys(&self, prefix: &(impl AsKey + ?Sized)) -> Query<(Key, T)> {
+        let plan = self.model().and_then(|model| {
+            let prefix = checked_key(prefix)?;
+            Ok(QueryPlan::keys(model, prefix.as_bytes()))
+        });
+        Query::new(plan, self.decoder())
+    }
+
+    /// Starts a query over the committed rows of one entity's collection, which yields `(position, value)` pairs.
+    ///
+    /// Inside a method of that entity, use [`Collection::query`] instead, which also sees the method's own writes.
+    pub fn collection<P: IndexValue, V: CollectionValue>(
+        &self,
+        collection: Collection<T, P, V>,
+        key: &(impl AsKey + ?Sized),
+    ) -> Query<(P, V), P> {
+        let plan = self.model().and_then(|model| {
+            model.check_collection::<P>(collection.name)?;
+            Ok(QueryPlan::collection(Some(Arc::clone(model)), collection.name, checked_key(key)?))
+        });
+        Query::new(plan, collection.decoder())
+    }
+
+    /// Returns a stream of an entity's rows that come after the position `after`: first the stored rows, and then new
+    /// ones as they are committed. Pass `None` to start at the beginning.
+    ///
+    /// Each row is yielded exactly once and in order, regardless of moves and crashes. To resume, pass the last position
+    /// that the consumer received. With server-sent events, use the position as the event ID and pass on the
+    /// `Last-Event-ID` header.
+    ///
+    /// This is meant for collections that are appended to, as with [`Collection::push`]. The stream doesn't go back for
+    /// a row that is inserted or replaced at an earlier position. Positions start again if an entity is deleted and
+    /// recreated, which a consumer that resumes from an old position cannot detect, so don't reuse such keys.
+    ///
+    /// If the entity doesn't exist yet, the stream waits for its first row.
+    ///
+    /// # Errors
+    ///
+    /// The stream waits for the store to return after an outage. It yields an error and ends with:
+    ///
+    /// - `NOT_FOUND` if the entity has rows and is deleted or overwritten by an import, or if it doesn't exist and
+    ///   `after` is neither `None` nor 0.
+    /// - `DATA_LOSS` if the last row that was yielded is gone after a failover or restore of the store.
+    /// - `INTERNAL` if the module doesn't declare the collection, or if a row cannot be decoded.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use futures_util::TryStreamExt as _;
+    /// # use outpost::{Collection, Queries};
+    /// # type Room = String;
+    /// const MESSAGES: Collection<Room, u64, String> = Collection::new("messages");
+    ///
+    /// async fn print(rooms: &Queries<Room>, last_seen: Option<u64>) -> Result<(), tonic::Status> {
+    ///     let mut messages = rooms.follow(MESSAGES, "lobby", last_seen);
+    ///     while let Some((number, text)) = messages.try_next().await? {
+    ///         println!("{number}: {text}");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn follow<P: IndexValue, V: CollectionValue>(
+        &self,
+        collection: Collection<T, P, V>,
+        key: &(impl AsKey + ?Sized),
+        after: Option<P>,
+    ) -> BoxStream<'static, Result<(P, V), Status>> {
+        match self.collection(collection, key).plan {
+            Ok(plan) => follow::rows(plan, after.as_ref().map(ordered::encode), collection.decoder()),
+            Err(error) => failed_stream(error),
+        }
+    }
+
+    fn model(&self) -> Result<&Arc<EntityModel>, QueryError> {
+        self.model.as_ref().ok_or(QueryError::NoStore)
+    }
+
+    fn decoder(&self) -> RowDecoder<(Key, T)> {
+        let versions = self.model.as_ref().and_then(|model| Arc::clone(&model.versions).downcast().ok());
+        let versions: Arc<Versions<T>> = versions.unwrap_or_default();
+        Arc::new(move |row: &RangeRow, value: &RowValue| {
+            Ok((row.key.clone(), versions.read_known_fields(value.version, &value.json)?))
+        })
+    }
+}
+
+fn checked_key(key: &(impl AsKey + ?Sized)) -> Result<Key, QueryError> {
+    let key = Key::new(key);
+    let size = key.as_bytes().len();
+    if size > MAX_KEY { Err(QueryError::KeyTooLarge { size, limit: MAX_KEY }) } else { Ok(key) }
+}
+
+impl Module {
+    /// Allows other modules to query this module's durable entities, by taking a [`Queries`] parameter.
+    ///
+    /// By default, only the module itself can do so, and others have to call its methods. Use this for a web module
+    /// that shows lists or live updates, whose streams then survive moves. The readers can see every entity, so they
+    /// are responsible for checking what their clients may access.
+    #[must_use]
+    pub fn readable_by<'a>(mut self, modules: impl IntoIterator<Item = &'a str>) -> Self {
+        self.data.readers.extend(modules.into_iter().map(str::to_owned));
+        self
+    }
+}
+
+impl<T: EntityState> Parameter for Queries<T> {
+    fn declare(requirements: &mut Requirements) {
+        requirements.queried.push(StateType::of::<T>());
+    }
+
+    fn take(inputs: &mut FactoryInputs) -> Self {
+        let models = inputs.context.shared.get::<VisibleModels>().unwrap_or_default();
+        // Connect to the other nodes now, rather than when the first live query starts.
+        notices::open(&inputs.topics);
+        Self { model: models.readable::<T>().map(|model| model.attach(&inputs.topics)), _state: PhantomData }
+    }
+}
+
+impl<T> Clone for Queries<T> {
+    fn clone(&self) -> Self {
+        Self { model: self.model.clone(), _state: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Queries<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Queries").field(&self.model).finish()
+    }
+}

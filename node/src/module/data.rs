@@ -1,0 +1,104 @@
+//! Type-erased declarations of a module's indexes and collections, and of the modules that may query them.
+
+use std::{
+    any::{Any, TypeId, type_name},
+    collections::BTreeSet,
+    sync::Arc,
+};
+
+use outpost_placement::StateSchema;
+
+use crate::{BoxError, store::batch::RowValue};
+
+/// Maximum length of an index or collection name.
+const MAX_NAME_LEN: usize = 63;
+
+/// The type of an entity's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StateType {
+    pub(crate) id: TypeId,
+    pub(crate) name: &'static str,
+}
+
+impl StateType {
+    pub(crate) fn of<T: 'static>() -> Self {
+        Self { id: TypeId::of::<T>(), name: type_name::<T>() }
+    }
+}
+
+/// Returns the encoded values for an `Entity<T>`. This runs module code, which may panic.
+pub(crate) type IndexFunction = Arc<dyn Fn(&dyn Any) -> Vec<Vec<u8>> + Send + Sync>;
+/// Checks an encoded position and converts a row to the current version. This runs module code, which may panic.
+pub(crate) type RowUpgrade = Arc<dyn Fn(&[u8], &RowValue) -> Result<RowValue, BoxError> + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) struct IndexDefinition {
+    pub(crate) name: &'static str,
+    pub(crate) state_type: StateType,
+    pub(crate) is_unique: bool,
+    /// The type of the values, such as `unique (string, integer)`.
+    pub(crate) definition: Arc<str>,
+    /// The type of each component of the values, such as `integer`.
+    pub(crate) components: &'static [&'static str],
+    pub(crate) values: IndexFunction,
+}
+
+debug_fields!(IndexDefinition { name, definition });
+
+#[derive(Clone)]
+pub(crate) struct CollectionDefinition {
+    pub(crate) name: &'static str,
+    pub(crate) state_type: StateType,
+    /// The type of each component of the positions, such as `integer`.
+    pub(crate) position: &'static [&'static str],
+    /// The version with which new rows are written.
+    pub(crate) version: u32,
+    pub(crate) schema: Arc<dyn Fn() -> StateSchema + Send + Sync>,
+    pub(crate) upgrade: RowUpgrade,
+}
+
+debug_fields!(CollectionDefinition { name, position });
+
+/// The options of a module that concern queries.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DataOptions {
+    pub(crate) indexes: Vec<IndexDefinition>,
+    pub(crate) collections: Vec<CollectionDefinition>,
+    /// Names of the other modules that may query this module's entities.
+    pub(crate) readers: Vec<String>,
+    /// The state type of each `Queries` parameter of the factory.
+    pub(crate) queried: Vec<StateType>,
+}
+
+impl DataOptions {
+    /// Returns the name and error message of each invalid option. `stored` is the type of the module's durable
+    /// entities, if it has any.
+    pub(super) fn errors(&self, stored: Option<TypeId>) -> Vec<(&'static str, String)> {
+        let indexes = self.indexes.iter().map(|it| ("index", it.name, it.state_type));
+        let collections = self.collections.iter().map(|it| ("collection", it.name, it.state_type));
+        let mut errors = Vec::new();
+        let mut seen = BTreeSet::new();
+        for (option, name, state_type) in indexes.chain(collections) {
+            let problem = if !is_valid_name(name) {
+                format!("invalid name {name:?}: expected 1 to {MAX_NAME_LEN} ASCII letters, digits, `-` or `_`")
+            } else if !seen.insert((option, name)) {
+                format!("`{name}` is declared twice; give each one a different name")
+            } else if stored.is_none() {
+                format!("`{name}` requires durable state; use `Entities` with `.durable()`, or use a `DurableMap`")
+            } else if stored != Some(state_type.id) {
+                format!("`{name}` is declared for `{}`, but the factory takes a different type", state_type.name)
+            } else {
+                continue;
+            };
+            errors.push((option, problem));
+        }
+        if stored.is_none() && !self.readers.is_empty() {
+            errors.push(("readable_by", "only a module with durable entities can be queried".to_owned()));
+        }
+        errors
+    }
+}
+
+fn is_valid_name(name: &str) -> bool {
+    (1..=MAX_NAME_LEN).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+}

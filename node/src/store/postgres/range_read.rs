@@ -1,0 +1,53 @@
+//! Reads a range of an index or collection with the `outpost_read_4` SQL function.
+
+use outpost_proto::shard::Key;
+use tokio_postgres::{
+    Client, Error,
+    types::{ToSql, Type},
+};
+
+use crate::store::{
+    batch::{CommitMarker, RowValue},
+    range_read::{MAX_PAGE_BYTES, RangePage, RangeRead, RangeRow, RangeSource},
+};
+
+const READ: &str = "SELECT * FROM outpost_read_4($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+
+pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead) -> Result<RangePage, Error> {
+    let mut definition = None;
+    let mut key = None;
+    match &read.source {
+        RangeSource::Index { definition: expected } => definition = Some(&**expected),
+        RangeSource::Collection { key: owner } => key = Some(owner.as_bytes()),
+    }
+    let module = &*read.module;
+    let limit = read.limit as i64;
+    let max_bytes = MAX_PAGE_BYTES as i64;
+    let parameters: [(&(dyn ToSql + Sync), Type); 13] = [
+        (&after.store.instance, Type::TEXT),
+        (&after.writer, Type::TEXT),
+        (&after.position.generation, Type::INT8),
+        (&after.position.batch, Type::INT8),
+        (&module, Type::TEXT),
+        (&read.name, Type::TEXT),
+        (&definition, Type::TEXT),
+        (&key, Type::BYTEA),
+        (&read.from, Type::BYTEA),
+        (&read.to, Type::BYTEA),
+        (&read.is_descending, Type::BOOL),
+        (&limit, Type::INT8),
+        (&max_bytes, Type::INT8),
+    ];
+    let found = client.query_typed(READ, &parameters).await?;
+    let Some((header, found)) = found.split_first() else { return Ok(RangePage::default()) };
+    let mut rows = Vec::with_capacity(found.len());
+    for row in found {
+        let mut value = None;
+        if let Some(version) = row.try_get(2)? {
+            value = Some(RowValue { version, json: row.try_get::<_, String>(3)?.into() });
+        }
+        let key = Key::new(row.try_get::<_, Option<&[u8]>>(1)?.unwrap_or_default());
+        rows.push(RangeRow { entry: row.try_get(0)?, key, value });
+    }
+    Ok(RangePage { id: header.try_get(0)?, rows })
+}

@@ -1,0 +1,157 @@
+//! The node's copy of the deleted key prefixes. This module performs no I/O.
+
+use std::collections::BTreeMap;
+
+use outpost_proto::{id::Timestamp, shard::HashRange};
+
+/// Returns `true` if a deleted prefix can end in this byte.
+///
+/// Requiring a separator keeps the deletion of `acme` from also deleting `acme2`.
+pub(crate) fn is_separator(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_alphanumeric()
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DeletionState {
+    /// Some shards have not removed their entities yet.
+    Pending,
+    /// All data has been removed, and the keys remain blocked.
+    Done,
+    /// The keys can be used again.
+    Released,
+}
+
+impl DeletionState {
+    pub(super) fn parse(text: &str) -> Self {
+        match text {
+            "pending" => Self::Pending,
+            "released" => Self::Released,
+            _ => Self::Done,
+        }
+    }
+}
+
+/// A request to delete the entities of a module whose keys start with a prefix.
+#[derive(Debug, Clone)]
+pub(crate) struct Deletion {
+    pub(crate) module: String,
+    pub(crate) prefix: Vec<u8>,
+    /// Distinguishes this request from earlier ones for the same prefix.
+    pub(crate) id: i64,
+    pub(crate) state: DeletionState,
+    pub(crate) requested_at: Timestamp,
+}
+
+impl Deletion {
+    fn is_in_effect(&self) -> bool {
+        self.state != DeletionState::Released
+    }
+}
+
+/// The deletions in all modules, as of a revision of the `outpost_deletions` table.
+#[derive(Debug, Default)]
+pub(crate) struct Tombstones {
+    by_module: BTreeMap<String, BTreeMap<Vec<u8>, Deletion>>,
+    pending: BTreeMap<i64, Deletion>,
+    pub(super) revision: i64,
+    /// The [store revision](super::condition::StoreCondition::revision) that this copy is valid for.
+    pub(super) store_revision: u64,
+}
+
+impl Tombstones {
+    pub(super) fn apply(&mut self, revision: i64, deletion: Deletion) {
+        self.revision = revision;
+        let prefixes = self.by_module.entry(deletion.module.clone()).or_default();
+        if let Some(previous) = prefixes.remove(&deletion.prefix) {
+            self.pending.remove(&previous.id);
+        }
+        if deletion.state == DeletionState::Pending {
+            self.pending.insert(deletion.id, deletion.clone());
+        }
+        prefixes.insert(deletion.prefix.clone(), deletion);
+    }
+
+    /// Returns `true` if `key` starts with a deleted prefix.
+    ///
+    /// The deletions of `fallback` apply to prefixes that the module has no record of, because it was added later.
+    pub(crate) fn covers(&self, module: &str, fallback: &str, key: &[u8]) -> bool {
+        if self.by_module.is_empty() {
+            return false;
+        }
+        (0..key.len()).filter(|last| is_separator(key[*last])).any(|last| {
+            let prefix = &key[..=last];
+            self.record(module, prefix).or_else(|| self.record(fallback, prefix)).is_some_and(Deletion::is_in_effect)
+        })
+    }
+
+    fn record(&self, module: &str, prefix: &[u8]) -> Option<&Deletion> {
+        self.by_module.get(module)?.get(prefix)
+    }
+
+    pub(crate) fn get(&self, module: &str, prefix: &[u8]) -> Option<&Deletion> {
+        self.record(module, prefix).filter(|deletion| deletion.is_in_effect())
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Deletion> {
+        self.by_module.values().flat_map(BTreeMap::values).filter(|deletion| deletion.is_in_effect())
+    }
+
+    pub(crate) fn is_pending(&self, deletion: &Deletion) -> bool {
+        self.pending.contains_key(&deletion.id)
+    }
+
+    /// Returns the module's unfinished deletions, oldest first.
+    pub(crate) fn pending(&self, module: &str) -> Vec<Deletion> {
+        self.pending.values().filter(|deletion| deletion.module == module).cloned().collect()
+    }
+}
+
+/// Returns the number of hashes in `within` that are in at least one of `ranges`, which must be sorted by their start.
+pub(crate) fn covered_hashes(ranges: &[HashRange], within: HashRange) -> u32 {
+    let mut covered = 0;
+    let mut next = u32::from(within.first());
+    for range in ranges {
+        let end = u32::from(range.last().min(within.last())) + 1;
+        covered += end.saturating_sub(next.max(range.first().into()));
+        next = next.max(end);
+    }
+    covered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deletion(prefix: &str, id: i64, state: DeletionState) -> Deletion {
+        Deletion { module: "tickets".to_owned(), prefix: prefix.into(), id, state, requested_at: Timestamp::MIN }
+    }
+
+    #[test]
+    fn nested_prefixes_are_independent() {
+        let mut tombstones = Tombstones::default();
+        tombstones.apply(1, deletion("acme/", 1, DeletionState::Pending));
+        tombstones.apply(2, deletion("acme/eu/", 2, DeletionState::Done));
+        assert!(tombstones.covers("tickets", "*", b"acme/us/1"));
+        assert!(!tombstones.covers("tickets", "*", b"acme2/1") && !tombstones.covers("users", "*", b"acme/1"));
+        assert_eq!(tombstones.pending("tickets").len(), 1);
+
+        tombstones.apply(3, deletion("acme/", 1, DeletionState::Released));
+        assert!(!tombstones.covers("tickets", "*", b"acme/us/1") && tombstones.covers("tickets", "*", b"acme/eu/1"));
+        assert!(tombstones.pending("tickets").is_empty());
+    }
+
+    #[test]
+    fn fallback_applies_to_modules_without_a_record() {
+        let mut tombstones = Tombstones::default();
+        tombstones.apply(1, Deletion { module: "*".to_owned(), ..deletion("acme/", 1, DeletionState::Done) });
+        tombstones.apply(2, deletion("acme/", 2, DeletionState::Released));
+        assert!(tombstones.covers("users", "*", b"acme/1") && !tombstones.covers("tickets", "*", b"acme/1"));
+    }
+
+    #[test]
+    fn overlapping_ranges_are_counted_once() {
+        let ranges = ["0000-00ff", "0080-01ff", "0300-03ff"].map(|range| range.parse().unwrap());
+        assert_eq!(covered_hashes(&ranges, HashRange::ALL), 0x300);
+        assert_eq!(covered_hashes(&ranges, "0100-030f".parse().unwrap()), 0x110);
+    }
+}

@@ -1,0 +1,187 @@
+//! Runs the `inventory` application on three nodes, and injects faults.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use outpost_proto::admin::v1::{Cluster, ClusterModule, SplitRequest};
+use outpost_testkit::until;
+use outpost_tests::processes::{Fleet, START, module, node, ready_nodes, seen};
+use rand::seq::IndexedRandom as _;
+use tonic::{Status, transport::Channel};
+
+pub(super) const NODES: usize = 3;
+/// Time after which a move is assumed to have been aborted.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Version {
+    Current,
+    /// The version that doesn't declare the `tag` index.
+    Previous,
+}
+
+/// A connection to each node.
+#[derive(Debug)]
+pub(super) struct Connections {
+    channels: Vec<Channel>,
+    stopped: Arc<AtomicUsize>,
+}
+
+impl Connections {
+    /// Returns the channel to a random node. Like a load balancer, this avoids a node that is known to be down.
+    pub(super) fn any(&self) -> Channel {
+        loop {
+            let index = rand::random_range(0..NODES);
+            if index != self.stopped.load(SeqCst) {
+                return self.channels[index].clone();
+            }
+        }
+    }
+}
+
+/// Awaits a call with a timeout.
+pub(super) async fn call<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, Status> {
+    let result = tokio::time::timeout(CALL_TIMEOUT, call).await;
+    Ok(result.map_err(|_| Status::deadline_exceeded("the client timed out"))??.into_inner())
+}
+
+#[derive(Debug)]
+pub(super) struct InventoryCluster {
+    fleet: Fleet,
+    /// Index of the node that is down, or [`NODES`] if all nodes are running.
+    stopped: Arc<AtomicUsize>,
+    /// Generation of the last process that was stopped.
+    stopped_generation: u64,
+}
+
+impl InventoryCluster {
+    pub(super) async fn start(url: &str) -> Self {
+        // Without rebalancing, shards stay where the test puts them.
+        let settings = [&format!("store.url={url}"), "cluster.lease_duration=3s", "cluster.max_rebalance_moves=0"];
+        let fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), NODES, &settings);
+        let mut cluster = Self { fleet, stopped: Arc::new(AtomicUsize::new(NODES)), stopped_generation: 0 };
+        for index in 0..NODES {
+            cluster.install(index, Version::Current);
+        }
+        cluster.fleet.start_all().await;
+        cluster
+    }
+
+    pub(super) fn connect(&self) -> Connections {
+        let channels = self.fleet.nodes().iter().map(|node| node.channel()).collect();
+        Connections { channels, stopped: Arc::clone(&self.stopped) }
+    }
+
+    fn install(&mut self, index: usize, version: Version) {
+        let app = match version {
+            Version::Current => "TEST_APP=inventory",
+            Version::Previous => "TEST_APP=previous-inventory",
+        };
+        self.fleet.node_mut(index).wrapper = ["env", app].map(str::to_owned).into();
+    }
+
+    /// Waits until all nodes are ready and all shards are served, and returns that view.
+    async fn settled(&self, at: usize) -> Cluster {
+        let is_settled = |view: &Cluster| ready_nodes(view).len() == NODES && are_all_served(view);
+        self.fleet.until(at, "every shard to be served", START, is_settled).await
+    }
+
+    async fn random_shard(&self) -> ClusterModule {
+        shards(&self.settled(0).await).choose(&mut rand::rng()).unwrap().clone()
+    }
+
+    /// Moves a random shard to another node, and waits until it is served there.
+    pub(super) async fn move_shard(&self) {
+        self.move_shard_to(|owner| (owner + rand::random_range(1..NODES)) % NODES).await;
+    }
+
+    /// Moves a random shard to the node that `choose` returns for its owner, and waits until it is served there.
+    pub(super) async fn move_shard_to(&self, choose: impl Fn(usize) -> usize) {
+        // A move can be rejected or aborted, for example if a node hasn't noticed a restart yet.
+        until("a shard to move", async || {
+            let shard = self.random_shard().await;
+            let target = choose(self.fleet.index(&shard.hosts[0].node));
+            self.fleet.start_move(0, &shard.name, target).await.map_err(|status| status.to_string())?;
+            let target = &self.fleet.node(target).name;
+            let has_moved = |view: &Cluster| {
+                shards(view).iter().any(|it| it.name == shard.name && is_served(it) && it.hosts[0].node == *target)
+            };
+            seen(self.fleet.node(0).admin, MOVE_TIMEOUT, has_moved).await
+        })
+        .await;
+    }
+
+    /// Splits a random shard, and waits until its halves are served.
+    pub(super) async fn split_shard(&self) {
+        let before = shards(&self.settled(0).await).len();
+        until("a shard to split", async || {
+            let request = SplitRequest { module: self.random_shard().await.name, ..SplitRequest::default() };
+            self.fleet.admin(0).split(request).await.map_err(|status| status.to_string())
+        })
+        .await;
+        self.fleet.until(0, "the split", START, |view| shards(view).len() > before && are_all_served(view)).await;
+    }
+
+    /// Sends SIGKILL to the owner of a random shard.
+    pub(super) async fn kill_owner(&mut self) {
+        let index = self.fleet.index(&self.random_shard().await.hosts[0].node);
+        self.note_generation(index).await;
+        self.fleet.kill(index).await;
+        self.stopped.store(index, SeqCst);
+    }
+
+    /// Waits until the other nodes have taken over the shards of the node that is down.
+    pub(super) async fn failed_over(&self) {
+        let index = self.stopped.load(SeqCst);
+        let name = &self.fleet.node(index).name;
+        let has_failed_over = |view: &Cluster| shards(view).iter().all(|it| is_served(it) && it.hosts[0].node != *name);
+        self.fleet.until((index + 1) % NODES, "the failover", START, has_failed_over).await;
+    }
+
+    /// Starts the node that is down, and waits until all nodes see it as ready.
+    pub(super) async fn restart(&mut self) {
+        let index = self.stopped.load(SeqCst);
+        self.fleet.start(index);
+        let name = &self.fleet.node(index).name;
+        let is_back = |view: &Cluster| node(view, name).is_some_and(|it| it.generation > self.stopped_generation);
+        for at in 0..NODES {
+            self.fleet.until(at, "the new process", START, is_back).await;
+            self.settled(at).await;
+        }
+        self.stopped.store(NODES, SeqCst);
+    }
+
+    /// Shuts a node down gracefully, and restarts it with another version.
+    pub(super) async fn deploy(&mut self, index: usize, version: Version) {
+        self.note_generation(index).await;
+        self.stopped.store(index, SeqCst);
+        self.fleet.terminate(index);
+        assert!(self.fleet.ended(index, START).await.success(), "the node should shut down cleanly");
+        self.install(index, version);
+        self.restart().await;
+    }
+
+    async fn note_generation(&mut self, index: usize) {
+        let view = self.settled(index).await;
+        self.stopped_generation = node(&view, &self.fleet.node(index).name).unwrap().generation;
+    }
+}
+
+fn shards(view: &Cluster) -> &[ClusterModule] {
+    module(view, "inventory").map_or(&[], |module| &module.shards)
+}
+
+/// Returns `true` if a shard accepts calls. A shard counts as impaired while one of the indexes is incomplete.
+fn is_served(shard: &ClusterModule) -> bool {
+    matches!(&*shard.state, "serving" | "impaired") && shard.active_move.is_none() && !shard.hosts.is_empty()
+}
+
+fn are_all_served(view: &Cluster) -> bool {
+    !shards(view).is_empty() && shards(view).iter().all(is_served)
+}

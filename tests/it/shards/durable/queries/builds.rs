@@ -1,0 +1,155 @@
+//! INV-21: an index that is added, dropped or changed either matches the entities or cannot be queried.
+
+use outpost::Index;
+
+use super::*;
+
+on_both_engines!(
+    index_is_correct_after_every_deployment,
+    #[ignore = "slow"]
+    build_that_is_held_up_survives_a_split_and_moves,
+    #[ignore = "slow"]
+    one_shard_on_an_older_version_takes_the_index_offline,
+);
+
+/// Has the name and type of [`RANK`], but a different function.
+const REVERSED: Index<Card, (String, i64)> = Index::new("rank", |card| Some((card.group.clone(), -card.rank)));
+/// The stamps whose shards have not finished comparing their entries.
+const UNSWEPT: &str = "outpost_index_ranges WHERE next_hash <= last_hash";
+
+/// Restarts `n1` with another version of the application.
+async fn redeploy(cluster: &mut TestCluster, rig: &CardRig, version: &'static str, register: Register) -> CardClient {
+    rig.deploy(version, register);
+    cluster.stop("n1").await;
+    cluster.restart("n1").await;
+    cluster.wait_idle().await;
+    CardClient::on(cluster, "n1")
+}
+
+/// Changes, creates and deletes one entity each. `round` must be different every time.
+async fn change_some(cards: &CardClient, model: &mut Model, round: usize) {
+    for (key, number) in [(format!("{}", round % 10), 10_000 + round), (format!("new-{round}"), 20_000 + round)] {
+        cards.set(&key, &numbered(number)).await.unwrap();
+        model.insert(key, numbered(number));
+    }
+    let deleted = (10 + round).to_string();
+    cards.edit(&deleted, &[Op::Delete]).await.unwrap();
+    model.remove(&deleted);
+}
+
+async fn index_is_correct_after_every_deployment(engine: Engine) {
+    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let mut model = fill(&cards, "", 30).await;
+    let reminder = Op::Remind(Duration::from_secs(3600), vec![Op::Visit]);
+    cards.edit("29", &[push("kept"), reminder]).await.unwrap();
+
+    let cards = redeploy(&mut cluster, &rig, "1.0.0", indexed).await;
+    change_some(&cards, &mut model, 0).await;
+    assert_indexed(&rig.queries("n1").await, &model).await;
+    let token = rig.queries("n1").await.index(RANK).limit(1).await.unwrap().next_token;
+
+    let cards = redeploy(&mut cluster, &rig, "1.0.0", unindexed).await;
+    change_some(&cards, &mut model, 1).await;
+    wait_for_count(&engine, "outpost_index_entries WHERE name <> ''", 0).await;
+    wait_for_count(&engine, "outpost_index_ranges WHERE name <> ''", 0).await;
+
+    redeploy(&mut cluster, &rig, "1.0.0", indexed).await;
+    let queries = rig.queries("n1").await;
+    assert_indexed(&queries, &model).await;
+    refused(queries.index(RANK).after(&token).await, Code::FailedPrecondition, "page token has expired");
+    let rank_token = queries.index(RANK).limit(1).await.unwrap().next_token;
+    let tags_token = queries.index(TAGS).limit(1).await.unwrap().next_token;
+
+    redeploy(&mut cluster, &rig, "1.1.0", |it| unindexed(it).index(REVERSED).index(TAGS)).await;
+    wait_for_count(&engine, UNSWEPT, 0).await;
+    let queries = rig.queries("n1").await;
+    let reversed = sorted_by(&model, |card| vec![(card.group.clone(), -card.rank)]);
+    assert_eq!(read_all(queries.index(REVERSED)).await.unwrap(), reversed);
+    refused(queries.index(REVERSED).after(&rank_token).await, Code::FailedPrecondition, "page token has expired");
+    queries.index(TAGS).after(&tags_token).await.expect("an index whose function is unchanged should stay ready");
+
+    // The sweeps have rewritten the entity's row, which must not affect its collections and reminders.
+    cluster.advance(Duration::from_secs(3600)).await;
+    let cards = CardClient::on(&cluster, "n1");
+    assert_eq!(cards.edit("29", &[push("next"), Op::ReadRow(1), Op::ReadRow(2)]).await.unwrap().len(), 2);
+    wait_for_count(&engine, "outpost_entities WHERE state LIKE '%\"visits\":1%'", 1).await;
+}
+
+async fn build_that_is_held_up_survives_a_split_and_moves(engine: Engine) {
+    let (mut cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    // Each shard has more entities than a sweep reads at once.
+    let mut model = fill(&cards, "", 1300).await;
+    let twins = ["twin-a", "twin-b"];
+    for key in twins {
+        model.insert(key.to_owned(), numbered(5000));
+    }
+    model.insert("huge".to_owned(), Card { note: "x".repeat(2000), ..numbered(5001) });
+    for key in ["twin-a", "twin-b", "huge"] {
+        cards.set(key, &model[key]).await.unwrap();
+    }
+
+    let cards = redeploy(&mut cluster, &rig, "1.0.0", indexed).await;
+    let queries = rig.queries("n1").await;
+    for round in 0..20 {
+        change_some(&cards, &mut model, round).await;
+    }
+    assert_eq!(read_when_ready(queries.index(RANK)).await, by_rank(&model), "other indexes should not be held up");
+    refused(queries.index(EMAIL).await, Code::Unavailable, "it is being built (");
+    shown_for(&cluster, "cards", "cannot be queried yet: it is being built (").await;
+
+    cluster.add("n2").await;
+    for shard in ["cards/0", "cards/1"] {
+        until("the split to start", async || split(&cluster, shard, 2).await.map_err(|it| it.to_string())).await;
+    }
+    let has_split = |view: &_| match module(view, "cards")?.shards_on("n1").count() {
+        4 => Ok(()),
+        count => Err(format!("{count} shards")),
+    };
+    cluster.wait_until("the splits to finish", has_split).await;
+    cluster.move_module("cards", "n2").await;
+    change_some(&cards, &mut model, 20).await;
+    refused(queries.index(NOTE).await, Code::Unavailable, "it is being built (");
+    model.insert("huge".to_owned(), numbered(5001));
+    cards.set("huge", &model["huge"]).await.unwrap();
+    assert_eq!(read_when_ready(queries.index(NOTE)).await, []);
+
+    shown_for(&cluster, "cards", "cannot finish index `email`: entity \"twin-").await;
+    for key in twins {
+        cards.edit(key, &[Op::Visit]).await.expect("a duplicate should not prevent unrelated changes");
+        model.get_mut(key).unwrap().visits += 1;
+    }
+    refused(cards.set("third", &numbered(5000)).await, Code::AlreadyExists, "unique index `email`");
+    refused(queries.index(EMAIL).await, Code::Unavailable, "it is being built (");
+    cards.edit("twin-a", &[Op::Delete]).await.unwrap();
+    model.remove("twin-a");
+    assert_indexed(&queries, &model).await;
+    wait_serving(&cluster, "cards", |it| it.runtime_problems.is_empty()).await;
+}
+
+async fn one_shard_on_an_older_version_takes_the_index_offline(engine: Engine) {
+    let (mut cluster, cards, rig) = start_cards(engine.nodes(2), indexed).await;
+    cluster.move_module("cards", "n1").await;
+    let mut model = fill(&cards, "", 30).await;
+    let queries = rig.queries("n1").await;
+    let first = read_when_ready(queries.index(RANK)).await.remove(0);
+
+    // A rebuild would invalidate the token.
+    let token = queries.index(RANK).limit(1).await.unwrap().next_token;
+    split(&cluster, "cards/1", 2).await.unwrap();
+    wait_serving(&cluster, "cards", |it| it.shards_on("n1").count() == 3).await;
+    cluster.move_module("cards", "n2").await;
+    assert_eq!(count(&engine, UNSWEPT).await, 0);
+    let rest = read_all(queries.index(RANK).after(&token)).await.unwrap();
+    assert_eq!([vec![first], rest].concat(), by_rank(&model));
+
+    rig.deploy("1.0.0", unindexed);
+    cluster.add("n3").await;
+    cluster.move_module("cards/0", "n3").await;
+    for round in 0..5 {
+        change_some(&cards, &mut model, round).await;
+    }
+    refused(queries.index(RANK).await, Code::Unavailable, "not running a version that declares it");
+    assert_eq!(read_all(queries.keys("")).await.unwrap().len(), model.len());
+    cluster.move_module("cards/0", "n1").await;
+    assert_indexed(&queries, &model).await;
+}

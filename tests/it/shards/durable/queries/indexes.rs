@@ -1,0 +1,159 @@
+//! INV-21: the results, errors and costs of queries on a complete index.
+
+use std::ops::{Bound, RangeBounds as _};
+
+use outpost::Index;
+
+use super::*;
+
+on_both_engines!(queries_match_a_model_on_every_node, invalid_queries_and_changes_fail_without_a_trace);
+
+/// Strings that a collation or a naive encoding would order differently.
+const GROUPS: [&str; 7] = ["", "Z", "a", "a\0", "a\0b", "ab", "é"];
+const RANKS: [i64; 7] = [i64::MIN, -256, -1, 0, 1, 256, i64::MAX];
+
+async fn queries_match_a_model_on_every_node(engine: Engine) {
+    let (cluster, cards, rig) = start_cards(engine.nodes(2), indexed).await;
+    cluster.move_module("cards", "n1").await;
+    let mut model = Model::new();
+    // There are more entities than pairs of values, so some of them tie.
+    for number in 0..70 {
+        let card = Card { group: GROUPS[number % 7].to_owned(), rank: RANKS[number / 7 % 7], ..numbered(number) };
+        model.insert(format!("{}{number}", ["t/", "t0", "t\0", "t/é"][number % 4]), card);
+    }
+    assert!(join_all(model.iter().map(|(key, card)| cards.set(key, card))).await.iter().all(Result::is_ok));
+
+    let queries = rig.queries("n2").await;
+    for round in 0..10 {
+        let card = Card { email: format!("round-{round}"), ..model["t/0"].clone() };
+        cards.set("t/0", &card).await.unwrap();
+        assert_eq!(queries.find(EMAIL, &card.email).await.unwrap(), Some((Key::new("t/0"), card.clone())));
+        assert_eq!(queries.find(EMAIL, &model["t/0"].email).await.unwrap(), None);
+        model.insert("t/0".to_owned(), card);
+    }
+    cards.edit("t/4", &[Op::Delete]).await.unwrap();
+    model.remove("t/4");
+
+    // The new owner starts with an empty cache.
+    cluster.move_module("cards", "n2").await;
+    assert_indexed(&queries, &model).await;
+    check_selections(&queries, &model).await;
+    assert_eq!(cards_in_memory(&cluster).await, 0, "queries should not load entities");
+    cards.get("t/0").await.unwrap();
+    assert_eq!(cards_in_memory(&cluster).await, 1);
+}
+
+async fn check_selections(queries: &Queries<Card>, model: &Model) {
+    let all = by_rank(model);
+    check_pages(queries.index(RANK), &all, |_, _| true).await;
+    for group in GROUPS {
+        check_pages(queries.index(RANK).prefix(group), &all, |_, card| card.group == group).await;
+        check_pages(queries.index(RANK).starts_with(group), &all, |_, card| card.group.starts_with(group)).await;
+    }
+    let exact = queries.index(RANK).prefix("a").prefix(&i64::MIN);
+    check_pages(exact, &all, |_, card| card.group == "a" && card.rank == i64::MIN).await;
+    for start in [Bound::Included(-256), Bound::Excluded(-256), Bound::Unbounded] {
+        for end in [Bound::Included(1), Bound::Excluded(1), Bound::Excluded(i64::MIN), Bound::Unbounded] {
+            let query = queries.index(RANK).prefix("a\0").range((start, end));
+            check_pages(query, &all, |_, card| card.group == "a\0" && (start, end).contains(&card.rank)).await;
+        }
+    }
+    let groups = (Bound::Excluded("a".to_owned()), Bound::Included("a\0".to_owned()));
+    check_pages(queries.index(RANK).range(groups), &all, |_, card| card.group == "a\0").await;
+
+    let by_key = sorted_by(model, |_| vec![()]);
+    for prefix in ["t/", "t\0", "t/é", "t/0", "u"] {
+        check_pages(queries.keys(prefix), &by_key, |key, _| key.starts_with(prefix)).await;
+    }
+}
+
+/// Checks that the pages of a query contain exactly the selected items, in both directions.
+async fn check_pages<V>(query: Query<(Key, Card), V>, all: &[(String, Card)], selects: impl Fn(&str, &Card) -> bool) {
+    const LIMIT: usize = 5;
+    let mut expected: Vec<_> = all.iter().filter(|(key, card)| selects(key, card)).cloned().collect();
+    for query in [query.clone(), query.descending()] {
+        let mut token = String::new();
+        for number in 0..expected.len().div_ceil(LIMIT).max(1) {
+            let page = query.clone().limit(LIMIT as u32).after(&token).await.unwrap();
+            let items: Vec<_> = page.items.into_iter().map(|(key, card)| (text(&key), card)).collect();
+            let end = expected.len().min((number + 1) * LIMIT);
+            assert_eq!(items, expected[number * LIMIT..end]);
+            assert_eq!(page.next_token.is_empty(), end == expected.len(), "only the last page should lack a token");
+            token = page.next_token;
+        }
+        expected.reverse();
+    }
+}
+
+async fn invalid_queries_and_changes_fail_without_a_trace(engine: Engine) {
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    let queries = rig.queries("n1").await;
+    let mut model = fill(&cards, "", 12).await;
+    check_invalid_queries(&queries).await;
+
+    let changed = Card { group: "other".to_owned(), ..numbered(100) };
+    let failed = cards.edit("1", &[Op::Set(changed.clone()), push("lost"), Op::Fail]).await;
+    refused(failed, Code::FailedPrecondition, "the test has asked");
+    for (card, code, part) in [
+        (Card { note: "x".repeat(1023), ..changed.clone() }, Code::InvalidArgument, "index `note` is 1025 bytes"),
+        (Card { tags: (0..257).map(|it| it.to_string()).collect(), ..changed.clone() }, Code::InvalidArgument, "257"),
+        (Card { note: "panic".to_owned(), ..changed }, Code::Internal, "index `note` panicked"),
+    ] {
+        refused(cards.edit("1", &[Op::Set(card), push("lost")]).await, code, part);
+    }
+    assert_eq!(cards.get("1").await.unwrap(), model["1"]);
+    assert_eq!(lines(&queries, "1").await, []);
+
+    // The largest entry must fit into a PostgreSQL index, even if it cannot be compressed.
+    let key = random_text(1024);
+    let largest = Card { note: random_text(1022), ..numbered(101) };
+    cards.set(&key, &largest).await.unwrap();
+    assert_eq!(queries.find(NOTE, &largest.note).await.unwrap(), Some((Key::new(&key), largest.clone())));
+    model.insert(key, largest);
+    assert_indexed(&queries, &model).await;
+
+    forbid_index_writes(&engine).await;
+    cards.edit("1", &[Op::Visit, push("kept")]).await.unwrap();
+    assert_eq!(queries.find(EMAIL, &model["1"].email).await.unwrap().unwrap().1.visits, 1);
+    cards.set("1", &numbered(102)).await.expect_err("the trigger should reject a change of an indexed value");
+}
+
+fn random_text(length: usize) -> String {
+    (0..length).map(|_| rand::random_range('0'..='z')).collect()
+}
+
+async fn check_invalid_queries(queries: &Queries<Card>) {
+    const MISSING: Index<Card, String> = Index::new("missing", |_| None);
+    const OTHER_TYPE: Index<Card, u64> = Index::new("tags", |_| None);
+    refused(queries.index(MISSING).await, Code::Internal, "index `missing` is not declared");
+    refused(queries.index(OTHER_TYPE).await, Code::Internal, "index `tags` is not declared with this type");
+    refused(queries.index(TAGS).prefix(&"x".repeat(1023)).await, Code::InvalidArgument, "is 1025 bytes");
+    refused(queries.keys(&"x".repeat(1025)).await, Code::InvalidArgument, "is 1025 bytes");
+
+    let query = queries.index(RANK).prefix("group-0").limit(1);
+    let token = query.clone().await.unwrap().next_token;
+    assert_eq!(query.clone().limit(0).after(&token).await.unwrap().items.len(), 3);
+    let altered = format!("{}{}", if token.starts_with('A') { 'B' } else { 'A' }, &token[1..]);
+    for forged in [&*altered, &token[..token.len() - 4], "garbage"] {
+        refused(query.clone().after(forged).await, Code::InvalidArgument, "invalid page token");
+    }
+    for foreign in [query.descending(), queries.index(RANK).prefix("group-1")] {
+        refused(foreign.after(&token).await, Code::InvalidArgument, "invalid page token");
+    }
+    refused(queries.index(TAGS).after(&token).await, Code::InvalidArgument, "invalid page token");
+}
+
+/// Makes the store reject every attempt to write an index entry, even one that would have no effect.
+async fn forbid_index_writes(engine: &Engine) {
+    let triggers = match engine {
+        Engine::Sqlite(_) => {
+            "CREATE TRIGGER no_insert BEFORE INSERT ON outpost_index_entries BEGIN SELECT RAISE(ABORT, 'no'); END; \
+             CREATE TRIGGER no_delete BEFORE DELETE ON outpost_index_entries BEGIN SELECT RAISE(ABORT, 'no'); END"
+        }
+        Engine::Postgres(_) => {
+            "CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no'; END $$; \
+             CREATE TRIGGER no_write BEFORE INSERT OR UPDATE OR DELETE ON outpost_index_entries EXECUTE FUNCTION reject()"
+        }
+    };
+    engine.sql(triggers).await;
+}

@@ -1,0 +1,49 @@
+//! Tests that invalid declarations of indexes, collections and readers are reported at startup.
+
+use std::future::{Ready, ready};
+
+use outpost::{BoxError, Collection, ConfigSources, Index, testing::NoServices};
+
+use super::*;
+
+fn no_services() -> Ready<Result<NoServices, BoxError>> {
+    ready(Ok(NoServices))
+}
+
+fn owner(name: &str) -> Module {
+    Module::new(name, |_: Entities<Card>| no_services())
+}
+
+fn reader() -> Module {
+    Module::new("reader", |_: Queries<Card>| no_services())
+}
+
+fn durable_cards() -> Module {
+    owner("cards").durable()
+}
+
+#[tokio::test]
+async fn invalid_declaration_fails_the_start() {
+    let shared = [durable_cards(), owner("copies").durable()].map(|module| module.readable_by(["reader"]));
+    let cases = [
+        (vec![durable_cards().index(Index::<Card, u8>::new("it's", |_| None))], "invalid name \"it's\""),
+        (vec![durable_cards().index(Index::<Card, u8>::new("", |_| None))], "invalid name \"\""),
+        (vec![durable_cards().collection(Collection::<Card, u8, u8>::new("a b"))], "invalid name \"a b\""),
+        (vec![durable_cards().index(RANK).index(RANK)], "`rank` is declared twice"),
+        (vec![durable_cards().collection(LINES).collection(LINES)], "`lines` is declared twice"),
+        (vec![durable_cards().index(Index::<u32, u8>::new("other", |_| None))], "`other` is declared for `u32`"),
+        (vec![owner("cards").index(RANK)], "`rank` requires durable state"),
+        (vec![owner("cards").collection(LINES)], "`lines` requires durable state"),
+        (vec![owner("cards").readable_by(["reader"]), reader()], "only a module with durable entities"),
+        (vec![durable_cards().readable_by(["typo"])], "module `typo` is not registered"),
+        (vec![durable_cards(), reader()], "register it with `.readable_by([\"reader\"])`"),
+        (vec![reader()], "no durable module has entities of type"),
+        (shared.into_iter().chain([reader()]).collect(), "several modules have entities of type"),
+    ];
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
+    for (modules, part) in cases {
+        let app = modules.into_iter().fold(App::new("cards", "1.0.0"), App::add);
+        let error = app.start(&sources).await.unwrap_err().to_string();
+        assert!(error.contains(part), "{error}");
+    }
+}
