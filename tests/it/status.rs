@@ -226,9 +226,14 @@ async fn broken_link_between_healthy_nodes_is_a_problem() {
     cluster.move_module("counter", "n2").await;
     cluster.partition("n2", "n3");
     let counters: CounterHandle = cluster.handle("n3");
+    let step = Step { key: "ada".to_owned(), ..Step::default() };
     let calls = async {
+        // Until n3 has learned of the move, its calls can still reach the module through the previous host.
+        while counters.get(step.clone()).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
         loop {
-            counters.get(Step { key: "ada".to_owned(), ..Step::default() }).await.unwrap_err();
+            counters.get(step.clone()).await.unwrap_err();
         }
     };
     tokio::select! {
