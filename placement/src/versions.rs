@@ -268,7 +268,7 @@ fn one_way_collection_changes(
         for (name, own) in &declared.collections {
             for before in predecessors(state, node, module, |it| it.collections.get(name) == Some(own)) {
                 let Some(theirs) = before.declared.collections.get(name) else { continue };
-                // As with the state, a rollback is evaluated as the upgrade that it reverts.
+                // A rollback is evaluated as the upgrade that it reverts.
                 let changes = if before.is_rebuilt_as(record, is_debug_build) {
                     theirs.silent_changes(own)
                 } else if is_older(&record.version, before.version) {

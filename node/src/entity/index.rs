@@ -19,17 +19,17 @@ use crate::module::{
 /// starts after a call has returned therefore sees that call's changes, on any node.
 ///
 /// The function must be pure: its result may only depend on the entity's key and state, not on the time or the
-/// configuration. It runs on every change, so it
-/// should also be cheap. If it panics, the change is rolled back.
+/// configuration. It runs on every change, so it should also be cheap. If it panics, the change is rolled back.
 ///
 /// # Adding and changing indexes
 ///
 /// A new index is built in the background while the module keeps serving. Until it is complete, queries on it fail with
 /// `UNAVAILABLE`, and `outpost status` shows the progress.
 ///
-/// Whenever the executable or its version changes, Outpost compares the stored entries with the results of the current function, and rebuilds
-/// the index as soon as it finds a difference. Queries can return outdated entries until then, and fail during the
-/// rebuild. To avoid both, add the new function under a new name, and switch the queries over in a second deployment.
+/// Whenever the executable or its version changes, Outpost compares the stored entries with the results of the current
+/// function, and rebuilds the index as soon as it finds a difference. Queries can return outdated entries until then,
+/// and fail during the rebuild. To avoid both, add the new function under a new name, and switch the queries over in a
+/// second deployment.
 ///
 /// # Limits
 ///

@@ -42,8 +42,9 @@ use crate::{
 
 /// Maximum number of entities that are read at once.
 const PAGE: usize = 512;
-/// Maximum number of entities that are written concurrently. They share commits with the node's calls.
-const MAX_REPAIRS: usize = 64;
+/// Maximum number of entities that are written concurrently. They share commits with the node's calls, so a
+/// higher value speeds up the build at the cost of their latency.
+const MAX_REPAIRS: usize = 128;
 /// Number of entities to inspect before letting other tasks run.
 const YIELD_INTERVAL: usize = 32;
 /// Interval at which progress is saved and reported, and minimum delay between two passes.

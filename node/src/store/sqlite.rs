@@ -1,11 +1,12 @@
 //! The SQLite storage engine, which uses a write-ahead log that is fsynced on every commit.
 //!
 //! All writes go through a single connection, so they are queued in order rather than competing for the file lock.
-//! Loads, range reads and scans each have their own connection.
+//! Loads and scans each have their own connection, and range reads have several.
 
 mod ordered;
 
 use std::{
+    array,
     collections::BTreeMap,
     fs::{DirBuilder, OpenOptions},
     io,
@@ -30,6 +31,7 @@ use super::{
         ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue, sql_time,
     },
     entry::{EntryId, OutboxEntry, OutboxReport},
+    pacing::Pace,
     range_read::{RangePage, RangeRead},
 };
 use crate::machine::{
@@ -51,7 +53,7 @@ pub(super) struct SqliteEngine {
     file: Option<PathBuf>,
     writes: LazyFileConnection,
     loads: LazyFileConnection,
-    reads: LazyFileConnection,
+    reads: [LazyFileConnection; Pace::RANGE_READS.depth],
     scans: LazyFileConnection,
 }
 
@@ -75,12 +77,12 @@ impl SqliteEngine {
             return Self {
                 file,
                 loads: Arc::clone(shared),
-                reads: Arc::clone(shared),
+                reads: array::from_fn(|_| Arc::clone(shared)),
                 scans: Arc::clone(shared),
                 writes,
             };
         }
-        Self { file, writes, loads: Arc::default(), reads: Arc::default(), scans: Arc::default() }
+        Self { file, writes, loads: Arc::default(), reads: Default::default(), scans: Arc::default() }
     }
 
     /// Gives the simulation direct access to the database.
@@ -397,7 +399,8 @@ impl StoreEngine for SqliteEngine {
     }
 
     async fn read(&self, after: Arc<CommitMarker>, reads: Vec<RangeRead>) -> Result<Vec<RangePage>, StoreError> {
-        let pages = self.transact_after(Some(after), &self.reads, TransactionBehavior::Deferred, move |sql| {
+        let idle = self.reads.iter().find(|slot| slot.try_lock().is_ok()).unwrap_or(&self.reads[0]);
+        let pages = self.transact_after(Some(after), idle, TransactionBehavior::Deferred, move |sql| {
             reads.iter().map(|read| ordered::read(sql, read)).collect()
         });
         pages.await
