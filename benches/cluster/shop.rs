@@ -1,14 +1,17 @@
 //! Compares three deployments of the `shop` example under the same load: a single process, a three-node cluster, and
-//! one microservice per module involved in an order.
+//! seven microservices.
 //!
 //! ```text
 //! clients ─▶ one process, in which modules call each other directly
 //! clients ─▶ three nodes, with automatic module placement
-//! clients ─▶ cart, checkout ─▶ catalog, shipping, pricing, payment, orders (one tonic server each)
+//! clients ─▶ cart, checkout ─▶ catalog, pricing, stock, payment, shipping (one process each)
 //! ```
 //!
-//! The microservices run the same service code as the modules, but without a node, and their handles wrap plain tonic
-//! channels. Orders and charges are stored in memory in all deployments so that disk speed doesn't affect the results.
+//! The microservices run the same service code as the modules. `cart`, `catalog`, `pricing` and `payment` are plain
+//! tonic servers. Entities need a node, so `stock`, `shipping` and `checkout`, which includes the saga in `orders`, each
+//! run as a standalone node that calls the others as external services.
+//!
+//! The store is held in memory in all deployments so that disk speed doesn't affect the results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +20,12 @@ use std::{
     time::Duration,
 };
 
-use outpost::{
-    App, Config, ConfigSources, Context, DurableMap, EntityState, Handle, Module, ModuleName, Node, State,
-    testing::NoServices,
-};
+use outpost::{App, Config, ConfigSources, DurableMap, EntityState, Handle, Module, Node, State, testing::NoServices};
 use outpost_proto::admin::v1::{Cluster, ClusterModule, admin_client::AdminClient};
 use outpost_tests::measure::{LoadStats, Process, connect, cpu_of, drive_at, runtime};
 use shop::v1::{
-    Address, Card, CartAddRequest, PlaceOrderRequest, cart_client::CartClient, checkout_client::CheckoutClient,
+    Address, Card, CartAddRequest, CartHandle, CatalogHandle, PaymentHandle, PlaceOrderRequest, PricingHandle,
+    ShippingHandle, StockHandle, cart_client::CartClient, checkout_client::CheckoutClient,
 };
 use tokio::{sync::mpsc, time::sleep};
 use tonic::{
@@ -77,34 +78,25 @@ async fn service(name: &str, others: &[&str]) {
     let others: BTreeMap<&str, &str> =
         others.iter().map(|other| other.split_once('=').expect("expected NAME=ADDRESS")).collect();
     let channel = async |name: &str| connect(others[name]).await;
-    let context = || Context::detached(ModuleName::parse(name).expect("invalid module name"));
     match name {
         "catalog" => listen(shop::catalog::new().await.expect("failed to build service")).await,
         "pricing" => {
             listen(shop::pricing::new(Config::new(Default::default())).await.expect("failed to build service")).await
         }
+        "stock" => {
+            let stock = Module::new(name, shop::stock::new).durable().public_methods(["Reserve", "Release"]);
+            standalone(vec![stock], &others).await;
+        }
         "shipping" => {
-            let config = Config::new(Default::default());
-            let state = State::new(Default::default());
-            listen(shop::shipping::new(context(), config, state).await.expect("failed to build service")).await;
+            let shipping = Module::new(name, shop::shipping::new).durable().public_methods(["Quote", "Ship"]);
+            standalone(vec![shipping], &others).await;
         }
         "payment" => {
-            let (_node, charges) = durable_map(|module| module).await;
+            let (_node, charges) = durable_map().await;
             listen(
                 shop::payment::new(Config::new(Default::default()), charges).await.expect("failed to build service"),
             )
             .await;
-        }
-        "orders" => {
-            let (_node, book) = durable_map(|module| module.index(shop::orders::BY_USER)).await;
-            let orders = shop::orders::new(
-                Config::new(Default::default()),
-                book,
-                outpost::Queries::detached(),
-                outpost::Topic::detached(),
-                outpost::Broadcast::detached(),
-            );
-            listen(orders.await.expect("failed to build service")).await;
         }
         "cart" => {
             let config = Config::new(Default::default());
@@ -113,24 +105,36 @@ async fn service(name: &str, others: &[&str]) {
             listen(shop::cart::new(config, state, catalog).await.expect("failed to build service")).await;
         }
         "checkout" => {
-            let checkout = shop::checkout::new(
-                context(),
-                Handle::over(channel("cart").await),
-                Handle::over(channel("catalog").await),
-                Handle::over(channel("shipping").await),
-                Handle::over(channel("pricing").await),
-                Handle::over(channel("payment").await),
-                Handle::over(channel("orders").await),
-            );
-            listen(checkout.await.expect("failed to build service")).await;
+            let orders = Module::new("orders", shop::orders::new).durable().index(shop::orders::BY_USER);
+            let modules = vec![
+                Module::new(name, shop::checkout::new).stateless().public(),
+                orders.depends_on("stock").depends_on("payment").depends_on("shipping"),
+                Module::external::<CartHandle>("cart"),
+                Module::external::<CatalogHandle>("catalog"),
+                Module::external::<PricingHandle>("pricing"),
+                Module::external::<StockHandle>("stock"),
+                Module::external::<PaymentHandle>("payment"),
+                Module::external::<ShippingHandle>("shipping"),
+            ];
+            standalone(modules, &others).await;
         }
         _ => panic!("unknown service `{name}`"),
     }
 }
 
+/// Runs `modules` on a node that is not part of a cluster. `others` contains the addresses of the external modules.
+async fn standalone(modules: Vec<Module>, others: &BTreeMap<&str, &str>) {
+    let mut sources = ConfigSources::on_free_ports().set("log.filter", "warn").set("store.url", IN_MEMORY);
+    for (name, address) in others {
+        sources = sources.set(&format!("external.{name}.address"), &format!("http://{address}"));
+    }
+    let app = modules.into_iter().fold(App::new("service", "1"), App::add);
+    served::announce(app.start(&sources).await.expect("failed to start node")).await;
+}
+
 /// Creates a durable map for a microservice, along with the node that backs it. Requests are not routed through this
 /// node.
-async fn durable_map<T: EntityState>(configure: fn(Module) -> Module) -> (Node, DurableMap<T>) {
+async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
     let (give, mut take) = mpsc::channel(1);
     let factory = move |map: DurableMap<T>| {
         let given = give.try_send(map).map(|()| NoServices).map_err(|_| "the factory was called twice");
@@ -138,7 +142,7 @@ async fn durable_map<T: EntityState>(configure: fn(Module) -> Module) -> (Node, 
     };
     let sources = ConfigSources::on_free_ports().set("store.url", IN_MEMORY);
     let node = App::new("store", "1")
-        .add(configure(Module::new("store", factory).public()))
+        .add(Module::new("store", factory).public())
         .start(&sources)
         .await
         .expect("failed to start node");
@@ -232,9 +236,9 @@ impl Shop {
             ("pricing", &[]),
             ("shipping", &[]),
             ("payment", &[]),
-            ("orders", &[]),
+            ("stock", &[]),
             ("cart", &["catalog"]),
-            ("checkout", &["cart", "catalog", "shipping", "pricing", "payment", "orders"]),
+            ("checkout", &["cart", "catalog", "shipping", "pricing", "payment", "stock"]),
         ];
         for (name, others) in calls {
             let others: Vec<String> = others.iter().map(|other| format!(" {other}={}", started[other].1)).collect();
@@ -243,7 +247,7 @@ impl Shop {
         }
         let endpoints = (started["cart"].1, started["checkout"].1);
         let processes = started.into_values().map(|(process, _)| process).collect();
-        Self::new("seven microservices (tonic)", processes, &[endpoints]).await
+        Self::new("seven microservices", processes, &[endpoints]).await
     }
 
     async fn sample(&mut self, rate: f64, time: Duration) -> ShopSample {
@@ -259,7 +263,7 @@ impl Shop {
 }
 
 impl Buyer {
-    /// Adds two products to the cart and places an order. These 3 requests result in 11 calls between modules.
+    /// Adds two products to the cart and places an order.
     async fn buy(mut self) {
         for product_id in ["mug", "kettle"] {
             let request = CartAddRequest { user_id: self.name.clone(), product_id: product_id.into(), quantity: 1 };

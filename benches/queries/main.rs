@@ -30,6 +30,8 @@ mod index_build;
 mod options;
 mod pages;
 mod peer;
+#[path = "../shared/ratio.rs"]
+mod ratio;
 mod report;
 mod tickets;
 mod unique;

@@ -13,6 +13,7 @@ mod entities;
 mod indent;
 mod pages;
 mod parameters;
+mod queues;
 
 use std::{
     convert::Infallible,
@@ -31,6 +32,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use outpost_proto::admin::v1::change_deliveries_request::Action;
 use serde_json::json;
 use subtle::ConstantTimeEq as _;
 use tokio::{net::TcpListener, task::JoinSet};
@@ -43,7 +45,7 @@ type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
-const ASSETS: [(&str, &str, &str); 10] = [
+const ASSETS: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("dashboard/assets/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("dashboard/assets/style.css")),
     ("/app.js", SCRIPT, include_str!("dashboard/assets/app.js")),
@@ -54,6 +56,7 @@ const ASSETS: [(&str, &str, &str); 10] = [
     ("/graph.js", SCRIPT, include_str!("dashboard/assets/graph.js")),
     ("/module.js", SCRIPT, include_str!("dashboard/assets/module.js")),
     ("/move.js", SCRIPT, include_str!("dashboard/assets/move.js")),
+    ("/queues.js", SCRIPT, include_str!("dashboard/assets/queues.js")),
 ];
 
 /// Delay before retrying after `accept` fails, for example because the process ran out of file descriptors.
@@ -148,6 +151,11 @@ impl DashboardServer {
             ("GET", ["entities", module]) => entities::list(&self.api.admin, module, parameters).await?,
             ("GET", ["entity", module]) => entities::entity(&self.api.admin, module, parameters).await?,
             ("GET", ["measure", module]) => entities::measure(&self.api.admin, module, parameters).await?,
+            ("GET", ["queues"]) => queues::page(&self.api.admin, parameters).await?,
+            ("POST", ["queues", "pause"]) => queues::set_paused(&self.api.admin, parameters, true).await?,
+            ("POST", ["queues", "resume"]) => queues::set_paused(&self.api.admin, parameters, false).await?,
+            ("POST", ["queues", "retry"]) => queues::change(&self.api.admin, parameters, Action::Retry).await?,
+            ("POST", ["queues", "discard"]) => queues::change(&self.api.admin, parameters, Action::Discard).await?,
             ("GET", ["plan", module, node]) => self.api.plan(module, node).await?,
             ("POST", ["move", module, node]) => json!(self.api.start_move(module, node, None).await?),
             ("POST", ["move", module, node, index]) if let Ok(index) = index.parse() => {

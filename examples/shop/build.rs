@@ -1,9 +1,9 @@
 //! Generates messages, servers and handles from the shop's `.proto` files. `protoc` is not required.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Orders and charges are stored as JSON, so these messages need to implement the serde traits.
+    // Orders, sagas and charges are stored as JSON, so these messages need to implement the serde traits.
     let stored = |prost: &mut prost_build::Config| {
-        for message in ["Charge", "Money", "Order", "QuotedItem"] {
+        for message in ["Address", "Charge", "Money", "Order", "Purchase", "QuotedItem"] {
             prost.message_attribute(format!(".shop.v1.{message}"), "#[derive(serde::Serialize, serde::Deserialize)]");
         }
     };
@@ -18,7 +18,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/shop/v1/pricing.proto",
         "proto/shop/v1/recommendations.proto",
         "proto/shop/v1/reviews.proto",
+        "proto/shop/v1/saga.proto",
         "proto/shop/v1/shipping.proto",
+        "proto/shop/v1/stock.proto",
         "proto/shop/v1/support.proto",
     ])?;
     Ok(())

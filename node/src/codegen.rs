@@ -5,6 +5,7 @@
 
 pub use bytes::Bytes;
 pub use inventory;
+pub use outpost_proto::v1::Reply as ReplyMessage;
 
 pub use crate::{
     call::route::{Route, box_stream},

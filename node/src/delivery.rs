@@ -1,4 +1,4 @@
-//! Reliable delivery of deferred calls: events, one-way calls, reminders and cron jobs.
+//! Reliable delivery of deferred calls: events, one-way calls and their replies, reminders and cron jobs.
 //!
 //! ```text
 //! events:    next outbox entry ─┐                 ┌─ delivered
@@ -10,8 +10,8 @@
 //! [`Attempts`](outpost_proto::delivery::Attempts). Timeouts, retries and dead-lettering are implemented in
 //! `attempt.rs` and shared by all sources.
 //!
-//! **Invariant:** every committed delivery is either delivered at least once or becomes a dead letter that is reported
-//! by `outpost status` (INV-13).
+//! **Invariant:** every committed delivery is delivered at least once, reaches the deadline that its sender has set, or
+//! ends in a reply or in a dead letter that is reported by `outpost status` (INV-13).
 
 pub(crate) mod attempt;
 mod attempts;
@@ -19,6 +19,9 @@ pub(crate) mod call;
 pub(crate) mod cron;
 pub(crate) mod events;
 pub(crate) mod jobs;
+pub(crate) mod queue;
 pub(crate) mod reminders;
+pub(crate) mod reply;
 pub(crate) mod routes;
 mod source;
+pub(crate) mod throttle;

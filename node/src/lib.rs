@@ -169,22 +169,24 @@ pub mod simulation {
 pub use broadcast::inbox::Gap;
 pub use call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use config::{ConfigSources, Secret};
-pub use context::error_marks::{commit_anyway, retryable};
+pub use context::error_marks::{commit_anyway, retry_after, retryable};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use delivery::{
     call::Call,
     cron::{Cron, ParseCronError},
     jobs::Job,
+    queue::Queue,
     reminders::reminder::Reminder,
+    reply::{Outcome, Reply, ReplyMethod},
 };
 pub use entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Durable, DurableMap,
-    Entities, Entity, EntityState, Index, IndexValue, KeyedService, Outbox, Page, PrefixDeleter, Publication, Queries,
-    Query, Topic, Versions,
+    Entities, Entity, EntityState, Index, IndexValue, JobQueue, KeyedService, Outbox, Page, PrefixDeleter, Publication,
+    Queries, Query, Topic, Versions,
 };
 pub use module::{
-    Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Resource, RestartPolicy,
-    ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
+    Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Rate, Resource,
+    RestartPolicy, ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;

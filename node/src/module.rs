@@ -25,6 +25,7 @@ mod periodic;
 pub(crate) mod program;
 mod provider;
 mod public;
+pub(crate) mod queue_options;
 mod resource;
 mod sharding;
 mod shared;
@@ -34,7 +35,7 @@ mod state_factory;
 mod tasks;
 mod web;
 
-use std::{any::TypeId, time::Duration};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use outpost_placement::{HostingKind, ReplicaCount};
 use outpost_proto::options;
@@ -56,6 +57,8 @@ pub(crate) use program::{Dependency, Program};
 pub use provider::Arguments;
 pub(crate) use provider::{NodeFactoryInputs, NodeFunction, build_resources};
 use public::Exposure;
+use queue_options::QueueOptions;
+pub use queue_options::Rate;
 pub use resource::Resource;
 pub(crate) use resource::Resources;
 pub use sharding::Shards;
@@ -124,6 +127,8 @@ pub struct Module {
     /// The name of the module whose outbox this module dispatches, if any. Used for modules that manage their own
     /// tables.
     pub(crate) delivers_for: Option<String>,
+    /// The delivery settings of the module's methods.
+    pub(crate) queues: Vec<Arc<QueueOptions>>,
     pub(crate) descriptors: Vec<&'static [u8]>,
     pub(crate) kind: HostingKind,
     /// The module's state class, if one was declared.
@@ -215,6 +220,7 @@ impl Module {
             events: requirements.events,
             sends: requirements.sends,
             delivers_for: None,
+            queues: Vec::new(),
             descriptors: Vec::new(),
             kind: HostingKind::Exclusive,
             state: requirements.states.first().map(|state| state.parameter.default_class()),
@@ -406,6 +412,11 @@ impl Module {
         if self.uses_store() { self.states.first()?.entity_type } else { None }
     }
 
+    /// Returns `true` if the module's entity methods commit to the store.
+    pub(crate) fn has_durable_entities(&self) -> bool {
+        self.uses_store() && self.states.iter().any(|state| state.parameter == StateParameter::Entities)
+    }
+
     /// Returns `true` if the module writes to the transactional outbox.
     pub(crate) fn has_outbox(&self) -> bool {
         self.sends || !self.events.is_empty()
@@ -425,6 +436,7 @@ impl Module {
         let parameter = state.map(|state| state.parameter);
         let mut option_errors = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
         option_errors.extend(self.data.errors(self.stored_type()));
+        option_errors.extend(queue_options::errors(&self.queues, &self.services));
         if let Err(error) = self.resolve_exposure() {
             option_errors.push((self.exposure.declaration(), error.to_string()));
         }
@@ -459,7 +471,7 @@ impl Module {
         }
         if !self.uses_store() && (self.sends || self.has_outbox() && parameter == Some(StateParameter::Entities)) {
             let problem = "the factory takes an `Outbox` or a `Topic`, which requires durable state; use `Entities` with \
-                 `.durable()`, or use a `DurableMap`";
+                 `.durable()`, use a `DurableMap`, or take a `JobQueue` instead";
             option_errors.push(("state", problem.to_owned()));
         }
         if self.class() == outpost_placement::StateClass::Checkpointed && self.has_subscribers() {

@@ -31,6 +31,7 @@ mod deletions;
 pub(crate) mod dialect;
 pub(crate) mod engine;
 pub(crate) mod entry;
+mod envelope;
 mod expiry;
 pub(crate) mod fence;
 mod growth;
@@ -43,6 +44,7 @@ mod measure;
 pub(crate) mod migrations;
 pub(crate) mod node_store;
 pub(crate) mod outbox;
+pub(crate) mod outbox_pages;
 mod pacing;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -30,6 +30,7 @@ mod external;
 mod jobs;
 mod nodes;
 mod orphans;
+mod pauses;
 mod programs;
 mod split;
 mod store;
@@ -61,6 +62,7 @@ use event_draft::EventDraft;
 pub use jobs::{Job, JobChange, JobStep};
 pub use nodes::Registration;
 pub use orphans::Orphan;
+pub use pauses::Pause;
 pub use programs::PackedState;
 pub use split::Split;
 pub use store::{KnownStore, StoreCopy, StoreReachability};
@@ -117,6 +119,9 @@ pub struct State {
     pub returns_to_store: u64,
     /// Scheduled jobs, keyed by module name and then by job name.
     pub jobs: CopyOnWrite<BTreeMap<String, BTreeMap<String, Job>>>,
+    /// Methods whose deliveries an operator has paused, keyed by method path.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub paused_methods: CopyOnWrite<BTreeMap<String, Pause>>,
     /// Raft IDs of removed members. These can never rejoin, because existing log entries may still refer to them.
     pub retired: BTreeSet<RaftId>,
     /// Number of voters requested by an operator, or 0 to choose automatically.
@@ -420,6 +425,10 @@ pub enum Command {
     Batch(Vec<Command>),
     /// Updates the record of a scheduled job.
     Job { module: ModuleName, name: String, change: JobChange },
+    /// Pauses deliveries to a method of `module`, given the method's path.
+    PauseMethod { module: ModuleName, method: String, reason: String },
+    /// Resumes deliveries to a paused method.
+    ResumeMethod { module: ModuleName, method: String, reason: String },
     /// Records a supervision event.
     Notice(Notice),
 }
@@ -597,6 +606,8 @@ impl State {
             Command::AdoptStore { id } => self.adopt_store(id, proposal.at),
             Command::Split(split) => Ok(self.start_split(proposal, split)?.about(&split.module)),
             Command::Job { module, name, change } => self.change_job(module, name, change),
+            Command::PauseMethod { module, method, reason } => self.pause_method(proposal, module, method, reason),
+            Command::ResumeMethod { module, method, reason } => Ok(self.resume_method(module, method, reason)),
             Command::Notice(notice) => Ok(self.record_notice(proposal, notice)),
         }
     }

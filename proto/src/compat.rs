@@ -22,6 +22,8 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
+use crate::routing;
+
 /// A breaking change between two versions of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[non_exhaustive]
@@ -46,6 +48,8 @@ pub enum Rule {
     SubscriberOpened,
     /// A method's request or response changed between unary and streaming.
     MethodStreaming,
+    /// A reply method's `reply_to` option changed to a method with incompatible request or response types.
+    ReplyTarget,
     /// A field was removed without reserving its number.
     FieldRemoved,
     /// A field's number changed.
@@ -69,6 +73,7 @@ impl fmt::Display for Rule {
             Self::MethodRemoved => "method-removed",
             Self::SubscriberOpened => "subscriber-opened",
             Self::MethodStreaming => "method-streaming",
+            Self::ReplyTarget => "reply-target",
             Self::FieldRemoved => "field-removed",
             Self::FieldNumber => "field-number",
             Self::FieldType => "field-type",
@@ -158,6 +163,30 @@ impl Comparison {
             }
             self.message(&old.input(), &new.input());
             self.message(&old.output(), &new.output());
+            if let Some(old) = routing::reply_target(&old)
+                && let Some(new) = routing::reply_target(new)
+            {
+                self.reply_target(&path, &old, &new);
+            }
+        }
+    }
+
+    /// Compares the targets of a reply method. Pending replies contain the old target's messages, but are decoded as
+    /// the new target's.
+    fn reply_target(&mut self, path: &str, old: &MethodDescriptor, new: &MethodDescriptor) {
+        let mut types = Self::default();
+        types.message(&old.input(), &new.input());
+        types.message(&old.output(), &new.output());
+        if old.full_name() == new.full_name() {
+            self.found.extend(types.found);
+        } else if !types.found.is_empty() {
+            let problem = format!(
+                "`reply_to` changed from `{}` to `{}`, which has incompatible message types; add a new reply method \
+                 and retire this one",
+                old.full_name(),
+                new.full_name()
+            );
+            self.report(path, Rule::ReplyTarget, problem);
         }
     }
 
@@ -396,6 +425,22 @@ mod tests {
         assert_eq!(found(&service("subscribe"), &service("retired")), [""; 0]);
         assert_eq!(found(&service("retired"), without), [""; 0]);
         assert_eq!(found(&service("retired"), "service Other {}"), [""; 0]);
+    }
+
+    fn with_reply_to(target: &str) -> String {
+        format!(
+            "import 'outpost/v1/options.proto'; message M {{ string a = 1; }} message N {{ int32 a = 1; }}
+            service S {{
+              rpc A(M) returns (M); rpc B(M) returns (M); rpc C(M) returns (N);
+              rpc Done(outpost.v1.Reply) returns (M) {{ option (outpost.v1.reply_to) = '{target}'; }}
+            }}"
+        )
+    }
+
+    #[test]
+    fn reply_target_must_keep_compatible_types() {
+        assert_eq!(found(&with_reply_to("a.S.A"), &with_reply_to("S.B")), [""; 0]);
+        assert_eq!(found(&with_reply_to("a.S.A"), &with_reply_to("S.C")), ["a.S/Done reply-target"]);
     }
 
     #[test]

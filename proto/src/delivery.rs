@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::v1::{Backlog, Delivery};
+use crate::admin::v1::{Backlog, Delivery, MethodBacklog};
 
 /// The kind of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +60,14 @@ pub struct Attempts {
     /// For a recurring delivery, this is not reset between periods.
     #[prost(uint64, optional, tag = "7")]
     pub failing_since_ms: Option<u64>,
+    /// Length of the delay that ends at `retry_ms`, in milliseconds. It limits the wait if the clock was wrong.
+    #[prost(uint64, tag = "8")]
+    #[serde(default)]
+    pub delay_ms: u64,
+    /// Time at which the method first asked to be retried later, in milliseconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "9")]
+    #[serde(default)]
+    pub deferred_since_ms: Option<u64>,
 }
 
 impl Attempts {
@@ -89,7 +97,73 @@ impl Backlog {
             if sum.error.is_empty() {
                 sum.error = part.error;
             }
+            sum.methods.extend(part.methods);
+        }
+        for sum in sums.values_mut() {
+            sum.methods = MethodBacklog::merged(std::mem::take(&mut sum.methods));
         }
         sums.into_values().collect()
+    }
+}
+
+impl MethodBacklog {
+    /// Aggregates the backlogs of several shards, nodes or senders into one backlog per method, sorted by path.
+    #[must_use]
+    pub fn merged(parts: Vec<Self>) -> Vec<Self> {
+        let mut sums: BTreeMap<String, Self> = BTreeMap::new();
+        for part in parts {
+            let sum = sums.entry(part.method.clone()).or_default();
+            sum.method = part.method;
+            sum.pending += part.pending;
+            sum.running += part.running;
+            sum.throttled += part.throttled;
+            sum.dead_letters += part.dead_letters;
+            sum.delivered += part.delivered;
+            sum.lag_ms = sum.lag_ms.max(part.lag_ms);
+            if sum.error.is_empty() {
+                sum.error = part.error;
+            }
+        }
+        sums.into_values().collect()
+    }
+
+    /// Returns the number of pending calls that are not running, throttled or dead-lettered.
+    #[must_use]
+    pub fn waiting(&self) -> u64 {
+        // The counters are not read atomically, so their sum can briefly exceed `pending`.
+        self.pending.saturating_sub(self.running + self.throttled + self.dead_letters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backlog(method: &str, error: &str, lag_ms: Option<u64>) -> Backlog {
+        let method = MethodBacklog {
+            method: method.to_owned(),
+            pending: 10,
+            running: 1,
+            throttled: 2,
+            dead_letters: 3,
+            delivered: 5,
+            error: error.to_owned(),
+            lag_ms,
+        };
+        Backlog { target: "mail".to_owned(), methods: vec![method], ..Backlog::default() }
+    }
+
+    #[test]
+    fn merged_backlog_has_one_entry_per_method() {
+        let parts = vec![
+            backlog("/Mail/Send", "", Some(9)),
+            backlog("/Mail/Bounce", "", None),
+            backlog("/Mail/Send", "down", Some(4)),
+        ];
+        let merged = Backlog::merged(parts);
+        let [bounce, send] = &merged[0].methods[..] else { panic!("expected two methods: {merged:?}") };
+        assert_eq!((bounce.waiting(), bounce.lag_ms), (4, None));
+        assert_eq!([send.waiting(), send.running, send.throttled, send.dead_letters, send.delivered], [8, 2, 4, 6, 10]);
+        assert_eq!((send.error.as_str(), send.lag_ms), ("down", Some(9)));
     }
 }

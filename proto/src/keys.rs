@@ -92,6 +92,9 @@ pub mod metadata {
     pub const OUTCOME: &str = "outpost-outcome";
     /// A stable reason code for a framework error, such as `moved` or `connection-lost`.
     pub const REASON: &str = "outpost-reason";
+    /// Present if a method propagated a framework error from a nested call, and the error's code could be mistaken for
+    /// the method's own refusal.
+    pub const PROPAGATED: &str = "outpost-propagated";
     /// Present if a method returned an error but still committed its changes.
     pub const COMMITTED: &str = "outpost-committed";
     /// The node or external server to which the connection was lost. Set on errors with the reason `connection-lost`.

@@ -8,7 +8,10 @@ use std::collections::HashMap;
 use prost::{DecodeError, Message};
 use prost_types::method_options::IdempotencyLevel;
 
-use crate::v1::Delivery;
+use crate::{
+    routing::ANY_METHOD,
+    v1::{Delivery, Keyless},
+};
 
 #[derive(Message)]
 struct FileSet {
@@ -30,6 +33,14 @@ struct Service {
     name: String,
     #[prost(message, repeated, tag = "2")]
     method: Vec<Method>,
+    #[prost(message, optional, tag = "3")]
+    options: Option<ServiceOptions>,
+}
+
+#[derive(Message)]
+struct ServiceOptions {
+    #[prost(bool, tag = "52120")]
+    entities: bool,
 }
 
 #[derive(Message)]
@@ -52,12 +63,16 @@ struct MethodOptions {
     idempotency_level: i32,
     #[prost(enumeration = "Delivery", optional, tag = "52117")]
     delivery: Option<i32>,
+    #[prost(enumeration = "Keyless", tag = "52122")]
+    keyless: i32,
     #[prost(bool, tag = "52123")]
     internal: bool,
     #[prost(bool, tag = "52124")]
     subscribe: bool,
     #[prost(bool, tag = "52125")]
     retired: bool,
+    #[prost(string, optional, tag = "52126")]
+    reply_to: Option<String>,
 }
 
 impl MethodOptions {
@@ -65,6 +80,12 @@ impl MethodOptions {
     fn declared_delivery(&self) -> Delivery {
         let is_idempotent = self.idempotency_level() != IdempotencyLevel::IdempotencyUnknown;
         if self.delivery.is_none() && is_idempotent { Delivery::Idempotent } else { self.delivery() }
+    }
+
+    /// Returns `true` if a method of an entity service with these options can change its entity.
+    fn writes_entity(&self) -> bool {
+        self.idempotency_level() != IdempotencyLevel::NoSideEffects
+            && !matches!(self.keyless(), Keyless::Any | Keyless::Each)
     }
 }
 
@@ -94,7 +115,7 @@ pub fn deliveries(descriptors: &[u8], service: &str) -> Result<HashMap<String, M
         // Streaming calls cannot be deduplicated. `outpost-build` rejects that combination, but other compilers don't.
         let delivery =
             Some(options.declared_delivery()).filter(|it| unary || *it != Delivery::Dedupe).unwrap_or_default();
-        let internal = options.internal || options.subscribe || options.retired;
+        let internal = options.internal || options.subscribe || options.retired || options.reply_to.is_some();
         let single_request = !method.client_streaming;
         (format!("/{service}/{}", method.name), MethodDelivery { delivery, unary, single_request, internal })
     };
@@ -122,10 +143,37 @@ pub fn retired(descriptors: &[u8], service: &str) -> Result<Vec<String>, DecodeE
     Ok(methods.into_iter().map(|method| format!("/{service}/{}", method.name)).collect())
 }
 
+/// Returns the path of the service's method with `reply_to = "*"`, which receives replies whose own method is missing.
+///
+/// # Errors
+/// Returns an error if `descriptors` is not a valid `FileDescriptorSet`.
+pub fn reply_fallback(descriptors: &[u8], service: &str) -> Result<Option<String>, DecodeError> {
+    let mut methods = methods(descriptors, service)?;
+    methods.retain(|method| method.options.as_ref().is_some_and(|options| options.reply_to() == ANY_METHOD));
+    Ok(methods.first().map(|method| format!("/{service}/{}", method.name)))
+}
+
+/// Returns the paths of the methods that can change an entity, or an empty list if `service` is not an entity service.
+///
+/// # Errors
+/// Returns an error if `descriptors` is not a valid `FileDescriptorSet`.
+pub fn entity_writers(descriptors: &[u8], service: &str) -> Result<Vec<String>, DecodeError> {
+    let Some(Service { mut method, options, .. }) = find_service(descriptors, service)? else { return Ok(Vec::new()) };
+    if !options.is_some_and(|options| options.entities) {
+        return Ok(Vec::new());
+    }
+    method.retain(|method| method.options.as_ref().is_none_or(MethodOptions::writes_entity));
+    Ok(method.into_iter().map(|method| format!("/{service}/{}", method.name)).collect())
+}
+
 fn methods(descriptors: &[u8], service: &str) -> Result<Vec<Method>, DecodeError> {
+    Ok(find_service(descriptors, service)?.map(|service| service.method).unwrap_or_default())
+}
+
+fn find_service(descriptors: &[u8], service: &str) -> Result<Option<Service>, DecodeError> {
     let (package, name) = service.rsplit_once('.').unwrap_or(("", service));
     let files = FileSet::decode(descriptors)?.file.into_iter().filter(|file| file.package == package);
-    Ok(files.flat_map(|file| file.service).filter(|it| it.name == name).flat_map(|it| it.method).collect())
+    Ok(files.flat_map(|file| file.service).find(|service| service.name == name))
 }
 
 #[cfg(test)]
@@ -146,7 +194,7 @@ mod tests {
             method("Dedupe", Delivery::Dedupe, false),
             method("Impossible", Delivery::Dedupe, true),
         ];
-        let service = |name: &str, method| Service { name: name.to_owned(), method };
+        let service = |name: &str, method| Service { name: name.to_owned(), method, options: None };
         let services =
             vec![service("Cart", methods), service("Other", vec![method("Dedupe", Delivery::Dedupe, false)])];
         let set = FileSet { file: vec![File { package: "shop".to_owned(), service: services }] };
@@ -178,6 +226,32 @@ mod tests {
         assert_eq!(of(IdempotencyLevel::NoSideEffects, None), Delivery::Idempotent);
         assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Once)), Delivery::Once);
         assert_eq!(of(IdempotencyLevel::Idempotent, Some(Delivery::Dedupe)), Delivery::Dedupe);
+    }
+
+    #[test]
+    fn reply_methods_are_internal_writers() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.proto");
+        let source = "syntax = 'proto3'; package a; import 'outpost/v1/options.proto'; message M {}
+            service Plain { rpc Add(M) returns (M); }
+            service Order {
+              option (outpost.v1.entities) = true;
+              rpc Add(M) returns (M);
+              rpc Get(M) returns (M) { option idempotency_level = NO_SIDE_EFFECTS; }
+              rpc List(M) returns (M) { option (outpost.v1.keyless) = ANY; }
+              rpc Added(outpost.v1.Reply) returns (M) { option (outpost.v1.reply_to) = 'Plain.Add'; }
+              rpc Other(outpost.v1.Reply) returns (M) { option (outpost.v1.reply_to) = '*'; }
+            }";
+        std::fs::write(&path, source).unwrap();
+        let mut compiler = protox::Compiler::new([dir.path(), "proto".as_ref()]).unwrap();
+        let set = compiler.open_file(&path).unwrap().encode_file_descriptor_set();
+
+        assert_eq!(entity_writers(&set, "a.Order").unwrap(), ["/a.Order/Add", "/a.Order/Added", "/a.Order/Other"]);
+        assert_eq!(entity_writers(&set, "a.Plain").unwrap(), [""; 0]);
+        assert_eq!(reply_fallback(&set, "a.Order").unwrap().as_deref(), Some("/a.Order/Other"));
+        assert_eq!(reply_fallback(&set, "a.Plain").unwrap(), None);
+        let methods = deliveries(&set, "a.Order").unwrap();
+        assert!(methods["/a.Order/Added"].internal && !methods["/a.Order/Add"].internal);
     }
 
     /// The option's field number is duplicated between this module and `options.proto`, and the two must agree.

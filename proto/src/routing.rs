@@ -5,6 +5,9 @@
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MethodDescriptor, Value};
 
+/// The value of `reply_to` that marks a service's fallback reply method.
+pub const ANY_METHOD: &str = "*";
+
 /// The strategy for routing a method's calls to shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Routing {
@@ -28,12 +31,45 @@ pub fn has_entities(method: &MethodDescriptor) -> bool {
     option(&method.parent_service().options(), "outpost.v1.entities") == Some(Value::Bool(true))
 }
 
+/// Returns the value of the method's `reply_to` option, if it is a reply method.
+#[must_use]
+pub fn reply_to(method: &MethodDescriptor) -> Option<String> {
+    Some(option(&method.options(), "outpost.v1.reply_to")?.as_str()?.to_owned())
+}
+
+/// Returns the method that a `reply_to` option refers to, if it exists.
+///
+/// As with protobuf type names, the name is looked up in the method's package first, and then in each enclosing package.
+/// A name with a leading dot is fully qualified.
+#[must_use]
+pub fn reply_target(method: &MethodDescriptor) -> Option<MethodDescriptor> {
+    let target = reply_to(method)?;
+    let (service, name) = target.rsplit_once('.')?;
+    let file = method.parent_file();
+    let mut scope = if service.starts_with('.') { "" } else { file.package_name() };
+    loop {
+        let full_name = format!("{scope}.{service}");
+        let service = method.parent_pool().get_service_by_name(full_name.trim_start_matches('.'));
+        let found = service.and_then(|service| service.methods().find(|method| method.name() == name));
+        if found.is_some() || scope.is_empty() {
+            return found;
+        }
+        scope = scope.rsplit_once('.').map_or("", |(parent, _)| parent);
+    }
+}
+
 impl Routing {
     /// Returns the routing declared by a method's options, falling back to the `key` option of its service.
+    ///
+    /// A reply method is always routed by the `key` field of `outpost.v1.Reply`. That field holds the bytes that the
+    /// sender's key is hashed and stored as, so the reply reaches the sender regardless of the key's declared type.
     ///
     /// # Errors
     /// Returns an error message if the method sets both `method_key` and `keyless`.
     pub fn declared(method: &MethodDescriptor) -> Result<Option<Self>, String> {
+        if reply_to(method).is_some() {
+            return Ok(Some(Self::Key("key".to_owned())));
+        }
         let key = |options, name| Some(Self::Key(option(&options, name)?.as_str()?.to_owned()));
         let keyless = match option(&method.options(), "outpost.v1.keyless") {
             Some(Value::EnumNumber(1)) => Some(Self::Any),

@@ -157,7 +157,7 @@ impl TestCluster {
     }
 
     /// Returns the running nodes that are reachable from `node`, including `node` itself.
-    fn peers<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a String> {
+    pub(crate) fn peers<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a String> {
         self.nodes.keys().filter(move |other| !self.is_partitioned(node, other))
     }
 

@@ -23,6 +23,7 @@
 mod cluster;
 mod data;
 mod network;
+mod pause;
 mod port;
 mod setup;
 mod start;

@@ -24,9 +24,11 @@ impl TestCluster {
 
     /// Advances the clock on all nodes, then waits until the cluster is [idle](TestCluster::wait_idle).
     ///
-    /// This affects reminders, entity expiry, jobs, delivery backoff and `Context::now`, but not timeouts, leases or
-    /// `SystemTime::now`. If the clock skips several occurrences of a recurring reminder or job, they are coalesced
-    /// into a single run, as they would be after an outage.
+    /// This affects reminders, entity expiry, jobs and `Context::now`, as well as the delays, deadlines, backoff and
+    /// rate limits of stored calls. It doesn't affect timeouts, leases or `SystemTime::now`.
+    ///
+    /// If the clock skips several occurrences of a recurring reminder or job, they are coalesced into a single run, as
+    /// they would be after an outage. A rate limit releases at most one burst.
     ///
     /// Similarly, advancing the clock past the backoff of a failing delivery triggers only one retry, no matter how far
     /// the clock moves. For example, the following simulates a provider that is down for a day:
@@ -52,10 +54,11 @@ impl TestCluster {
         self.wait_idle().await;
     }
 
-    /// Waits until no event, one-way call, reminder or job is running or due within the next second.
+    /// Waits until no event, one-way call, reply, reminder or job is running or due within the next second.
     ///
     /// The first five attempts of a failing delivery happen in real time. After that, its backoff exceeds one second,
-    /// so the cluster is considered idle until [`TestCluster::advance`] is called. Dead letters are ignored.
+    /// so the cluster is considered idle until [`TestCluster::advance`] is called. Dead letters and
+    /// [paused](TestCluster::pause) calls are ignored, and so are calls that a rate limit holds back for longer.
     ///
     /// # Panics
     /// Panics if the cluster is not idle within 30 seconds. The panic message describes the pending work and its last

@@ -2,6 +2,8 @@
 
 fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["../../cluster-cli/template/proto/app.proto"])?;
+    outpost_build::compile(&["proto/replies.proto"])?;
     outpost_build::compile(&["helpdesk/proto/app.proto"])?;
+    outpost_build::compile(&["travel/proto/app.proto"])?;
     outpost_build::compile(&["../../examples/hello/proto/hello.proto"])
 }

@@ -1,10 +1,11 @@
 """Tests the dashboard with Chromium, and tracing with the OpenTelemetry SDK, against a three-node shop.
 
-The entity browser is tested against the auctions example.
+The entity browser and the queues page are tested against the auctions example.
 
     .ci/slow dashboard
     python tests/e2e/dashboard.py --pictures docs/pictures    # Also update the screenshots in the docs
     python tests/e2e/dashboard.py --entities                  # Only test the entity browser
+    python tests/e2e/dashboard.py --queues                    # Only test the queues page
     python tests/e2e/dashboard.py --measure 127.0.0.1:7001    # Only time page loads against a running cluster
 """
 
@@ -142,15 +143,16 @@ def browse(stack, shop, pictures):
         for _ in range(count):
             page.wait_for_event("requestfinished")
 
-    step("the cluster page shows the slowest module, its host and the cause")
+    step("the cluster page shows the slowest module, its host and its slowest method")
     page.clock.install()
     page.goto(url)
     updates(16 if pictures else 1)
-    expect(page.locator("#slowest")).to_contain_text(re.compile("payment on node-3.*Payment/Charge.*concurrency = 1"))
+    # Waiting for the saga is not a call to another module, so it counts as the checkout's own time.
+    expect(page.locator("#slowest")).to_contain_text(re.compile("checkout on node-2.*Checkout/PlaceOrder"))
     check("key" not in page.url, "the key is removed from the URL")
     light = screenshot("cluster")
     page.reload()
-    expect(page.locator("#slowest"), "the key survives a reload").to_contain_text("payment")
+    expect(page.locator("#slowest"), "the key survives a reload").to_contain_text("checkout")
 
     step("the call graph supports keyboard navigation")
     page.keyboard.press("g")
@@ -158,7 +160,7 @@ def browse(stack, shop, pictures):
     expect(page.locator(".graph .local", has_text="checkout → pricing")).to_contain_text("~")
     check(screenshot("graph", "dark") != light, "the page supports dark mode")
     page.keyboard.type("/payment\n")
-    expect(page.locator(".graph a")).to_have_count(2)
+    expect(page.locator(".graph a")).to_have_count(3)
     page.keyboard.press("Tab")
     updates(2)
     page.keyboard.press("Enter")
@@ -166,6 +168,7 @@ def browse(stack, shop, pictures):
     step("a module can be moved from its page")
     expect(page.get_by_role("heading", level=1)).to_have_text("payment on node-3")
     expect(page.get_by_role("row", name="shop.v1.Payment/Charge")).to_contain_text(re.compile("[0-9a-f]{32}"))
+    expect(main).to_contain_text(re.compile("mostly in .*Payment/Charge.*concurrency = 1", re.S))
     screenshot("module")
     page.get_by_role("button", name="Move to node-2").press("Enter")
     expect(dialog).to_contain_text("state remains in the store")
@@ -224,7 +227,7 @@ class Auctions:
             for scope in ["admin", "read"]:
                 generate = [self.cli, "token", "generate", "--out", directory / scope]
                 print(f'[{scope}]\nscope = "{scope}"', subprocess.check_output(generate, text=True, stderr=subprocess.DEVNULL), sep="\n", file=file)
-        settings = [f"store.url=sqlite:{directory}/auctions.db", f"admin.operators={operators}"]
+        settings = [f"store.url=sqlite:{directory}/auctions.db", f"admin.operators={operators}", "delivery.max_attempts=2"]
         settings += [f"{name}.listen=127.0.0.1:{port}" for port, name in enumerate(["ingress", "admin", "cluster"], 27100)]
         start(stack, built / "auctions", *(f"--set={it}" for it in settings), cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         until("the auctions to start", lambda: self.run("status", "--check", check=False).returncode == 0)
@@ -237,8 +240,8 @@ class Auctions:
     def flags(self, scope):
         return ["--node=127.0.0.1:27101", "--context=none", f"--token-file={self.directory / scope}"]
 
-    def run(self, *words, check=True):
-        return subprocess.run([self.cli, *words, *self.flags("admin")], capture_output=True, check=check)
+    def run(self, *words, check=True, **options):
+        return subprocess.run([self.cli, *words, *self.flags("admin")], text=True, capture_output=True, check=check, **options)
 
     def call(self, method, **request):
         self.run("call", "--internal", f"auctions.v1.Auction/{method}", json.dumps(request))
@@ -328,6 +331,98 @@ def browse_entities(stack, auctions, pictures):
     check(not errors, f"no JavaScript errors: {errors}")
 
 
+class MailServer(grpc.GenericRpcHandler):
+    """An external replacement for the `mail` module, which fails until `is_down` is cleared."""
+
+    ERROR = "mailbox <ada@example.org> is full"
+
+    def __init__(self, stack):
+        self.is_down, self.sent = True, []
+        server = grpc.server(ThreadPoolExecutor(1), handlers=[self])
+        self.port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        stack.callback(server.stop, None)
+
+    def service(self, details):
+        return grpc.unary_unary_rpc_method_handler(self.on_sold) if details.method.endswith("/OnSold") else None
+
+    def on_sold(self, request, context):
+        if self.is_down:
+            context.abort(grpc.StatusCode.INTERNAL, self.ERROR)
+        self.sent.append(request)
+        return b""
+
+
+def browse_queues(stack, auctions, pictures):
+    mail = MailServer(stack)
+    placement = f'[module.mail]\nkind = "external"\naddress = "http://127.0.0.1:{mail.port}"'
+    auctions.run("placement", "apply", "-", "--format=toml", input=placement)
+    _, url, page = open_dashboard(stack, auctions.cli, *auctions.flags("admin"))
+    errors, main, dialog = [], page.get_by_role("main"), page.get_by_role("dialog")
+    page.on("pageerror", lambda error: errors.append(error))
+    method, billing = "auctions.v1.Mail/OnSold", "auctions.v1.Billing/OnSold"
+    failed = page.locator("section:has(table) tbody tr")
+
+    def sell(id):
+        auctions.call("Open", id=id, title=id, seconds=3600)
+        auctions.call("Bid", id=id, bidder="ada", cents=100)
+        auctions.call("Close", id=id)
+
+    def click(name):
+        page.get_by_role("button", name=name, exact=True).click()
+
+    def expect_queue(name, state, waiting, dead_letters):
+        cells = main.locator("tr", has=page.get_by_role("link", name=name)).locator("td:nth-child(-n+6)")
+        expect(cells).to_have_text([name, state, str(waiting), "0", "0", str(dead_letters)])
+
+    step("a method can be paused")
+    page.goto(url)
+    expect(page.locator("#slowest")).to_be_visible()
+    page.keyboard.press("q")
+    click(f"Pause {billing}")
+    expect(main).to_contain_text(f"{billing} was paused by")
+
+    step("the queues page shows waiting calls, and dead letters with their errors")
+    for id in ["lamp", "vase", "clock"]:
+        sell(id)
+    expect_queue(billing, "paused", waiting=3, dead_letters=0)
+    expect_queue(method, "active", waiting=0, dead_letters=3)
+    main.get_by_role("link", name=method).click()
+    expect(failed, "errors are not parsed as HTML").to_contain_text([mail.ERROR] * 3)
+    if pictures:
+        page.screenshot(path=pictures / "dashboard-queues.png", clip={"x": 0, "y": 0, "width": 1240, "height": 480})
+
+    step("dead letters are only discarded after confirmation")
+    click("Discard… from vase")
+    expect(dialog).to_contain_text(f"from vase in auctions to {method}")
+    click("Cancel")
+    check(auctions.run("delivery", "list", "--dead-letters").stdout.count("(dead letter)") == 3, "cancelling discards nothing")
+    click("Discard… from vase")
+    click("Discard")
+    expect(main.get_by_role("status")).to_contain_text("Discarded 1 dead letter")
+    expect(failed).to_have_count(2)
+
+    step("dead letters can be retried, and a method can be resumed")
+    mail.is_down = False
+    click(f"Retry {method}")
+    expect_queue(method, "active", waiting=0, dead_letters=0)
+    check(len(mail.sent) == 2 and not any(b"vase" in it for it in mail.sent), "only the remaining calls are delivered")
+    click(f"Resume {billing}")
+    expect_queue(billing, "active", waiting=0, dead_letters=0)
+
+    step("an operator with the read scope only sees the numbers")
+    page.goto(serve_dashboard(stack, auctions.cli, *auctions.flags("read"))[1])
+    page.get_by_role("link", name="Queues").click()
+    click(f"Pause {method}")
+    expect(main.get_by_role("status")).to_contain_text("PERMISSION_DENIED")
+    mail.is_down = True
+    sell("rug")
+    expect_queue(method, "active", waiting=0, dead_letters=1)
+    main.get_by_role("link", name=method).click()
+    expect(main).to_contain_text("don't have permission to list these calls")
+    check(not errors, f"no JavaScript errors: {errors}")
+
+
 def measure(stack, cli, node, pictures):
     """Times five full loads of each page, pausing in between so that the CLI cannot serve a cached snapshot.
 
@@ -365,14 +460,21 @@ def main():
     parser.add_argument("--built", type=Path, default=built, help="directory containing the `shop`, `auctions` and `outpost` binaries")
     parser.add_argument("--pictures", type=Path)
     parser.add_argument("--entities", action="store_true")
+    parser.add_argument("--queues", action="store_true")
     parser.add_argument("--measure", metavar="ADDRESS")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         if arguments.measure:
             return measure(stack, arguments.built / "outpost", arguments.measure, arguments.pictures)
         with contextlib.ExitStack() as first:
-            browse_entities(first, Auctions(first, arguments.built, Path(directory)), arguments.pictures)
-        if arguments.entities:
+            auctions = Auctions(first, arguments.built, Path(directory))
+            if not arguments.queues:
+                with contextlib.ExitStack() as browser:
+                    browse_entities(browser, auctions, arguments.pictures)
+            if not arguments.entities:
+                with contextlib.ExitStack() as browser:
+                    browse_queues(browser, auctions, arguments.pictures)
+        if arguments.entities or arguments.queues:
             return
         collector = Collector()
         shop = Shop(stack, arguments.built, Path(directory), collector)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a three-node shop and moves six modules (four of them stateful) while Python clients call every node. Then moves
+# Runs a three-node shop and moves seven modules (five of them stateful) while Python clients call every node. Then moves
 # `payment` to an external Python service and back. No calls may fail.
 #
 # Usage: tests/e2e/moves.sh PYTHON [MOVES]
@@ -56,10 +56,10 @@ move_to() {
   done
   return 1
 }
-modules=(checkout support cart payment shipping orders)
-for move in $(seq "${2:-24}"); do
+modules=(checkout support cart stock payment shipping orders)
+for move in $(seq "${2:-28}"); do
   # Each round moves all modules to the next node.
-  move_to "${modules[move % 6]}" "shop-$((move / 6 % 3 + 1))"
+  move_to "${modules[move % 7]}" "shop-$((move / 7 % 3 + 1))"
 done
 
 wait_for "$dir/payment.log" '^serving' "the Python service"

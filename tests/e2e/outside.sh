@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Simulates a new user by installing the CLI as described in the README and following the tutorial and the query
-# guide, using the packaged crates and fresh lock files. Ports starting at 7000 must be free.
+# Simulates a new user by installing the CLI as described in the README and following the tutorial and the
+# guides, using the packaged crates and fresh lock files. Ports starting at 7000 must be free.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/outside
@@ -54,4 +54,6 @@ cargo generate-lockfile --quiet
 echo "the project can also use SQLite through sqlx"
 
 cd "$home"
-python3 -B "$root/tests/e2e/tutorial.py" "$root/docs/queries.md"
+for guide in queries sagas jobs; do
+  python3 -B "$root/tests/e2e/tutorial.py" "$root/docs/$guide.md"
+done

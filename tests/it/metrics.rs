@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StateClass};
-use outpost_proto::keys::metadata::CALL_ID;
+use outpost_proto::{admin::v1::PauseMethodRequest, keys::metadata::CALL_ID};
 use outpost_tests::{
     ScriptedService, app,
     authority::{Authority, Kind, wall},
@@ -104,6 +104,13 @@ async fn exposed_metrics_match_their_documentation() {
     let note = post::v1::Batch { key: "ada".to_owned(), notes: 1, ..Default::default() };
     cluster.handle::<post::v1::SourceHandle>("n1").publish(note).await.unwrap();
     until(cluster.node("n1"), "outpost_deliveries_lag_seconds", &[], |_| true).await;
+    let pause = PauseMethodRequest { method: "Journal/OnNote".to_owned(), paused: true, ..Default::default() };
+    cluster.any_admin().pause_method(pause).await.unwrap();
+    let method = ("method", "post.v1.Journal/OnNote");
+    until(cluster.node("n1"), "outpost_deliveries_paused", &[method], |paused| paused == 1.0).await;
+    let note = post::v1::Batch { key: "ada".to_owned(), notes: 2, ..Default::default() };
+    cluster.handle::<post::v1::SourceHandle>("n1").publish(note).await.unwrap();
+    until(cluster.node("n1"), "outpost_deliveries_calls", &[method, ("state", "waiting")], |calls| calls >= 2.0).await;
     cluster.apply("[module.relay]\nkind = 'pool'").await;
     until(cluster.node("n1"), "outpost_pool_demand", &[], |_| true).await;
     let target = cluster.host_of("store").await;

@@ -14,7 +14,7 @@ use outpost_tests::{
     v1::{Ask, KindsHandle, kinds_client::KindsClient, kinds_server::KindsServer, relay_client::RelayClient},
 };
 use prost::Message as _;
-use shop::v1::{OrdersCreateRequest, RefundRequest, orders_client::OrdersClient, payment_client::PaymentClient};
+use shop::v1::{Purchase, RefundRequest, order_saga_client::OrderSagaClient, payment_client::PaymentClient};
 use tonic::{Code, Status, transport::Channel};
 use tonic_reflection::pb::v1::{
     ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
@@ -142,5 +142,5 @@ async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
 async fn client_cannot_call_private_shop_methods() {
     let cluster = nodes(1).set("store.url", "sqlite:{dir}/store.db").start(shop::app).await;
     assert_refused(PaymentClient::new(cluster.client("n1")).refund(RefundRequest::default()).await, "is private");
-    assert_refused(OrdersClient::new(cluster.client("n1")).create(OrdersCreateRequest::default()).await, "is private");
+    assert_refused(OrderSagaClient::new(cluster.client("n1")).start(Purchase::default()).await, "is private");
 }

@@ -6,6 +6,7 @@ mod dead_letters;
 mod deliveries;
 mod durable;
 mod entities;
+mod errands;
 mod hanging_factories;
 mod keys;
 mod postgres;

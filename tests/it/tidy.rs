@@ -148,7 +148,7 @@ fn every_setting_is_documented_with_its_default() {
 /// If a code block starts with a file name comment, each of its paragraphs must appear in that file.
 #[test]
 fn code_quoted_in_docs_exists_in_the_sources() {
-    let pages = [("state", 2), ("testing", 6), ("shards", 1), ("entities", 3), ("events", 4)];
+    let pages = [("state", 2), ("testing", 7), ("shards", 1), ("entities", 3), ("events", 4)];
     let pages = pages.map(|(name, count)| (format!("docs/{name}.md"), count));
     for (path, count) in pages {
         let page = read(&path);
@@ -165,10 +165,19 @@ fn code_quoted_in_docs_exists_in_the_sources() {
     }
 }
 
-/// Applies the guide's code blocks in order. The result must equal the project that `outpost-docs` compiles.
 #[test]
 fn query_guide_matches_the_compiled_sources() {
-    let page = read("docs/queries.md");
+    assert_guide_matches("docs/queries.md", "tests/docs/helpdesk", 5);
+}
+
+#[test]
+fn saga_guide_matches_the_compiled_sources() {
+    assert_guide_matches("docs/sagas.md", "tests/docs/travel", 6);
+}
+
+/// Applies a guide's code blocks in order. The result must equal the project in `dir`, which `outpost-docs` compiles.
+fn assert_guide_matches(guide: &str, dir: &str, file_count: usize) {
+    let page = read(guide);
     let mut project: BTreeMap<&str, String> = BTreeMap::new();
     for block in page.split("```").skip(1).step_by(2) {
         let (language, rest) = block.split_once('\n').unwrap();
@@ -182,9 +191,9 @@ fn query_guide_matches_the_compiled_sources() {
             project.insert(head.strip_prefix("// ").expect("the block should start with a file name"), body.to_owned());
         }
     }
-    assert_eq!(project.len(), 5, "{:?}", project.keys());
+    assert_eq!(project.len(), file_count, "{:?}", project.keys());
     for (name, text) in project {
-        assert_eq!(text, read(&format!("tests/docs/helpdesk/{name}")), "{name} differs from docs/queries.md");
+        assert_eq!(text, read(&format!("{dir}/{name}")), "{name} differs from {guide}");
     }
 }
 

@@ -56,6 +56,7 @@ async fn an_order_is_one_trace_through_three_nodes() {
     let collector = Collector::start(Server::builder()).await;
     let cluster = exporting(3, &collector, "parentbased_always_on").start(shop::app).await;
     cluster.move_module("checkout", "n2").await;
+    cluster.move_module("orders", "n1").await;
     let epoch = cluster.move_module("payment", "n3").await;
     for module in ["catalog", "pricing"] {
         cluster.wait_until_at("n2", "replicas", |view| outpost_tests::cluster::serving_hosts(view, module, 3)).await;
@@ -84,8 +85,9 @@ async fn an_order_is_one_trace_through_three_nodes() {
     for part in [
         "shop.v1.Checkout/PlaceOrder n1 Server remote\n  shop.v1.Checkout/PlaceOrder n2 Server local\n",
         "\n    shop.v1.Pricing/Quote n2 Internal direct\n",
-        "\n    shop.v1.Payment/Charge n2 Client remote\n      shop.v1.Payment/Charge n3 Server local\n        \
-         ask_bank n3 Internal\n",
+        "\n    shop.v1.OrderSaga/Start n2 Client remote\n      shop.v1.OrderSaga/Start n1 Server local\n",
+        " shop.v1.Payment/Charge n3 Server local\n",
+        " ask_bank n3 Internal\n",
     ] {
         assert!(tree.contains(part), "{part} not found in\n{tree}");
     }
@@ -97,6 +99,13 @@ async fn an_order_is_one_trace_through_three_nodes() {
     let served = |name: &str| spans.iter().find(|span| span["name"] == name && span["kind"] == "Server").unwrap();
     assert_eq!(served("shop.v1.Payment/Charge")["outpost.epoch"], epoch.to_string());
     assert!(served("shop.v1.Cart/Get")["outpost.shard"].starts_with("cart/"));
+
+    // The last step of the saga descends from the request, by way of every earlier step.
+    let last = spans.iter().find(|span| span["name"] == "shop.v1.OrderSaga/Shipped");
+    let ancestors = std::iter::successors(last, |child| spans.iter().find(|span| span["id"] == child["parent"]));
+    let mut steps: Vec<&str> = ancestors.filter_map(|span| span["name"].strip_prefix("shop.v1.OrderSaga/")).collect();
+    steps.dedup();
+    assert_eq!(steps, ["Shipped", "Charged", "Reserved", "Start"], "{tree}");
 }
 
 #[tokio::test]

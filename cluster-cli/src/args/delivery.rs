@@ -14,8 +14,10 @@ use super::{
 pub(super) const EXAMPLES: &str = "\
 Examples:
   outpost delivery list
-  outpost delivery list auctions --dead-letters
-  outpost delivery retry auctions --reason 'the provider is back'
+  outpost delivery list --dead-letters
+  outpost delivery pause Mail/OnSold --reason 'the provider is down'
+  outpost delivery resume Mail/OnSold
+  outpost delivery retry --name Mail/OnSold
   outpost delivery discard auctions --key mug --name Mail/OnSold
   outpost delivery run specials nightly";
 
@@ -23,10 +25,23 @@ Examples:
 pub(crate) enum DeliveryCommand {
     /// List pending events, one-way calls, reminders and jobs.
     ///
-    /// Without a module, prints a summary for the whole cluster. Exits with code 1 if a node or shard is missing from
-    /// the result.
+    /// Without a module or filter, prints a summary for the whole cluster, with one row per method. Exits with code 1
+    /// if a node or shard is missing from the result.
     #[command(after_help = with_codes(LIST_EXAMPLES))]
     List(DeliveryListArgs),
+    /// Pause the deliveries to a method.
+    ///
+    /// Events, one-way calls, replies and enqueued calls wait until the method is resumed. Running attempts finish, and
+    /// deadlines still expire. Regular calls are not affected. Exits with code 0 if the method is already paused, and
+    /// with code 2 if it does not exist.
+    #[command(after_help = with_codes(PAUSE_EXAMPLES))]
+    Pause(PauseArgs),
+    /// Resume the deliveries to a paused method.
+    ///
+    /// This also works if the method has since been removed from the application. Exits with code 0 if the method is
+    /// not paused, and with code 2 if it is unknown.
+    #[command(after_help = with_codes(RESUME_EXAMPLES))]
+    Resume(PauseArgs),
     /// Retry dead letters, resetting their attempt count.
     ///
     /// Exits with code 1 if nothing matches or some shards are unreachable.
@@ -45,20 +60,22 @@ pub(crate) enum DeliveryCommand {
 
 const LIST_EXAMPLES: &str = "\
 Examples:
-  outpost delivery list                          # Show all backlogs and event subscribers
-  outpost delivery list auctions                 # List its reminders, jobs and failed calls
-  outpost delivery list auctions --dead-letters  # List only its dead letters
+  outpost delivery list                     # Show all backlogs and event subscribers
+  outpost delivery list --name Mail/OnSold  # List the failed calls to a method
+  outpost delivery list --dead-letters      # List all dead letters
+  outpost delivery list auctions            # List a module's reminders, jobs and failed calls
   outpost delivery list wallets --kind reminder --key ada
-  outpost delivery list -o json | jq '.backlogs[]'";
+  outpost delivery list -o json | jq '.methods[]'";
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("scope").args(["module", "name", "dead_letters"]).multiple(true)))]
 pub(crate) struct DeliveryListArgs {
     /// List this module's reminders and jobs, along with its outgoing events and one-way calls that have failed.
     pub(crate) module: Option<String>,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
     /// List only dead letters.
-    #[arg(long, requires = "module")]
+    #[arg(long)]
     pub(crate) dead_letters: bool,
     #[command(flatten)]
     pub(crate) list: ListArgs,
@@ -67,25 +84,50 @@ pub(crate) struct DeliveryListArgs {
 #[derive(Debug, Args)]
 pub(crate) struct FilterArgs {
     /// Filter by kind. `call` covers both events and one-way calls.
-    #[arg(long, requires = "module", value_parser = PossibleValuesParser::new(DeliveryKind::ALL.map(DeliveryKind::as_str)))]
+    #[arg(long, requires = "scope", value_parser = PossibleValuesParser::new(DeliveryKind::ALL.map(DeliveryKind::as_str)))]
     pub(crate) kind: Option<String>,
     /// Filter by the key of the entity that sent the call or owns the reminder.
-    #[arg(long, requires = "module", allow_negative_numbers = true, value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, requires = "scope", allow_negative_numbers = true, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key: Option<String>,
     /// Filter by reminder or job name, or by SERVICE/METHOD for calls. Add --kind if a reminder name contains a slash.
-    #[arg(long, requires = "module", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: Option<String>,
+}
+
+const PAUSE_EXAMPLES: &str = "\
+Examples:
+  outpost delivery pause Mail/OnSold --reason 'the provider is down'
+  outpost delivery pause auctions.v1.Mail/OnSold -o json";
+
+const RESUME_EXAMPLES: &str = "\
+Examples:
+  outpost status  # Show which methods are paused
+  outpost delivery resume Mail/OnSold";
+
+#[derive(Debug, Args)]
+pub(crate) struct PauseArgs {
+    /// Receiving method, as SERVICE/METHOD. The service's package is optional.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) method: String,
+    /// Reason to record in the audit log.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
 }
 
 const RETRY_EXAMPLES: &str = "\
 Examples:
-  outpost delivery retry auctions --reason 'the provider is back'
+  outpost delivery retry --name Mail/OnSold --reason 'the provider is back'
+  outpost delivery retry auctions  # Retry all of the module's dead letters
   outpost delivery retry wallets --kind reminder --key ada";
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("scope").args(["module", "name"]).required(true).multiple(true)))]
 pub(crate) struct SelectionArgs {
-    /// Module that sent the calls, or that owns the reminders or jobs.
-    pub(crate) module: String,
+    /// Module that sent the calls, or that owns the reminders or jobs. Omit it to select the calls from all senders to
+    /// the method in --name.
+    pub(crate) module: Option<String>,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
     /// Reason to record in the audit log.
@@ -97,10 +139,11 @@ pub(crate) struct SelectionArgs {
 
 const DISCARD_EXAMPLES: &str = "\
 Examples:
+  outpost delivery discard --name Mail/OnSold
   outpost delivery discard wallets --key ada --name mug
   outpost delivery discard auctions --all --reason 'sent by hand'
   # Drop the backlog of a removed subscriber
-  outpost delivery discard auctions --name mail.v1.Mail/OnSold --pending";
+  outpost delivery discard --name mail.v1.Mail/OnSold --pending";
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("which").args(["kind", "key", "name", "all"]).required(true).multiple(true)))]
@@ -110,7 +153,8 @@ pub(crate) struct DiscardArgs {
     /// Discard all of the module's dead letters.
     #[arg(long, conflicts_with_all = ["kind", "key", "name", "pending"])]
     all: bool,
-    /// Also discard deliveries matching --name that are due and still being retried.
+    /// Also discard deliveries matching --name that are still waiting or being retried. A call that has a reply
+    /// method fails with `CANCELLED`.
     #[arg(long, requires = "name")]
     pub(crate) pending: bool,
 }

@@ -139,7 +139,7 @@ pub(super) async fn measure(admin: &Admin, module: &str, parameters: &QueryParam
 }
 
 /// Converts an error returned by the node into page content, so that the page shows it instead of retrying.
-fn refusal(error: CliError) -> Result<Value, CliError> {
+pub(super) fn refusal(error: CliError) -> Result<Value, CliError> {
     match error {
         CliError::Server(status) | CliError::Refused(status) => {
             Ok(json!({"problem": status.to_string(), "is_denied": status.code() == Code::PermissionDenied}))

@@ -1,14 +1,14 @@
-//! Lists the individual deliveries of a module.
+//! Lists the individual deliveries of a module, or the failed calls to a method.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use outpost_proto::{
-    admin::v1::{DeliveriesRequest, DeliveriesResponse, Delivery},
+    admin::v1::{DeliveriesResponse, Delivery},
     delivery::DeliveryKind,
 };
 use serde_json::json;
 
-use super::{DeliverySelection, require_complete};
+use super::{require_complete, selection::DeliverySelection};
 use crate::{
     admin::Admin,
     args::{common::DataOutput, delivery::DeliveryListArgs},
@@ -17,52 +17,55 @@ use crate::{
     text::{dash, table, time},
 };
 
-pub(super) async fn run(module: &str, args: &DeliveryListArgs, out: &mut Output) -> Result<(), CliError> {
+pub(super) async fn run(args: &DeliveryListArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
-    let selection = DeliverySelection::resolve(&admin, &admin.cluster().await?, module, &args.filter).await?;
-    let mut listed = DeliveriesResponse::default();
-    for module in selection.modules {
-        let request = DeliveriesRequest {
-            module,
-            filter: Some(selection.filter.clone()),
-            only_dead_letters: args.dead_letters,
-            limit: args.list.limit.into(),
-        };
-        let response = admin.get("the delivery list request", admin.client().deliveries(request)).await?;
-        listed.deliveries.extend(response.deliveries);
-        listed.total += response.total;
-        listed.problems.extend(response.problems);
-    }
-    // The limit was applied to each module separately, so apply it again to the merged list.
-    listed.deliveries.sort_by_key(|delivery| delivery.due_ms);
-    listed.deliveries.truncate(args.list.limit.into());
+    let selection = DeliverySelection::resolve(&admin, args.module.as_deref(), &args.filter).await?;
+    let listed = selection.list(&admin, args.dead_letters, args.list.limit).await?;
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(listed)).await?,
-        DataOutput::Table => out.print_untrusted(&text(module, &listed, args.dead_letters)).await?,
+        DataOutput::Table if listed.total == 0 => out.print_untrusted(&nothing_found(args)).await?,
+        DataOutput::Table => out.print_untrusted(&text(&listed)).await?,
     }
     require_complete("the list may be incomplete", &listed.problems)
 }
 
-fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> String {
-    if listed.total == 0 {
-        let what = if only_dead_letters { "dead letters" } else { "reminders, jobs or failed calls" };
-        let hint = "specify the sending module, not the receiver, or run `outpost delivery list` to count all pending \
-             calls by sender, including calls that have not reached a method yet";
-        return format!("no {what} found for {module}; {hint}\n");
+fn nothing_found(args: &DeliveryListArgs) -> String {
+    const COUNT: &str = "run `outpost delivery list` to count all pending calls";
+    if let Some(module) = &args.module {
+        let what = if args.dead_letters { "dead letters" } else { "reminders, jobs or failed calls" };
+        let hint = "to select calls by their receiver, omit the module and use --name SERVICE/METHOD";
+        return format!("no {what} found for {module}; {hint}, or {COUNT}\n");
     }
+    let what = if args.dead_letters { "dead letters" } else { "failed calls" };
+    match &args.filter.name {
+        Some(method) => format!("no {what} found for {method}; {COUNT}\n"),
+        None => format!("no {what} found\n"),
+    }
+}
+
+fn text(listed: &DeliveriesResponse) -> String {
     let headers = ["DUE", "KIND", "KEY", "NAME", "METHOD", "SCHEDULE", "ATTEMPTS", "ERROR"];
     let mut text = table(headers, listed.deliveries.iter().map(row));
     let more = listed.total.saturating_sub(listed.deliveries.len() as u64);
     if more > 0 {
         text += &format!("{more} more not shown; raise --limit or filter with --key\n");
     }
-    if listed.deliveries.iter().any(|delivery| delivery.is_dead_letter) {
+    let dead_letters = listed.deliveries.iter().filter(|delivery| delivery.is_dead_letter);
+    for selector in dead_letters.map(selector).collect::<BTreeSet<_>>() {
         text += &format!(
-            "to resolve dead letters, run `outpost delivery retry {module}` or `outpost delivery discard {module} \
-             --all`\n"
+            "to resolve dead letters, run `outpost delivery retry {selector}` or `outpost delivery discard {selector}`\n"
         );
     }
     text
+}
+
+/// Returns the arguments that select `delivery`, along with the other deliveries of its method or kind.
+fn selector(delivery: &Delivery) -> String {
+    if delivery.kind == DeliveryKind::Call.as_str() {
+        format!("--name {}", delivery.method.trim_start_matches('/'))
+    } else {
+        format!("{} --kind {}", delivery.shard.split('/').next().unwrap_or_default(), delivery.kind)
+    }
 }
 
 fn row(delivery: &Delivery) -> [String; 8] {

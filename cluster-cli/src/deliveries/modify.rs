@@ -1,11 +1,9 @@
 //! The `delivery retry`, `delivery discard` and `delivery run` commands.
 
-use outpost_proto::admin::v1::{
-    ChangeDeliveriesRequest, ChangeDeliveriesResponse, RunJobRequest, change_deliveries_request::Action,
-};
+use outpost_proto::admin::v1::{RunJobRequest, change_deliveries_request::Action};
 use serde_json::json;
 
-use super::{DeliverySelection, require_complete, summary::unserved};
+use super::{require_complete, selection::DeliverySelection};
 use crate::{
     admin::Admin,
     args::{
@@ -20,27 +18,9 @@ use crate::{
 
 pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
-    let before = admin.cluster().await?;
-    let selection = DeliverySelection::resolve(&admin, &before, &args.module, &args.filter).await?;
-    let mut changed = ChangeDeliveriesResponse::default();
-    for module in &selection.modules {
-        let request = ChangeDeliveriesRequest {
-            module: module.clone(),
-            filter: Some(selection.filter.clone()),
-            action: action.into(),
-            author: resolve_author(args.change.author.as_deref()),
-            reason: args.reason.clone(),
-        };
-        let response = admin.ask("the delivery update request", admin.client().change_deliveries(request)).await?;
-        changed.count += response.count;
-        changed.problems.extend(response.problems);
-    }
-    // No node responds on behalf of a shard that has no owner, so we look for unserved modules in the views from before
-    // and after the request. Stateless modules are skipped because they have only jobs and no shards.
-    let after = admin.cluster().await?;
-    let modules = before.modules.iter().chain(&after.modules);
-    let selected = modules.filter(|module| selection.modules.contains(&module.name) && module.state_class != "none");
-    changed.problems.extend(unserved(selected));
+    let selection = DeliverySelection::resolve(&admin, args.module.as_deref(), &args.filter).await?;
+    let author = resolve_author(args.change.author.as_deref());
+    let changed = selection.change(&admin, action, &author, &args.reason).await?;
 
     if args.change.output == DataOutput::Json {
         out.print_json(&json!(changed)).await?;
@@ -53,17 +33,16 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     if changed.count > 0 {
         return Ok(());
     }
-    let module = &args.module;
-    Err(CliError::Failed(if action == Action::DiscardPending {
-        format!(
-            "no matching deliveries found for `{module}`; specify the sending module (see `outpost delivery list`), \
-             and use the fully qualified name for a service that was removed from the program"
-        )
-    } else {
-        format!(
-            "no matching dead letters found for `{module}`; specify the sending module, not the receiver (see \
-             `outpost delivery list`)"
-        )
+    let what = if action == Action::DiscardPending { "deliveries" } else { "dead letters" };
+    Err(CliError::Failed(match &args.module {
+        Some(module) => format!(
+            "no matching {what} found for `{module}`; to select calls by their receiver, omit the module and use \
+             --name SERVICE/METHOD (see `outpost delivery list`)"
+        ),
+        None => format!(
+            "no matching {what} found for `{}`; run `outpost delivery list` to see which methods have {what}",
+            args.filter.name.as_deref().unwrap_or_default()
+        ),
     }))
 }
 

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_proto::{
-    admin::v1::{Backlog, ClusterModule, DescribeResponse},
+    admin::v1::{Backlog, ClusterModule, DescribeResponse, MethodBacklog},
     delivery::DeliveryKind,
     text::seconds,
 };
 use serde::Serialize;
 use serde_json::json;
 
-use super::require_complete;
+use super::{pause, queue::MethodQueue, require_complete};
 use crate::{
     admin::Admin,
     args::common::{DataOutput, ListArgs},
@@ -22,6 +22,7 @@ use crate::{
 /// A cluster-wide summary of delivery backlogs and event subscriptions.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct DeliverySummary {
+    pub(crate) methods: Vec<MethodQueue>,
     pub(crate) backlogs: Vec<ModuleBacklog>,
     subscribers: Vec<EventSubscription>,
     /// Descriptions of the nodes and modules whose backlogs could not be determined.
@@ -67,9 +68,13 @@ impl DeliverySummary {
             }
         }
         // Add an empty backlog for each subscriber so that it is listed even before its first event.
-        for EventSubscription { from, to, .. } in &summary.subscribers {
-            let idle =
-                Backlog { kind: DeliveryKind::Call.as_str().to_owned(), target: to.clone(), ..Backlog::default() };
+        for EventSubscription { from, to, method, .. } in &summary.subscribers {
+            let idle = Backlog {
+                kind: DeliveryKind::Call.as_str().to_owned(),
+                target: to.clone(),
+                methods: vec![MethodBacklog { method: method.clone(), ..MethodBacklog::default() }],
+                ..Backlog::default()
+            };
             parts.entry(from.clone()).or_default().push(idle);
         }
         for (module, parts) in parts {
@@ -82,19 +87,57 @@ impl DeliverySummary {
         let after = admin.cluster().await?;
         let modules = before.modules.iter().chain(&after.modules);
         summary.problems.extend(unserved(modules.filter(|module| module.state_class == "durable")));
+        summary.methods = MethodQueue::all(&summary.backlogs, &after.paused_methods);
         Ok(summary)
     }
 
+    /// Returns the queue of the method `name`, whose leading slash and package are optional.
+    ///
+    /// Searching the queues instead of the program also finds the calls to a service that has been removed.
+    pub(super) fn queue(&self, name: &str) -> Result<Option<&MethodQueue>, CliError> {
+        let name = name.trim_start_matches('/');
+        if let Some(queue) = self.methods.iter().find(|queue| queue.name() == name) {
+            return Ok(Some(queue));
+        }
+        let suffix = format!(".{name}");
+        let found: Vec<&MethodQueue> = self.methods.iter().filter(|queue| queue.name().ends_with(&suffix)).collect();
+        if found.len() > 1 {
+            let names: Vec<&str> = found.iter().map(|queue| queue.name()).collect();
+            let names = names.join("` or `");
+            return Err(CliError::InvalidInput(format!("method name `{name}` is ambiguous; specify `{names}`")));
+        }
+        Ok(found.first().copied())
+    }
+
     fn text(&self) -> String {
-        if self.backlogs.is_empty() {
+        let mut sections = Vec::new();
+        if !self.methods.is_empty() {
+            let mut text = table(MethodQueue::HEADERS, self.methods.iter().map(MethodQueue::row));
+            for queue in &self.methods {
+                if let Some(paused) = &queue.paused {
+                    text += &format!("{}\n", pause::describe(paused));
+                }
+                if queue.calls.dead_letters > 0 {
+                    let name = queue.name();
+                    text += &format!("{name} has dead letters; see `outpost delivery list --name {name}`\n");
+                }
+            }
+            sections.push(text);
+        }
+        let others: Vec<&ModuleBacklog> = self.backlogs.iter().filter(|row| !row.is_shown_by_method()).collect();
+        if !others.is_empty() {
+            let headers = ["MODULE", "KIND", "TARGET", "PENDING", "DEAD-LETTERS", "LAG", "ERROR"];
+            let mut text = table(headers, others.iter().map(|other| other.row()));
+            let rows = others.iter().filter(|row| row.backlog.dead_letters > 0);
+            for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
+                text += &format!("{module} has dead letters; see `outpost delivery list {module} --dead-letters`\n");
+            }
+            sections.push(text);
+        }
+        if sections.is_empty() {
             return "no subscribers, one-way calls, due reminders or jobs found\n".to_owned();
         }
-        let headers = ["MODULE", "KIND", "TARGET", "PENDING", "DEAD-LETTERS", "LAG", "ERROR"];
-        let mut text = table(headers, self.backlogs.iter().map(ModuleBacklog::row));
-        let rows = self.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
-        for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
-            text += &format!("{module} has dead letters; see `outpost delivery list {module} --dead-letters`\n");
-        }
+        let mut text = sections.join("\n");
         if !self.subscribers.is_empty() {
             text.push('\n');
             text += &table(["EVENT", "FROM", "TO", "METHOD"], self.subscribers.iter().map(EventSubscription::row));
@@ -104,6 +147,14 @@ impl DeliverySummary {
 }
 
 impl ModuleBacklog {
+    /// Returns `true` if the table of methods covers this backlog. It doesn't cover reminders and jobs, or calls that
+    /// their sender could not attribute to a method, for example because it failed to read them from the store.
+    fn is_shown_by_method(&self) -> bool {
+        let Backlog { kind, waiting, error, methods, .. } = &self.backlog;
+        let is_idle = *waiting == 0 && error.is_empty();
+        kind == DeliveryKind::Call.as_str() && (is_idle || methods.iter().any(|method| method.pending > 0))
+    }
+
     fn row(&self) -> [String; 7] {
         let backlog = &self.backlog;
         [
@@ -112,7 +163,7 @@ impl ModuleBacklog {
             dash(&backlog.target),
             backlog.waiting.to_string(),
             backlog.dead_letters.to_string(),
-            dash(&backlog.lag_ms.map(|lag_ms| seconds(lag_ms as f64 / 1000.0)).unwrap_or_default()),
+            lag(backlog.lag_ms),
             dash(&backlog.error),
         ]
     }
@@ -122,6 +173,10 @@ impl EventSubscription {
     fn row(&self) -> [String; 4] {
         [self.event.clone(), self.from.clone(), self.to.clone(), self.method.trim_start_matches('/').to_owned()]
     }
+}
+
+pub(super) fn lag(lag_ms: Option<u64>) -> String {
+    dash(&lag_ms.map(|lag_ms| seconds(lag_ms as f64 / 1000.0)).unwrap_or_default())
 }
 
 fn subscriptions(program: DescribeResponse) -> Vec<EventSubscription> {

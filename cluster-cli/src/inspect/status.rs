@@ -10,6 +10,7 @@ use super::nodes;
 use crate::{
     admin::Admin,
     args::{common::DataOutput, status::StatusArgs},
+    deliveries::pause,
     describe,
     error::CliError,
     modify::voters,
@@ -80,6 +81,10 @@ fn text(cluster: &Cluster) -> String {
     if !problems.is_empty() {
         text += &format!("\n{}:\n", count(problems.len(), "problem"));
         text.extend(problems.iter().map(|problem| format!("  {problem}\n")));
+    }
+    if !cluster.paused_methods.is_empty() {
+        text += &format!("\n{}:\n", count(cluster.paused_methods.len(), "paused method"));
+        text.extend(cluster.paused_methods.iter().map(|paused| format!("  {}\n", pause::describe(paused))));
     }
     let lost = cluster.modules.iter().filter_map(|module| Some((&module.name, module.state_loss.as_ref()?)));
     let lost: String = lost.map(|(name, lost)| format!("  {name}: {} ({})\n", lost.text, time(lost.at_ms))).collect();

@@ -82,7 +82,7 @@ async fn local_status_and_modules_describe_one_node() {
         assert!(status.contains(fact), "{fact} in\n{status}");
     }
     let json = shop.run(&["status", "--local", "-o", "json"]).await.ok();
-    assert!(json.contains("\"modules\": 11") && json.contains("\"panics\": 0"), "{json}");
+    assert!(json.contains("\"modules\": 12") && json.contains("\"panics\": 0"), "{json}");
 
     let modules = shop.run(&["module", "list", "--local"]).await.ok();
     assert!(modules.lines().any(|line| line.contains("shop.v1.Cart") && line.contains("running")), "{modules}");
@@ -103,8 +103,13 @@ async fn unary_call_prints_its_response() {
 #[tokio::test]
 async fn server_stream_prints_one_message_per_line() {
     let shop = Shop::start().await;
-    let order = r#"{"idempotency_key": "k", "user_id": "ada", "charge_id": "c", "tracking_id": "t"}"#;
-    let created = shop.run(&["call", "--internal", "Orders/Create", order, "-o", "json"]).await.ok();
+    shop.run(&["call", "Cart/Add", r#"{"user_id": "ada", "product_id": "mug", "quantity": 1}"#]).await.ok();
+    let order = r#"{
+        "user_id": "ada", "currency_code": "EUR",
+        "address": {"recipient": "Ada", "street": "Main St 1", "city": "Berlin", "postcode": "10115", "country_code": "DE"},
+        "card": {"number": "4111 1111 1111 1111", "expiry_month": 12, "expiry_year": 2099}
+    }"#;
+    let created = shop.run(&["call", "Checkout/PlaceOrder", order, "-o", "json"]).await.ok();
     let id = created.split('"').find(|part| part.starts_with("ORDER-")).unwrap();
     let watched = shop.run(&["call", "Orders/Watch", &format!(r#"{{"order_id": "{id}"}}"#), "-o", "json"]).await.ok();
     assert!(watched.lines().all(|line| line.contains(id)), "{watched}");
@@ -283,7 +288,7 @@ async fn check_compat_reports_wire_incompatibility() {
     let ingress = shop.node.ingress_address().to_string();
     let same = shop.run(&["cluster", "check-compat", &ingress, sources]).await;
     assert!(same.code == Some(0) && same.out.starts_with("compatible: "), "{same:?}");
-    assert!(same.err.contains("does not list shop.v1.Orders.Create, "), "{same:?}");
+    assert!(same.err.contains("does not list shop.v1.OrderSaga.Charged, "), "{same:?}");
 
     let changed = tempfile::tempdir().unwrap();
     let copied = Command::new("cp").args(["-r", sources]).arg(changed.path()).status().await.unwrap();

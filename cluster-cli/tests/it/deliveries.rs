@@ -5,8 +5,12 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use auctions::mail::Mailer;
-use outpost::ConfigSources;
+use auctions::{
+    mail::Mailer,
+    v1::{AuctionHandle, BidRequest, auction_server::AuctionCall},
+};
+use outpost::{App, BoxError, ConfigSources, Context, JobQueue, Module, RestartPolicy};
+use outpost_identity::token::Token;
 use serde_json::Value;
 
 use crate::{cli::Shop, fake::FakeCluster};
@@ -28,7 +32,7 @@ async fn start(is_down: Arc<AtomicBool>) -> Shop {
 async fn sell_mug(cli: &Shop) -> String {
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
     cli.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
-    cli.until(&["delivery", "list"], "see `outpost delivery list auctions --dead-letters`").await
+    cli.until(&["delivery", "list"], "see `outpost delivery list --name auctions.v1.Mail/OnSold`").await
 }
 
 fn has_row(table: &str, cells: &[&str]) -> bool {
@@ -42,7 +46,7 @@ async fn list_and_run_jobs_and_reminders() {
     cli.until(&["delivery", "list", "specials", "--kind", "job"], "nightly").await;
     let summary = cli.until(&["delivery", "list"], "nightly").await;
     assert!(has_row(&summary, &["specials", "job", "nightly"]), "{summary}");
-    assert!(has_row(&summary, &["auctions", "call", "mail", "0", "0"]), "{summary}");
+    assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "active", "0", "0", "0", "0"]), "{summary}");
     assert!(has_row(&summary, &["auctions.v1.Sold", "auctions", "mail", "auctions.v1.Mail/OnSold"]), "{summary}");
 
     cli.run(&["delivery", "run", "specials", "nightly"]).await.ok();
@@ -62,7 +66,10 @@ async fn list_and_run_jobs_and_reminders() {
 async fn dead_letter_is_listed_and_discarded() {
     let cli = start(Arc::new(AtomicBool::new(true))).await;
     let summary = sell_mug(&cli).await;
-    assert!(has_row(&summary, &["auctions", "call", "mail", "1", "1", "-", "Unavailable:"]), "{summary}");
+    assert!(
+        has_row(&summary, &["auctions.v1.Mail/OnSold", "active", "0", "0", "0", "1", "-", "Unavailable:"]),
+        "{summary}"
+    );
     let listed = cli.run(&["delivery", "list", "auctions", "--dead-letters"]).await.ok();
     assert!(listed.contains("auctions.v1.Mail/OnSold") && listed.contains("1 (dead letter)"), "{listed}");
 
@@ -79,6 +86,141 @@ async fn dead_letter_is_listed_and_discarded() {
             .starts_with("no dead letters found for auctions")
     );
     cli.run(&["delivery", "retry", "auctions"]).await.failed(1);
+}
+
+#[tokio::test]
+async fn paused_method_receives_its_events_once_it_is_resumed() {
+    let cli = start(Arc::default()).await;
+    let error = cli.run(&["delivery", "pause", "Mail/OnSlod"]).await.failed(2);
+    assert!(error.contains("did you mean `auctions.v1.Mail/OnSold`"), "{error}");
+    let pause = ["delivery", "pause", "Mail/OnSold", "--author", "ada", "--reason", "outage"];
+    assert!(cli.run(&pause).await.ok().starts_with("paused deliveries to auctions.v1.Mail/OnSold"));
+    assert_eq!(cli.run(&pause).await.ok(), "auctions.v1.Mail/OnSold is already paused\n");
+    let status = cli.run(&["status", "--check"]).await.ok();
+    assert!(status.contains("auctions.v1.Mail/OnSold was paused by ada") && status.contains(": outage"), "{status}");
+
+    cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
+    cli.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
+    // The other subscriber is not affected.
+    cli.until(&["call", "--internal", "Billing/Get", r#"{"buyer": "ada"}"#], "mug").await;
+    let queue = wait_for_queue(&cli, "/auctions.v1.Mail/OnSold", "waiting", 1).await;
+    assert_eq!(queue["paused"]["reason"], "outage", "{queue}");
+    assert_eq!(queue["delivered"], 0, "{queue}");
+    assert_eq!(queue["error"], "", "a pause is not an error");
+    let summary = cli.run(&["delivery", "list"]).await.ok();
+    assert!(has_row(&summary, &["auctions.v1.Mail/OnSold", "paused"]), "{summary}");
+
+    let resume = ["delivery", "resume", "auctions.v1.Mail/OnSold"];
+    assert_eq!(cli.run(&resume).await.ok(), "resumed deliveries to auctions.v1.Mail/OnSold\n");
+    assert_eq!(cli.run(&resume).await.ok(), "auctions.v1.Mail/OnSold is not paused\n");
+    wait_for_queue(&cli, "/auctions.v1.Mail/OnSold", "delivered", 1).await;
+    let audit = cli.run(&["cluster", "audit"]).await.ok();
+    assert_eq!([audit.matches("deliveries-paused").count(), audit.matches("deliveries-resumed").count()], [1, 1]);
+}
+
+/// Waits until `field` has the expected value in the summary of a method, and returns that summary.
+async fn wait_for_queue(cli: &Shop, method: &str, field: &str, expected: u64) -> Value {
+    let end = tokio::time::Instant::now() + crate::tool::TIMEOUT;
+    loop {
+        let summary: Value = cli.run(&["delivery", "list", "-o", "json"]).await.ok().parse().unwrap();
+        let mut queues = summary["methods"].as_array().unwrap().iter();
+        if let Some(queue) = queues.find(|queue| queue["method"] == method && queue[field] == expected) {
+            return queue.clone();
+        }
+        assert!(tokio::time::Instant::now() < end, "expected {field} of {method} to be {expected}: {summary:#}");
+    }
+}
+
+#[tokio::test]
+async fn pause_survives_a_restart_and_the_removal_of_its_method() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = format!("sqlite:{}/store.db", dir.path().display());
+    let sources = ConfigSources::on_free_ports().set("store.url", &store);
+    let sources = sources.set("node.data_dir", dir.path().join("data").to_str().unwrap());
+    let cli = Shop { node: auctions::app().start(&sources).await.unwrap() };
+    cli.run(&["status", "--check", "--wait", "1m"]).await.ok();
+    cli.run(&["delivery", "pause", "Mail/OnSold"]).await.ok();
+    cli.node.stop().await;
+
+    let restart = async {
+        loop {
+            let idle = Module::worker("idle", async || Ok::<_, BoxError>(()));
+            match App::new("auctions", "2.0.0").add(idle).start(&sources).await {
+                Ok(node) => return Shop { node },
+                // The old node's tasks may briefly hold on to the lock on the data directory.
+                Err(error) => assert!(error.to_string().contains("by another process"), "{error}"),
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    let cli = tokio::time::timeout(crate::tool::TIMEOUT, restart).await.unwrap();
+    cli.until(&["status"], "1 paused method").await;
+    assert_eq!(
+        cli.run(&["delivery", "resume", "Mail/OnSold"]).await.ok(),
+        "resumed deliveries to auctions.v1.Mail/OnSold\n"
+    );
+    cli.run(&["delivery", "pause", "Mail/OnSold"]).await.failed(2);
+}
+
+#[tokio::test]
+async fn pausing_requires_permission_for_the_receiving_module() {
+    let dir = tempfile::tempdir().unwrap();
+    let token = Token::new([1; 32]);
+    let operators = dir.path().join("operators.toml");
+    let entry = format!("[ci]\nscope = 'admin'\nmodules = ['mail']\ntoken_sha256 = ['{}']", token.hash());
+    std::fs::write(&operators, entry).unwrap();
+    let token_file = dir.path().join("token");
+    std::fs::write(&token_file, token.secret()).unwrap();
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
+    let sources = sources.set("admin.operators", operators.to_str().unwrap());
+    let cli = Shop { node: auctions::app().start(&sources).await.unwrap() };
+    let token_file = token_file.to_str().unwrap();
+    cli.run(&["status", "--check", "--wait", "1m", "--token-file", token_file]).await.ok();
+
+    cli.run(&["delivery", "pause", "Mail/OnSold", "--token-file", token_file]).await.ok();
+    let error = cli.run(&["delivery", "pause", "Billing/OnSold", "--token-file", token_file]).await.failed(1);
+    assert!(error.contains("PERMISSION_DENIED"), "{error}");
+}
+
+/// Enqueues a bid for each of two auctions that don't exist yet.
+async fn bidder(ctx: Context, jobs: JobQueue, _: AuctionHandle) -> Result<(), BoxError> {
+    ctx.supervise("bid", RestartPolicy::OnFailure, move || {
+        let jobs = jobs.clone();
+        async move {
+            for id in ["mug", "cup"] {
+                let bid = BidRequest { id: id.to_owned(), bidder: "ada".to_owned(), cents: 5 };
+                jobs.enqueue_unique(id, AuctionCall::bid(&bid)).await?;
+            }
+            Ok(())
+        }
+    });
+    Ok(())
+}
+
+#[tokio::test]
+async fn enqueued_calls_are_listed_retried_and_discarded_by_method() {
+    const BID: &str = "/auctions.v1.Auction/Bid";
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("delivery.max_attempts", "1");
+    let app = auctions::app().add(Module::worker("bidder", bidder));
+    let cli = Shop { node: app.start(&sources).await.unwrap() };
+    cli.until(&["status"], "run `outpost delivery list --dead-letters`").await;
+    wait_for_queue(&cli, BID, "dead_letters", 2).await;
+    for filter in ["--name=Auction/Bid", "--dead-letters"] {
+        let listed = cli.run(&["delivery", "list", filter]).await.ok();
+        assert_eq!(listed.matches("the auction is not open").count(), 2, "{listed}");
+        assert!(listed.contains("`outpost delivery retry --name auctions.v1.Auction/Bid`"), "{listed}");
+        assert!(!listed.contains("outpost-queues"), "{listed}");
+    }
+    cli.run(&["delivery", "retry", "--name", "Auction/Open"]).await.failed(1);
+    cli.run(&["delivery", "retry", "--name", "nightly"]).await.failed(2);
+
+    cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 600}"#]).await.ok();
+    assert_eq!(cli.run(&["delivery", "retry", "--name", "Auction/Bid"]).await.ok(), "retrying 2 deliveries\n");
+    cli.until(&["call", "Auction/Get", r#"{"id": "mug"}"#], "ada").await;
+    wait_for_queue(&cli, BID, "pending", 1).await;
+    wait_for_queue(&cli, BID, "dead_letters", 1).await;
+    assert_eq!(cli.run(&["delivery", "discard", "--name", "Auction/Bid"]).await.ok(), "discarded 1 delivery\n");
+    assert_eq!(cli.run(&["delivery", "list", "--dead-letters"]).await.ok(), "no dead letters found\n");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ mod data;
 use crate::cli::Shop;
 
 const CHARGE: &str = r#"{"idempotencyKey": "KEY", "amount": {"currencyCode": "EUR", "minorUnits": 5},
-    "card": {"number": "4111111111111111", "expiryMonth": 1, "expiryYear": 2099}}"#;
+    "cardToken": "tok_valid_1111"}"#;
 
 #[tokio::test]
 async fn export_and_import_round_trip_with_validation() {

@@ -278,6 +278,13 @@ impl Admin for FakeAdmin {
         Ok(Response::new(v1::ChangeDeliveriesResponse { count: 2, problems }))
     }
 
+    async fn pause_method(
+        &self,
+        _: Request<v1::PauseMethodRequest>,
+    ) -> Result<Response<v1::PauseMethodResponse>, Status> {
+        Err(Status::unimplemented("only tested against a real node"))
+    }
+
     async fn run_job(&self, _: Request<v1::RunJobRequest>) -> Result<Response<v1::Changed>, Status> {
         Err(Status::unimplemented("only tested against a real node"))
     }

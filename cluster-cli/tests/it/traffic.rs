@@ -77,6 +77,11 @@ async fn dashboard_requires_key_and_uses_operator_permissions() {
         ("GET /api/entities/orders?prefix=a", key, 200, "\"is_denied\":true"),
         ("GET /api/entity/orders?id=YQ", key, 200, "\"is_denied\":true"),
         ("GET /api/measure/orders", key, 502, "PERMISSION_DENIED"),
+        ("GET /api/queues", key, 200, "\"throttled\":0"),
+        ("POST /api/queues/pause?method=Cart/Add", "", 401, "missing or invalid key"),
+        ("GET /api/queues/pause?method=Cart/Add", key, 404, "not found"),
+        ("POST /api/queues/pause?method=Cart/Add", key, 502, "PERMISSION_DENIED"),
+        ("POST /api/queues/discard", key, 502, "missing parameter `method`"),
         ("GET /api/move/cart/a", key, 404, "not found"),
         ("POST /api/move/cart/a", key, 502, "PERMISSION_DENIED"),
     ] {

@@ -41,6 +41,17 @@ pub(crate) struct LoadStats {
     ended: Notify,
     /// IDs of the orders that the shop has acknowledged since the last lookup.
     acknowledged: Mutex<Vec<String>>,
+    /// The orders that failed without a response from the shop, and have not been retried yet.
+    interrupted: Mutex<Vec<PlaceOrderRequest>>,
+}
+
+/// The results of retrying the interrupted orders.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct RetriedOrders {
+    pub(crate) placed: usize,
+    /// Number of orders that were cancelled, or that had not started when their cart was lost.
+    pub(crate) cancelled: usize,
+    pub(crate) unfinished: usize,
 }
 
 impl LoadStats {
@@ -60,6 +71,27 @@ impl LoadStats {
         };
         let missing = stream::iter(&ids).map(is_missing).buffer_unordered(32).filter(|is_missing| ready(*is_missing));
         (ids.len(), missing.count().await)
+    }
+
+    /// Retries every interrupted order with its original idempotency key, to find out how its saga ended.
+    pub(crate) async fn retry_interrupted_orders(&self, node: Channel) -> RetriedOrders {
+        let orders = std::mem::take(&mut *self.interrupted.lock().unwrap_or_else(PoisonError::into_inner));
+        let retries = stream::iter(orders).map(|order| {
+            let mut checkout = CheckoutClient::new(node.clone());
+            let mut request = Request::new(order);
+            request.set_timeout(DEADLINE);
+            async move { checkout.place_order(request).await }
+        });
+        let mut results = retries.buffer_unordered(32);
+        let mut retried = RetriedOrders::default();
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) => retried.placed += 1,
+                Err(status) if is_module_error(&status) => retried.cancelled += 1,
+                Err(_) => retried.unfinished += 1,
+            }
+        }
+        retried
     }
 
     /// Waits for all calls that are currently in flight to complete.
@@ -143,7 +175,7 @@ impl ShopClient {
                 acknowledged.extend(placed.order.map(|order| order.id));
             }
             Err(status) if is_module_error(&status) => self.stats.tally().cart_lost(),
-            Err(_) => {}
+            Err(_) => self.stats.interrupted.lock().unwrap_or_else(PoisonError::into_inner).push(order),
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     DemoError,
-    buyers::LoadStats,
+    buyers::{LoadStats, RetriedOrders},
     nodes::{DemoNodes, connect},
     tally::CallCounts,
 };
@@ -51,12 +51,14 @@ pub(crate) struct StepReport {
     looked_up: usize,
     /// Number of acknowledged orders that the shop could no longer find.
     pub(crate) missing: usize,
+    pub(crate) retried: RetriedOrders,
 }
 
 impl StepReport {
     /// Formats the report as lines that fit an 80-column terminal.
     pub(crate) fn lines(&self) -> Vec<String> {
         let CallCounts { delayed, not_executed, unknown, lost_carts, .. } = self.impact;
+        let RetriedOrders { placed, cancelled, unfinished } = self.retried;
         let impact = match self.step {
             DemoStep::Kill => vec![
                 format!(
@@ -64,6 +66,9 @@ impl StepReport {
                 ),
                 format!("{lost_carts} carts lost (carts are only stored in memory)"),
                 format!("{} of {} acknowledged orders lost (orders are durable)", self.missing, self.looked_up),
+                format!(
+                    "interrupted orders: {placed} placed, {cancelled} cancelled or not started, {unfinished} stuck"
+                ),
             ],
             DemoStep::Move | DemoStep::Stop => {
                 let carts = if lost_carts > 0 { format!(", {lost_carts} carts lost") } else { String::new() };
@@ -119,9 +124,13 @@ impl ClusterDriver {
         // Calls that are still in flight may have been affected by the step, so wait for them before counting.
         self.stats.wait_for_in_flight_calls().await;
         let impact = self.stats.tally().counts().since(before);
-        let node = connect(self.nodes.all()[0].ingress_addr());
-        let (looked_up, missing) = if step == DemoStep::Kill { self.stats.look_up_orders(node).await } else { (0, 0) };
-        Ok(StepReport { step, text, impact, looked_up, missing })
+        let mut report = StepReport { step, text, impact, looked_up: 0, missing: 0, retried: RetriedOrders::default() };
+        if step == DemoStep::Kill {
+            let node = connect(self.nodes.all()[0].ingress_addr());
+            (report.looked_up, report.missing) = self.stats.look_up_orders(node.clone()).await;
+            report.retried = self.stats.retry_interrupted_orders(node).await;
+        }
+        Ok(report)
     }
 
     async fn move_module(&mut self) -> Result<String, DemoError> {

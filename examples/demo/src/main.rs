@@ -39,7 +39,7 @@ struct DemoArgs {
     /// Steps to run in order, instead of reading keys. Defaults to `move move` if there is no terminal.
     #[arg(value_name = "STEP")]
     steps: Vec<DemoStep>,
-    /// Orders per second. Each order makes two client calls and about ten calls between modules.
+    /// Orders per second. Each order makes two client calls and about twenty calls between modules.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
 }
@@ -128,7 +128,9 @@ async fn run(args: DemoArgs) -> ExitCode {
         all.orders
     );
     let missing: usize = reports.iter().map(|report| report.missing).sum();
+    let unfinished: usize = reports.iter().map(|report| report.retried.unfinished).sum();
     match ended {
+        Ok(true) if unfinished > 0 => eprintln!("error: {unfinished} interrupted orders did not finish"),
         Ok(true) if missing > 0 => eprintln!("error: {missing} acknowledged orders were lost"),
         Ok(true) if unexpected == 0 && all.orders > 0 => return ExitCode::SUCCESS,
         Ok(false) => return ExitCode::from(130),

@@ -50,7 +50,7 @@ impl ScreenContents {
             })
             .collect();
         let mut lines = vec![
-            "Outpost: one application, eleven modules, three nodes".to_owned(),
+            "Outpost: one application, twelve modules, three nodes".to_owned(),
             KEYS.to_owned(),
             String::new(),
             row("", &mut nodes.iter().map(|node| node.name.as_str())),

@@ -1,22 +1,24 @@
-//! An online shop made of eleven modules. This is Outpost's main example application.
+//! An online shop made of twelve modules. This is Outpost's main example application.
 //!
 //! ```text
 //!  storefront ─▶ catalog, cart, checkout, orders
 //!
 //!  checkout ─┬▶ cart ─────────┐      recommendations ─┐
 //!            ├▶ catalog ◀─────┴───────────────────────┴─ reviews
-//!            ├▶ shipping
 //!            ├▶ pricing
-//!            ├▶ payment
-//!            └▶ orders ◀─ support
+//!            ├▶ shipping ◀─┐
+//!            ├▶ payment ◀──┤
+//!            └▶ orders ────┴▶ stock
+//!                 ▲
+//!              support
 //! ```
 //!
 //! Each service lives in its own file, and the files all follow the same layout: settings, factory, service
 //! implementation, and finally the business logic as plain functions and structs. A factory's parameters declare which
 //! other modules it calls.
 //!
-//! Orders and charges are persisted in the store. All other state is held in memory, has a documented size limit, and
-//! is transferred when its module moves. [`app`] declares how much each module can lose in a crash.
+//! Orders, stock, charges and parcels are persisted in the store. All other state is held in memory, has a documented
+//! size limit, and is transferred when its module moves. [`app`] declares how much each module can lose in a crash.
 
 use std::time::Duration;
 
@@ -32,11 +34,11 @@ mod money;
 pub mod orders;
 pub mod payment;
 pub mod pricing;
-mod recent;
 pub mod recommendations;
 pub mod reviews;
 pub mod shipping;
 mod state;
+pub mod stock;
 pub mod storefront;
 pub mod support;
 pub mod v1;
@@ -46,11 +48,11 @@ pub mod v1;
 /// The placement options declared here are defaults, which an operator can override. Stateless modules can run on many
 /// nodes at once, while a stateful module runs on one node and takes its state along when it moves.
 ///
-/// If a node crashes, the carts in its shards are lost and buyers have to refill them. Parcels and reviews lose any
-/// updates made since their last checkpoint. Orders and charges are never lost.
+/// If a node crashes, the carts in its shards are lost and buyers have to refill them. Reviews lose any updates
+/// made since their last checkpoint. Orders, stock, charges and parcels are never lost.
 ///
-/// Clients can browse the catalog, fill a cart, check out and track their orders. `Payment`, `Shipping` and
-/// `Orders/Create` are private, so clients can only reach them through the checkout.
+/// Clients can browse the catalog, fill a cart, check out and track their orders. `Stock`, `Payment`, `Shipping` and
+/// `OrderSaga` are private, so clients can only reach them through the checkout.
 ///
 /// This example has no user accounts, so its public methods trust the `user_id` in the request, and any client can read
 /// any buyer's cart and orders. A real shop would either keep `Cart` and `Orders` private, or require a token and check
@@ -61,11 +63,16 @@ pub fn app() -> App {
         .add(Module::new("catalog", catalog::new).on_every_node().public())
         .add(Module::new("pricing", pricing::new).on_every_node().public())
         .add(Module::new("cart", cart::new).state(StateClass::Ephemeral).sharded(Shards::new(12)).public())
+        .add(Module::new("stock", stock::new).durable())
         .add(Module::new("payment", payment::new).durable())
-        .add(Module::new("shipping", shipping::new).state(StateClass::Checkpointed { every: Duration::from_secs(5) }))
+        .add(Module::new("shipping", shipping::new).durable())
         .add(
             Module::new("orders", orders::new)
                 .durable()
+                // The saga calls these modules through its outbox, so it doesn't need their handles.
+                .depends_on("stock")
+                .depends_on("payment")
+                .depends_on("shipping")
                 .index(orders::BY_USER)
                 .public_methods(["Get", "List", "Watch"]),
         )

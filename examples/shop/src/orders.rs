@@ -1,7 +1,10 @@
-//! The `orders` module, which persists orders in a [`DurableMap`] and reports their status.
+//! The `orders` module, in which each order is a durable entity. This file reports the status of an order, and
+//! `orders/saga.rs` contains the saga that places it.
 //!
-//! Fulfillment is simulated. An order advances to its next status at a fixed interval, so the status is computed from
+//! Delivery is simulated. An order advances to its next status at a fixed interval, so the status is computed from
 //! the order's age instead of being updated in the store.
+
+mod saga;
 
 use std::time::Duration;
 
@@ -9,24 +12,22 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Broadcast, Config, DurableMap, Entity, Index, Queries, Topic};
-use prost::Message as _;
+use outpost::{BoxError, Broadcast, Config, Entities, Entity, Index, Outbox, Queries, ServiceSet, Topic};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::{
     check, clock, ids,
     v1::{
-        Order, OrderPlaced, OrderStatus, OrdersCreateRequest, OrdersCreateResponse, OrdersGetRequest,
-        OrdersGetResponse, OrdersListRequest, OrdersListResponse, OrdersReportRequest, WatchRequest, WatchResponse,
+        Order, OrderPlaced, OrderStatus, OrdersGetRequest, OrdersGetResponse, OrdersListRequest, OrdersListResponse,
+        OrdersReportRequest, SagaProgress, WatchRequest, WatchResponse,
+        order_saga_server::OrderSagaServer,
         orders_get_request::Selector,
-        orders_server::{self, OrdersServer},
+        orders_server::{KeyedOrders, OrdersServer},
     },
 };
 
-/// Maximum encoded size of a `Create` request, in bytes.
-const MAX_ORDER_BYTES: usize = 64 * 1024;
 /// Maximum number of carrier notes per order.
 const MAX_NOTES: usize = 20;
 /// Maximum length of a carrier note, in bytes.
@@ -53,121 +54,95 @@ impl Default for OrdersConfig {
     }
 }
 
-/// Creates the `orders` service.
+/// Creates the `Orders` and `OrderSaga` services, which share the same entities.
 ///
 /// # Errors
 /// Returns an error if `step_ms` is 0.
 pub async fn new(
     config: Config<OrdersConfig>,
-    records: DurableMap<Entry>,
+    entries: Entities<Entry>,
     queries: Queries<Entry>,
+    outbox: Outbox,
     placed: Topic<OrderPlaced>,
+    progress: Broadcast<SagaProgress>,
     changes: Broadcast<Order>,
-) -> Result<OrdersServer<Orders>, BoxError> {
+) -> Result<impl ServiceSet, BoxError> {
     if config.step_ms == 0 {
         return Err("`step_ms` must be at least 1".into());
     }
-    Ok(OrdersServer::new(Orders { step_ms: config.step_ms.into(), records, queries, placed, changes }))
+    let orders = entries.serve(Orders { step_ms: config.step_ms.into(), queries, outbox, placed, progress, changes });
+    Ok(outpost::services(OrdersServer::new(orders.clone())).and(OrderSagaServer::new(orders)))
 }
 
-/// The `orders` service.
+/// The implementation of both services.
 #[derive(Debug)]
-pub struct Orders {
+struct Orders {
     step_ms: i64,
-    records: DurableMap<Entry>,
     queries: Queries<Entry>,
+    outbox: Outbox,
     placed: Topic<OrderPlaced>,
+    progress: Broadcast<SagaProgress>,
     changes: Broadcast<Order>,
 }
 
-/// The value that is stored under an order's ID.
+/// The state that is stored under an order's ID.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
-    /// The order as it was originally placed, including its tracking ID and any carrier notes.
+    saga: saga::Saga,
+    /// The order as it was placed, along with any carrier notes. This is `None` unless the saga has succeeded.
     order: Option<Order>,
 }
 
-#[tonic::async_trait]
-impl orders_server::Orders for Orders {
-    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
+impl KeyedOrders for Orders {
+    type State = Entry;
 
-    async fn create(&self, request: Request<OrdersCreateRequest>) -> Result<Response<OrdersCreateResponse>, Status> {
-        let request = request.into_inner();
-        check::id("user_id", &request.user_id)?;
-        if request.idempotency_key.is_empty() {
-            return Err(Status::invalid_argument("`idempotency_key` is required"));
-        }
-        if request.encoded_len() > MAX_ORDER_BYTES {
-            return Err(Status::resource_exhausted(format!("order exceeds the limit of {MAX_ORDER_BYTES} bytes")));
-        }
-        let id = ids::from_key("ORDER", &request.idempotency_key);
-        let new = Order {
-            id: id.clone(),
-            user_id: request.user_id,
-            items: request.items,
-            total: request.total,
-            status: OrderStatus::Placed.into(),
-            charge_id: request.charge_id,
-            tracking_id: Some(request.tracking_id),
-            created_at_unix_ms: clock::unix_ms(),
-            notes: Vec::new(),
-        };
-        let place = |entry: &mut Entity<Entry>| {
-            if entry.order.is_none() {
-                // The event is committed atomically with the order.
-                self.placed.publish(entry, &OrderPlaced { order: Some(new.clone()) })?;
-            }
-            Ok(entry.order.get_or_insert(new).clone())
-        };
-        let order = self.records.update_entity(&id, place).await?;
-        Ok(Response::new(OrdersCreateResponse { order: Some(as_of(order, clock::unix_ms(), self.step_ms)) }))
-    }
-
-    async fn get(&self, request: Request<OrdersGetRequest>) -> Result<Response<OrdersGetResponse>, Status> {
-        let order = match check::required("selector", request.into_inner().selector)? {
+    async fn get(&self, request: OrdersGetRequest) -> Result<OrdersGetResponse, Status> {
+        let order = match check::required("selector", request.selector)? {
             Selector::OrderId(id) => self.find(&id, &id).await?,
             Selector::IdempotencyKey(key) => self.find(&ids::from_key("ORDER", &key), &key).await?,
         };
-        Ok(Response::new(OrdersGetResponse { order: Some(order) }))
+        Ok(OrdersGetResponse { order: Some(order) })
     }
 
-    async fn list(&self, request: Request<OrdersListRequest>) -> Result<Response<OrdersListResponse>, Status> {
-        let OrdersListRequest { user_id, limit, page_token } = request.into_inner();
+    async fn list(&self, request: OrdersListRequest) -> Result<OrdersListResponse, Status> {
+        let OrdersListRequest { user_id, limit, page_token } = request;
         check::id("user_id", &user_id)?;
         let newest = self.queries.index(BY_USER).prefix(&user_id).descending();
         let page = newest.limit(limit.unwrap_or(20)).after(&page_token).await?;
-        let orders = page.items.into_iter().filter_map(|(_, entry)| entry.order);
-        let orders = orders.map(|order| as_of(order, clock::unix_ms(), self.step_ms)).collect();
-        Ok(Response::new(OrdersListResponse { orders, next_page_token: page.next_token }))
+        let orders = page.items.iter().filter_map(|(_, entry)| self.current_order(entry)).collect();
+        Ok(OrdersListResponse { orders, next_page_token: page.next_token })
     }
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let order_id = request.into_inner().order_id;
-        Ok(Response::new(statuses(self.find(&order_id, &order_id).await?, self.step_ms)))
+    async fn watch(&self, request: WatchRequest) -> Result<BoxStream<'static, Result<WatchResponse, Status>>, Status> {
+        Ok(statuses(self.find(&request.order_id, &request.order_id).await?, self.step_ms))
     }
 
-    async fn report(&self, request: Request<OrdersReportRequest>) -> Result<Response<()>, Status> {
-        let OrdersReportRequest { order_id, note } = request.into_inner();
-        self.find(&order_id, &order_id).await?;
-        let change = |entry: &mut Entry| {
-            let order = check::required_in_response("order", entry.order.as_mut())?;
-            add_note(order, note)?;
-            // The broadcast is held back until the change has been committed.
-            self.changes.send(&order_id, as_of(order.clone(), clock::unix_ms(), self.step_ms))
-        };
-        self.records.try_update(&order_id, change).await.map(Response::new)
+    async fn report(&self, entry: &mut Entity<Entry>, request: OrdersReportRequest) -> Result<(), Status> {
+        let OrdersReportRequest { order_id, note } = request;
+        let order = entry.order.as_mut().ok_or_else(|| not_found(&order_id))?;
+        add_note(order, note)?;
+        // The broadcast is held back until the change has been committed.
+        self.changes.send(&order_id, as_of(order.clone(), clock::unix_ms(), self.step_ms))
     }
 }
 
 impl Orders {
-    /// Loads an order and fills in its current status. The `NOT_FOUND` error uses the identifier that the caller sent.
+    /// Loads an order with its current status. The `NOT_FOUND` error uses the identifier that the caller sent.
     async fn find(&self, id: &str, requested_id: &str) -> Result<Order, Status> {
         let is_valid = check::id("order_id", id).is_ok();
-        let order = if is_valid { self.records.read(id, |entry| entry.order.clone()).await? } else { None };
-        let order = order.ok_or_else(|| Status::not_found(format!("order `{requested_id}` not found")))?;
-        Ok(as_of(order, clock::unix_ms(), self.step_ms))
+        let entry = if is_valid { self.queries.get(id).await? } else { None };
+        entry.and_then(|entry| self.current_order(&entry)).ok_or_else(|| not_found(requested_id))
     }
+
+    /// Returns an entry's order with its current status, or `None` if the order has not been placed.
+    fn current_order(&self, entry: &Entry) -> Option<Order> {
+        Some(as_of(entry.order.clone()?, clock::unix_ms(), self.step_ms))
+    }
+}
+
+fn not_found(order_id: &str) -> Status {
+    Status::not_found(format!("order `{order_id}` not found"))
 }
 
 /// Adds a note to an order. Duplicates are ignored, because the carrier retries a webhook if it misses the response.

@@ -1,7 +1,10 @@
 //! The `payment` module, a simulated payment processor that records charges and refunds.
 //!
-//! Card numbers are never stored or logged. After validation, a card is reduced to a `ValidatedCard`, which only retains
-//! the last four digits of the number.
+//! Card numbers are never stored or logged. After validation, a card is reduced to a token, which only retains the last
+//! four digits of the number.
+//!
+//! This module stands in for an external provider, and can be replaced with one. It therefore doesn't rely on
+//! exactly-once delivery, and detects duplicate and late calls by their idempotency key.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use crate::{
     clock::{self, Month},
     ids,
     v1::{
-        Card, Charge, ChargeRequest, ChargeResponse, RefundRequest, RefundResponse,
+        Card, Charge, ChargeRequest, ChargeResponse, RefundRequest, RefundResponse, TokenizeRequest, TokenizeResponse,
         payment_server::{self, PaymentServer},
     },
 };
@@ -70,11 +73,15 @@ async fn ask_bank(delay: Duration) {
 
 #[tonic::async_trait]
 impl payment_server::Payment for Payment {
+    async fn tokenize(&self, request: Request<TokenizeRequest>) -> Result<Response<TokenizeResponse>, Status> {
+        let card = check::required("card", request.into_inner().card)?;
+        let token = CardToken::new(&card, Month::from_unix_ms(clock::unix_ms()))?;
+        Ok(Response::new(TokenizeResponse { card_token: token.encode() }))
+    }
+
     async fn charge(&self, request: Request<ChargeRequest>) -> Result<Response<ChargeResponse>, Status> {
-        let ChargeRequest { idempotency_key, amount, card } = request.into_inner();
-        if idempotency_key.is_empty() || idempotency_key.len() > MAX_KEY_BYTES {
-            return Err(Status::invalid_argument(format!("`idempotency_key` must be 1 to {MAX_KEY_BYTES} bytes long")));
-        }
+        let ChargeRequest { idempotency_key, amount, card_token } = request.into_inner();
+        let id = charge_id(&idempotency_key)?;
         let amount = check::required("amount", amount)?;
         if amount.currency_code.len() != 3 {
             return Err(Status::invalid_argument("`amount.currency_code` must be a three-letter code"));
@@ -82,11 +89,9 @@ impl payment_server::Payment for Payment {
         if amount.minor_units <= 0 {
             return Err(Status::invalid_argument("`amount` must be positive"));
         }
-        let card = ValidatedCard::try_from(check::required("card", card)?)?;
-        let today = Month::from_unix_ms(clock::unix_ms());
+        let card = CardToken::decode(&card_token)?;
         ask_bank(self.bank_delay).await;
 
-        let id = ids::from_key("CHARGE", &idempotency_key);
         let new = Charge {
             id: id.clone(),
             amount: Some(amount),
@@ -97,21 +102,28 @@ impl payment_server::Payment for Payment {
         // The closure runs under the key's lock, so concurrent retries cannot record two charges.
         let record = |charge: &mut Option<Charge>| match charge {
             Some(earlier) => replay_charge(earlier, &new),
-            None => card.authorize(today).map(|()| charge.insert(new).clone()),
+            None => card.authorize().map(|()| charge.insert(new).clone()),
         };
         Ok(Response::new(ChargeResponse { charge: Some(self.charges.try_update(&id, record).await?) }))
     }
 
     async fn refund(&self, request: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
-        let charge_id = request.into_inner().charge_id;
-        check::id("charge_id", &charge_id)?;
-        let refund = |charge: &mut Option<Charge>| {
-            let charge = charge.as_mut().ok_or_else(|| Status::not_found(format!("charge `{charge_id}` not found")))?;
+        let id = charge_id(&request.into_inner().idempotency_key)?;
+        let refunded = self.charges.update(&id, |charge| {
+            // If the charge has not arrived yet, this empty record causes it to be rejected when it does.
+            let charge = charge.get_or_insert_with(|| Charge { id: id.clone(), ..Charge::default() });
             charge.refunded = true;
-            Ok(charge.clone())
-        };
-        Ok(Response::new(RefundResponse { charge: Some(self.charges.try_update(&charge_id, refund).await?) }))
+            charge.clone()
+        });
+        Ok(Response::new(RefundResponse { charge: Some(refunded.await?) }))
     }
+}
+
+fn charge_id(idempotency_key: &str) -> Result<String, Status> {
+    if idempotency_key.is_empty() || idempotency_key.len() > MAX_KEY_BYTES {
+        return Err(Status::invalid_argument(format!("`idempotency_key` must be 1 to {MAX_KEY_BYTES} bytes long")));
+    }
+    Ok(ids::from_key("CHARGE", idempotency_key))
 }
 
 /// Returns the existing charge for a retried request.
@@ -119,27 +131,27 @@ impl payment_server::Payment for Payment {
 /// Reusing a key with a different amount or card, or after a refund, is an error. Returning the existing charge in
 /// those cases would lead the caller to believe that a payment had been made.
 fn replay_charge(earlier: &Charge, new: &Charge) -> Result<Charge, Status> {
-    if earlier.amount != new.amount || earlier.card_last_four != new.card_last_four {
-        return Err(Status::invalid_argument("`idempotency_key` was already used with a different amount or card"));
-    }
     if earlier.refunded {
         return Err(Status::failed_precondition("the charge for this `idempotency_key` was refunded; use a new key"));
+    }
+    if earlier.amount != new.amount || earlier.card_last_four != new.card_last_four {
+        return Err(Status::invalid_argument("`idempotency_key` was already used with a different amount or card"));
     }
     Ok(earlier.clone())
 }
 
-/// A card whose number and expiry date have been validated. The full number is omitted, so this type is safe to log.
-#[derive(Debug)]
-struct ValidatedCard {
+/// A validated card. The full number is omitted, so this type is safe to store and log.
+///
+/// A real provider keeps the card in a vault and returns a random token. The simulated bank only needs to know whether
+/// to decline the card, so its tokens are self-contained.
+#[derive(Debug, PartialEq, Eq)]
+struct CardToken {
     last_four: String,
-    expiry: Month,
     declined: bool,
 }
 
-impl TryFrom<Card> for ValidatedCard {
-    type Error = Status;
-
-    fn try_from(card: Card) -> Result<Self, Status> {
+impl CardToken {
+    fn new(card: &Card, today: Month) -> Result<Self, Status> {
         let number: String = card.number.chars().filter(|character| *character != ' ').collect();
         if !is_card_number(&number) {
             return Err(Status::invalid_argument("invalid card number"));
@@ -147,22 +159,32 @@ impl TryFrom<Card> for ValidatedCard {
         if !(1..=12).contains(&card.expiry_month) || !(2000..=9999).contains(&card.expiry_year) {
             return Err(Status::invalid_argument("invalid card expiry date"));
         }
-        Ok(Self {
-            last_four: number[number.len() - 4..].to_owned(),
-            expiry: Month { year: card.expiry_year.into(), month: card.expiry_month.into() },
-            declined: number == DECLINED_CARD,
-        })
+        let last_four = number[number.len() - 4..].to_owned();
+        let expiry = Month { year: card.expiry_year.into(), month: card.expiry_month.into() };
+        if expiry < today {
+            return Err(Status::failed_precondition(format!("the card ending in {last_four} has expired")));
+        }
+        Ok(Self { last_four, declined: number == DECLINED_CARD })
     }
-}
 
-impl ValidatedCard {
-    fn authorize(&self, today: Month) -> Result<(), Status> {
-        let reason = match (self.expiry < today, self.declined) {
-            (true, _) => "has expired",
-            (false, true) => "was declined",
-            (false, false) => return Ok(()),
-        };
-        Err(Status::failed_precondition(format!("the card ending in {} {reason}", self.last_four)))
+    fn encode(&self) -> String {
+        format!("tok_{}_{}", if self.declined { "declined" } else { "valid" }, self.last_four)
+    }
+
+    fn decode(token: &str) -> Result<Self, Status> {
+        match token.rsplit_once('_') {
+            Some((kind @ ("tok_valid" | "tok_declined"), last_four)) if last_four.len() == 4 => {
+                Ok(Self { last_four: last_four.to_owned(), declined: kind == "tok_declined" })
+            }
+            _ => Err(Status::invalid_argument("invalid `card_token`: expected a token returned by `Tokenize`")),
+        }
+    }
+
+    fn authorize(&self) -> Result<(), Status> {
+        if self.declined {
+            return Err(Status::failed_precondition(format!("the card ending in {} was declined", self.last_four)));
+        }
+        Ok(())
     }
 }
 
@@ -191,8 +213,8 @@ mod tests {
     const GOOD: &str = "4111 1111 1111 1111";
     const TODAY: Month = Month { year: 2025, month: 6 };
 
-    fn card(number: &str, expiry_year: u32, expiry_month: u32) -> Result<ValidatedCard, Status> {
-        ValidatedCard::try_from(Card { number: number.into(), expiry_month, expiry_year })
+    fn card(number: &str, expiry_year: u32, expiry_month: u32) -> Result<CardToken, Status> {
+        CardToken::new(&Card { number: number.into(), expiry_month, expiry_year }, TODAY)
     }
 
     #[test]
@@ -209,8 +231,7 @@ mod tests {
     #[test]
     fn card_is_valid_through_its_expiry_month() {
         for (year, month, accepted) in [(2025, 6, true), (2026, 1, true), (2025, 5, false)] {
-            let response = card(GOOD, year, month).unwrap().authorize(TODAY);
-            assert_eq!(response.is_ok(), accepted, "{year}-{month}");
+            assert_eq!(card(GOOD, year, month).is_ok(), accepted, "{year}-{month}");
         }
         assert!(card(GOOD, 2030, 13).is_err());
     }
@@ -218,8 +239,17 @@ mod tests {
     #[test]
     fn only_last_four_card_digits_are_shown() {
         let card = card(DECLINED_CARD, 2030, 1).unwrap();
-        let output = format!("{card:?} {}", card.authorize(TODAY).unwrap_err());
+        let output = format!("{card:?} {} {}", card.encode(), card.authorize().unwrap_err());
         assert!(output.contains("0002") && !output.contains("00000002"), "{output}");
+    }
+
+    #[test]
+    fn token_survives_a_round_trip() {
+        for number in [GOOD, DECLINED_CARD] {
+            let token = card(number, 2030, 1).unwrap();
+            assert_eq!(CardToken::decode(&token.encode()).unwrap(), token);
+        }
+        assert!(CardToken::decode(GOOD).is_err());
     }
 
     #[test]

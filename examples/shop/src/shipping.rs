@@ -1,18 +1,17 @@
-//! The `shipping` module, an example of in-memory state that is checkpointed periodically.
+//! The `shipping` module, which quotes and sends parcels. Each parcel is a durable entity.
 
 use std::collections::BTreeSet;
 
-use outpost::{BoxError, Config, Context, SerdeState, State};
+use outpost::{BoxError, Config, Context, Entities, Entity, KeyedService};
 use serde::{Deserialize, Serialize};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::{
     check,
     ids::IdGenerator,
-    recent::BoundedMap,
     v1::{
-        Address, Money, ShipRequest, ShipResponse, ShippingCancelRequest, ShippingQuoteRequest, ShippingQuoteResponse,
-        shipping_server::{self, ShippingServer},
+        Address, Money, ShipRequest, ShipResponse, ShippingQuoteRequest, ShippingQuoteResponse,
+        shipping_server::{KeyedShipping, ShippingServer},
     },
 };
 
@@ -29,8 +28,6 @@ pub struct ShippingConfig {
     /// Postcodes that the carrier rejects. These are only rejected by `Ship` and not by `Quote`, so an order fails
     /// after the payment has been taken.
     pub refused_postcodes: BTreeSet<String>,
-    /// Number of recent parcels to retain for cancellations and retries. The oldest are evicted first.
-    pub max_parcels: usize,
 }
 
 impl Default for ShippingConfig {
@@ -41,7 +38,6 @@ impl Default for ShippingConfig {
             per_kilogram_cents: 150,
             countries: countries.map(str::to_owned).into(),
             refused_postcodes: ["00000".to_owned()].into(),
-            max_parcels: 10_000,
         }
     }
 }
@@ -53,61 +49,45 @@ impl Default for ShippingConfig {
 pub async fn new(
     ctx: Context,
     config: Config<ShippingConfig>,
-    parcels: State<SerdeState<Parcels>>,
-) -> Result<ShippingServer<Shipping>, BoxError> {
-    Ok(ShippingServer::new(Shipping { config: config.into_inner(), ids: IdGenerator::new("PARCEL", ctx), parcels }))
+    parcels: Entities<Parcel>,
+) -> Result<ShippingServer<KeyedService<Shipping, Parcel>>, BoxError> {
+    let shipping = Shipping { config: config.into_inner(), ids: IdGenerator::new("PARCEL", ctx) };
+    Ok(ShippingServer::new(parcels.serve(shipping)))
 }
 
-/// The `shipping` service, which retains the tracking IDs of the most recent `max_parcels` parcels.
+/// The `shipping` service.
 #[derive(Debug)]
 pub struct Shipping {
     config: ShippingConfig,
     ids: IdGenerator,
-    parcels: State<SerdeState<Parcels>>,
 }
 
-/// The recently shipped parcels.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The state of a parcel, which is stored under the caller's reference.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Parcels {
-    /// Tracking IDs, keyed by the caller's reference.
-    sent: BoundedMap<String>,
+pub struct Parcel {
+    /// Tracking number, or `None` if the parcel has not been shipped.
+    tracking_id: Option<String>,
 }
 
-#[tonic::async_trait]
-impl shipping_server::Shipping for Shipping {
-    async fn quote(&self, request: Request<ShippingQuoteRequest>) -> Result<Response<ShippingQuoteResponse>, Status> {
-        let ShippingQuoteRequest { address, weight_grams } = request.into_inner();
-        let address = check::required("address", address)?;
-        self.config.validate_address(&address)?;
-        Ok(Response::new(ShippingQuoteResponse {
-            cost: Some(Money::us_cents(self.config.cost_cents(weight_grams))),
-            working_days: working_days(weight_grams),
-        }))
+impl KeyedShipping for Shipping {
+    type State = Parcel;
+
+    async fn quote(&self, request: ShippingQuoteRequest) -> Result<ShippingQuoteResponse, Status> {
+        self.config.validate_address(&check::required("address", request.address)?)?;
+        Ok(ShippingQuoteResponse {
+            cost: Some(Money::us_cents(self.config.cost_cents(request.weight_grams))),
+            working_days: working_days(request.weight_grams),
+        })
     }
 
-    async fn ship(&self, request: Request<ShipRequest>) -> Result<Response<ShipResponse>, Status> {
-        let ShipRequest { reference, address, weight_grams: _ } = request.into_inner();
-        check::id("reference", &reference)?;
-        let address = check::required("address", address)?;
+    async fn ship(&self, parcel: &mut Entity<Parcel>, request: ShipRequest) -> Result<ShipResponse, Status> {
+        let address = check::required("address", request.address)?;
         self.config.validate_address(&address)?;
         if self.config.refused_postcodes.contains(&address.postcode) {
             return Err(Status::failed_precondition(format!("the carrier does not deliver to {}", address.postcode)));
         }
-        // Hold the write lock across the lookup and the insert, so that concurrent retries cannot ship twice.
-        let mut parcels = self.parcels.write();
-        if let Some(sent_before) = parcels.sent.get(&reference) {
-            return Ok(Response::new(ShipResponse { tracking_id: sent_before.clone() }));
-        }
-        let tracking_id = self.ids.next_id();
-        parcels.sent.insert(reference, tracking_id.clone(), self.config.max_parcels);
-        Ok(Response::new(ShipResponse { tracking_id }))
-    }
-
-    async fn cancel(&self, request: Request<ShippingCancelRequest>) -> Result<Response<()>, Status> {
-        let reference = request.into_inner().reference;
-        self.parcels.write().sent.remove(&reference);
-        Ok(Response::new(()))
+        Ok(ShipResponse { tracking_id: parcel.tracking_id.get_or_insert_with(|| self.ids.next_id()).clone() })
     }
 }
 

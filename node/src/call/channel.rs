@@ -21,6 +21,7 @@ use crate::{
     context::{
         error::CallError,
         message::{Request, Response},
+        requester::Requester,
     },
     observe::stats::{CallSource, Locality},
 };
@@ -79,6 +80,12 @@ impl Channel {
         Self { is_outbox: true, ..self }
     }
 
+    /// Returns a channel that delivers stored calls as if they came from `module`.
+    pub(crate) fn on_behalf_of(&self, module: ModuleName) -> Self {
+        Self::of_module(Arc::new(DeclaredCalls { module, calls: BTreeSet::new() }), Arc::clone(&self.table))
+            .for_outbox()
+    }
+
     /// Checks that `path` belongs to a known service and that the channel's owner is allowed to call it.
     pub(crate) fn check(&self, path: &str) -> Result<(), CallError> {
         self.may_call(self.table.find(path)?, path)
@@ -93,15 +100,26 @@ impl Channel {
         !methods.contains(path) && !methods.paths().is_empty()
     }
 
-    /// Sends a request. The call is eligible for the local fast path only if `upload` contains the request message.
+    /// Sends a delivery attempt. If the method panics, the status includes the panic message.
     pub(crate) fn send(&self, request: Request, upload: Upload) -> BoxFuture<'static, Result<Response, Infallible>> {
+        self.send_as(Requester::DELIVERY, request, upload)
+    }
+
+    /// Sends a request. The call is eligible for the local fast path only if `upload` contains the request message.
+    fn send_as(
+        &self,
+        requester: Requester,
+        request: Request,
+        upload: Upload,
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
         let path = request.uri().path();
         let source = self.from.as_ref().map_or(CallSource::Program, |from| CallSource::Module(from.module.clone()));
         let fails_fast = self.is_outbox;
         match self.permitted_slot(path, &source) {
             Ok(slot) => Box::pin(async move {
-                let call =
+                let mut call =
                     IncomingCall { source: Some(source), upload, fails_fast, ..IncomingCall::new(slot, request) };
+                call.arrival.requester = requester;
                 Ok(incoming::serve_local(call).await)
             }),
             Err(status) => Box::pin(async move { Ok(status.into_http()) }),
@@ -143,6 +161,6 @@ impl tower::Service<http::Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        self.send(request, Upload::Trusted)
+        self.send_as(Requester::default(), request, Upload::Trusted)
     }
 }

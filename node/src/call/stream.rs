@@ -120,7 +120,7 @@ impl<T> LocalStream<T> {
             // An error with code OK ends the stream normally, just as it would over the network.
             Ok(Poll::Ready(Some(Err(status)))) if status.code() == Code::Ok => Poll::Ready(None),
             Ok(next) => next.map_err(normalize_status),
-            Err(panic) => Poll::Ready(Some(Err(panic.into()))),
+            Err(_) => Poll::Ready(Some(Err(CallError::Panicked.into()))),
         };
         let Some(pass) = &mut self.pass else { return next };
         match next {

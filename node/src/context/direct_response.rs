@@ -41,7 +41,7 @@ pub(crate) fn normalize_status(status: Status) -> Status {
     // If the module is propagating the error of a nested call, the `outpost-*` headers describe that call and not this
     // one.
     if CallError::from_status(&status).is_none() {
-        headers::strip(metadata.as_mut());
+        headers::strip_status(metadata.as_mut(), status.code());
     }
     // The marker is stored as the status source, which is about to be dropped, so convert it into a header.
     if is_committed(&status) {

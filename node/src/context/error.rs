@@ -22,6 +22,9 @@ pub(crate) enum CallError {
     DeadlineExceeded,
     #[error("internal error while handling the call")]
     Panicked,
+    /// This is only returned to the delivery engine, so unlike the other variants it may contain internal details.
+    #[error("method panicked: {0:.1000}")]
+    DeliveryPanicked(String),
     #[error("unknown service `{0}`")]
     UnknownService(String),
     #[error("invalid gRPC method path `{0}`: expected `/package.Service/Method`")]
@@ -253,7 +256,7 @@ impl CallError {
         // There is deliberately no wildcard arm, so that every new variant has to be classified.
         match self {
             Self::DeadlineExceeded => (Code::DeadlineExceeded, MAYBE, "deadline-exceeded"),
-            Self::Panicked => (Code::Internal, MAYBE, "panicked"),
+            Self::Panicked | Self::DeliveryPanicked(_) => (Code::Internal, MAYBE, "panicked"),
             Self::InvalidStatus => (Code::Internal, MAYBE, "invalid-status"),
             Self::Service { .. } => (Code::Internal, MAYBE, "service-failed"),
             Self::UnknownService(_) => (Code::Unimplemented, NO, "unknown-service"),
@@ -306,11 +309,11 @@ impl CallError {
             Self::MalformedCall(_) => (Code::InvalidArgument, NO, "malformed-call"),
             Self::InvalidRequest(_) | Self::InvalidCompression(_) => (Code::InvalidArgument, NO, "invalid-request"),
             Self::InvalidResponse(_) => (Code::Internal, MAYBE, "invalid-response"),
-            Self::InvalidKey { .. } => (Code::InvalidArgument, NO, "invalid-key"),
+            Self::InvalidKey { .. } => (Code::InvalidArgument, NO, headers::INVALID_KEY),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
             Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
             Self::InvalidIdempotencyKey { .. } => (Code::InvalidArgument, NO, "invalid-idempotency-key"),
-            Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, "idempotency-key-reused"),
+            Self::IdempotencyKeyReused => (Code::InvalidArgument, NO, headers::IDEMPOTENCY_KEY_REUSED),
             // The codes for the next three errors are prescribed by the gRPC status code documentation.
             Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, "request-too-large"),
             Self::InvalidMessageCount(_) => (Code::Unimplemented, NO, "invalid-message-count"),

@@ -3,9 +3,12 @@
 //! A marker is stored as the source of the status. Sources are dropped at call boundaries, so a caller that propagates
 //! the error with `?` does not inherit the marker.
 
-use std::{error::Error as _, sync::Arc};
+use std::{error::Error as _, sync::Arc, time::Duration};
 
 use tonic::Status;
+
+/// The header in which a gRPC server asks for a retry delay, as defined in gRFC A6.
+const RETRY_PUSHBACK: &str = "grpc-retry-pushback-ms";
 
 /// Marker attached to a status by [`retryable`].
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +69,40 @@ pub fn retryable(mut status: Status) -> Status {
 pub fn commit_anyway(mut status: Status) -> Status {
     status.set_source(Arc::new(CommitAnyway));
     status
+}
+
+/// Asks for a delivery to be retried after `delay`, without using up an attempt.
+///
+/// Use this when a provider responds with `429 Too Many Requests`, or when something is not ready yet. Only this one
+/// call is delayed. Once a call has been deferred for a day, further deferrals count as failed attempts, so that it
+/// cannot wait forever without anybody noticing.
+///
+/// The delay is sent in the standard `grpc-retry-pushback-ms` header. It therefore passes through `?`, and an external
+/// service can set it too. A direct call through a handle simply receives the error.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use tonic::Status;
+///
+/// fn check(http_status: u16, retry_after_seconds: u64) -> Result<(), Status> {
+///     if http_status == 429 {
+///         let delay = Duration::from_secs(retry_after_seconds);
+///         return Err(outpost::retry_after(Status::resource_exhausted("rate limited"), delay));
+///     }
+///     Ok(())
+/// }
+/// ```
+#[must_use]
+pub fn retry_after(mut status: Status, delay: Duration) -> Status {
+    let millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+    status.metadata_mut().insert(RETRY_PUSHBACK, millis.into());
+    status
+}
+
+/// Returns the delay that a status asks for, as set by [`retry_after`].
+pub(crate) fn requested_delay(status: &Status) -> Option<Duration> {
+    status.metadata().get(RETRY_PUSHBACK)?.to_str().ok()?.parse().ok().map(Duration::from_millis)
 }
 
 pub(crate) fn is_retryable(status: &Status) -> bool {

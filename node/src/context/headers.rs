@@ -5,7 +5,7 @@ use outpost_proto::{
     id::{Epoch, NodeId},
     keys::metadata as keys,
 };
-use tonic::Status;
+use tonic::{Code, Status};
 
 pub(super) const HOPS: HeaderName = HeaderName::from_static(keys::HOPS);
 pub(super) const EPOCH: HeaderName = HeaderName::from_static(keys::EPOCH);
@@ -16,6 +16,7 @@ pub(super) const CHAIN: HeaderName = HeaderName::from_static(keys::CHAIN);
 const MOVED: HeaderName = HeaderName::from_static(keys::MOVED);
 const OUTCOME: HeaderName = HeaderName::from_static(keys::OUTCOME);
 const REASON: HeaderName = HeaderName::from_static(keys::REASON);
+const PROPAGATED: HeaderName = HeaderName::from_static(keys::PROPAGATED);
 const REPEAT: HeaderName = HeaderName::from_static(keys::REPEAT);
 pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
 /// Request header that identifies the outbox entry being delivered.
@@ -24,6 +25,8 @@ pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
 pub(crate) const OUTBOX_ENTRY: &str = "outbox-entry-bin";
 /// Response header indicating that the receiver deleted an outbox entry. The value is the entry's nonce.
 pub(crate) const OUTBOX_TAKEN: &str = "outbox-taken";
+/// Response header indicating that the receiver stored this response as the call's reply. The value is the entry's nonce.
+pub(crate) const OUTBOX_REPLIED: &str = "outbox-replied";
 /// Response header indicating that the method's changes were committed even though it returned an error.
 pub(crate) const COMMITTED: HeaderName = HeaderName::from_static(keys::COMMITTED);
 
@@ -68,6 +71,39 @@ pub(crate) fn take_retry_marker(headers: &mut HeaderMap) -> Option<Epoch> {
 /// example by returning the status of a nested call.
 pub(crate) fn strip(headers: &mut HeaderMap) {
     remove_all(headers, is_internal);
+}
+
+/// Removes all internal headers from a module's response, which has the status `code`.
+///
+/// If the module propagated an infrastructure error that would then look like its own refusal, a marker is left in place
+/// of the headers. The marker itself is preserved, so it survives any number of nested calls.
+pub(crate) fn strip_status(headers: &mut HeaderMap, code: Code) {
+    let needs_marker = is_refusal_code(code) && is_infrastructure_error(headers);
+    strip(headers);
+    if needs_marker {
+        headers.insert(PROPAGATED, HeaderValue::from_static("true"));
+    }
+}
+
+/// Returns `true` if the call was refused because of its contents, so that retrying it cannot help.
+pub(crate) fn is_refusal(status: &Status) -> bool {
+    is_refusal_code(status.code()) && !is_infrastructure_error(status.metadata().as_ref())
+}
+
+fn is_refusal_code(code: Code) -> bool {
+    matches!(
+        code,
+        Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition | Code::OutOfRange
+    )
+}
+
+/// Returns `true` if the framework generated the error, in this call or in a nested one, and the call's data is not the
+/// cause.
+fn is_infrastructure_error(headers: &HeaderMap) -> bool {
+    let is_bad_key =
+        headers.get(REASON).is_some_and(|reason| reason == INVALID_KEY || reason == IDEMPOTENCY_KEY_REUSED);
+    let is_caused_by_data = is_bad_key || is_change_rejected(headers);
+    headers.contains_key(PROPAGATED) || (is_framework_error(headers) && !is_caused_by_data)
 }
 
 /// Removes all headers whose name matches the predicate.
@@ -142,6 +178,10 @@ pub(crate) const UNIQUE_VIOLATION: &str = "unique-violation";
 pub(crate) const INVALID_INDEX_VALUE: &str = "invalid-index-value";
 /// Reason code used when an entity's key starts with a deleted prefix.
 pub(crate) const ENTITY_DELETED: &str = "entity-deleted";
+/// Reason code used when a request's key is missing, empty or too long.
+pub(crate) const INVALID_KEY: &str = "invalid-key";
+/// Reason code used when an idempotency key was already used for a different request.
+pub(crate) const IDEMPOTENCY_KEY_REUSED: &str = "idempotency-key-reused";
 
 /// Adds the epoch at which the call was served and the current fence to a response.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {
@@ -181,4 +221,45 @@ pub(crate) fn take_moved(headers: &mut HeaderMap) -> Option<(Epoch, NodeId)> {
     let value = headers.remove(MOVED)?;
     let (epoch, node) = value.to_str().ok()?.split_once(' ')?;
     Some((Epoch(epoch.parse().ok()?), NodeId::parse(node).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::{direct_response::normalize_status, error::CallError};
+
+    /// Asserts the result of `is_refusal` for a status, both as it is and after three methods have propagated it.
+    #[track_caller]
+    fn assert_refusal(status: impl Into<Status>, expected: bool) {
+        let mut status = status.into();
+        for depth in 0..4 {
+            assert_eq!(is_refusal(&status), expected, "at depth {depth}: {status:?}");
+            status = normalize_status(status);
+        }
+    }
+
+    #[test]
+    fn own_errors_are_refusals_depending_on_their_code() {
+        assert_refusal(Status::failed_precondition("card declined"), true);
+        assert_refusal(Status::out_of_range("too much"), true);
+        assert_refusal(Status::unavailable("provider is down"), false);
+        assert_refusal(Status::permission_denied("token expired"), false);
+    }
+
+    #[test]
+    fn framework_errors_are_refusals_only_if_the_data_causes_them() {
+        assert_refusal(CallError::UniqueViolation { index: "email".to_owned() }, true);
+        assert_refusal(CallError::InvalidIndexValue(String::new()), true);
+        assert_refusal(CallError::EntityDeleted, true);
+        assert_refusal(CallError::InvalidKey { field: "id".to_owned(), problem: "is empty" }, true);
+        assert_refusal(CallError::IdempotencyKeyReused, true);
+        assert_refusal(CallError::EntityDeadlock(String::new()), false);
+        assert_refusal(CallError::MalformedCall(String::new()), false);
+        assert_refusal(CallError::DeadlineExceeded, false);
+    }
+
+    #[test]
+    fn marker_is_omitted_if_the_code_is_retried_anyway() {
+        assert!(normalize_status(CallError::DeadlineExceeded.into()).metadata().is_empty());
+    }
 }

@@ -10,6 +10,11 @@ use std::hash::{BuildHasher as _, Hash};
 pub(crate) struct Requester(pub(crate) u64);
 
 impl Requester {
+    /// The application itself, when it delivers an event, a one-way call, a reply or a reminder.
+    ///
+    /// A client cannot assume this identity, because its hash is never zero. Nested calls don't inherit it.
+    pub(crate) const DELIVERY: Self = Self(1);
+
     pub(crate) fn new(client: impl Hash, connection: u32) -> Self {
         // Set the low bit so that the hash is never zero, which is reserved for the application itself.
         let hash = foldhash::quality::FixedState::default().hash_one(client) | 1;
@@ -19,6 +24,11 @@ impl Requester {
     /// Returns an identifier for a different client on the same connection.
     pub(crate) fn with_client(self, client: impl Hash) -> Self {
         Self::new(client, self.0 as u32)
+    }
+
+    /// Replaces a client with the application itself. Other requesters are returned unchanged.
+    pub(crate) fn without_client(self) -> Self {
+        if self.client().is_some() { Self::default() } else { self }
     }
 
     /// Returns the client hash, or `None` if the call was made by the application itself.

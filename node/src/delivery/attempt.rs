@@ -16,19 +16,19 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::attempts::{self, DeliveryOutcome};
-use crate::{config::Settings, context::idempotency::ATTEMPT_SEPARATOR, module::Context};
+use super::attempts::{self, DeliveryOutcome, Failure, RetryPolicy};
+use crate::{config::Settings, context::idempotency::ATTEMPT_SEPARATOR, module::Context, util::Backoff};
 
 /// Maximum time that a move waits for an in-flight call. This is kept short because the shard's callers are blocked in
 /// the meantime.
-const MAX_CALL_GRACE: Duration = Duration::from_secs(1);
-const MOVING_MESSAGE: &str = "the module is moving or stopping";
+pub(super) const MAX_CALL_GRACE: Duration = Duration::from_secs(1);
+pub(super) const MOVING_MESSAGE: &str = "the module is moving or stopping";
 
 /// Delivery limits shared by all instances of a module on this node.
 #[derive(Debug)]
 pub(crate) struct DeliveryPolicy {
     attempts: u32,
-    timeout: Duration,
+    pub(super) timeout: Duration,
     pub(super) max_backlog: u64,
     /// Time an in-flight attempt is given to finish when its module is moved or stopped.
     pub(super) grace: Duration,
@@ -59,8 +59,19 @@ pub(super) struct DeliveryInfo {
     pub(super) key: Option<Key>,
     /// Identifier that stays the same across all attempts.
     pub(super) idempotency_key: String,
-    /// Timeout to use instead of the `delivery.timeout` setting.
+    pub(super) overrides: DeliveryOverrides,
+}
+
+/// The settings in which a delivery differs from the module's [`DeliveryPolicy`].
+#[derive(Debug, Default)]
+pub(super) struct DeliveryOverrides {
     pub(super) timeout: Option<Duration>,
+    pub(super) max_attempts: Option<u32>,
+    pub(super) backoff: Option<Backoff>,
+    /// Time after which no attempt may run.
+    pub(super) deadline: Option<Timestamp>,
+    /// Whether the delivery ends in a reply instead of becoming a dead letter.
+    pub(super) has_reply: bool,
 }
 
 /// The reason a delivery attempt did not succeed.
@@ -70,6 +81,8 @@ pub(super) enum DeliveryError {
     Failed(String),
     /// The connection to the receiving node was lost while the method may have been running.
     HostLost(String),
+    /// The method asked to be retried after a delay.
+    Deferred(String, Duration),
     /// The method did not run, or was cancelled for an external reason such as a move.
     Postponed(String),
 }
@@ -82,6 +95,12 @@ pub(super) trait Deliverable: Send {
     /// Returns the next occurrence after `now`, or `None` if the delivery is not periodic.
     fn next_period(&self, _now: Timestamp) -> Option<Timestamp> {
         None
+    }
+
+    /// Waits until the delivery may be attempted. This doesn't count toward the timeout, so it must return as soon as
+    /// the module starts draining.
+    async fn admit(&mut self) -> Result<(), DeliveryError> {
+        Ok(())
     }
 
     /// Durably marks the attempt as in progress, so that the next owner can detect a crash.
@@ -116,31 +135,41 @@ impl DeliveryEngine {
     /// module's gate.
     pub(super) async fn attempt(&self, delivery: &mut dyn Deliverable, mut earlier: Attempts) -> DeliveryOutcome {
         let details = delivery.details();
+        let overrides = &details.overrides;
+        let given_up = if overrides.has_reply { "call ran out of attempts" } else { "delivery was dead-lettered" };
         attempts::count_crash(&mut earlier);
         if earlier.is_dead_letter {
-            self.log(&details, &earlier, "delivery was dead-lettered");
+            self.log(&details, &earlier, given_up);
             return DeliveryOutcome::Failed(earlier);
         }
+        let mut retry_after = None;
         let error = match self.run(delivery, &details, &earlier).await {
             Ok(()) => return DeliveryOutcome::Delivered,
             Err(DeliveryError::Postponed(reason)) => return DeliveryOutcome::Postponed(earlier, reason),
             Err(DeliveryError::Failed(error)) => error,
+            Err(DeliveryError::Deferred(error, delay)) => {
+                retry_after = Some(delay);
+                error
+            }
             Err(DeliveryError::HostLost(error)) => {
                 attempts::count_lost_host(&mut earlier);
                 error
             }
         };
         let now = self.now();
-        let outcome = attempts::failed(&earlier, &error, self.policy.attempts, now, delivery.next_period(now));
+        let policy = RetryPolicy {
+            max_attempts: overrides.max_attempts.unwrap_or(self.policy.attempts),
+            backoff: overrides.backoff.unwrap_or(attempts::BACKOFF),
+        };
+        let failure = Failure { error: &error, retry_after };
+        let outcome = attempts::failed(&earlier, failure, policy, now, delivery.next_period(now));
         // Intermediate retries are not logged, so that a long receiver outage doesn't flood the log.
         match &outcome {
-            DeliveryOutcome::Failed(updated) if updated.is_dead_letter => {
-                self.log(&details, updated, "delivery was dead-lettered")
-            }
+            DeliveryOutcome::Failed(updated) if updated.is_dead_letter => self.log(&details, updated, given_up),
             DeliveryOutcome::NextPeriod(updated) => {
                 self.log(&details, updated, "delivery failed too many times; skipping to the next occurrence")
             }
-            DeliveryOutcome::Failed(updated) if updated.count == 1 => {
+            DeliveryOutcome::Failed(updated) if updated.count == 1 && earlier.count == 0 => {
                 self.log(&details, updated, "delivery failed; retrying")
             }
             _ => {}
@@ -154,6 +183,7 @@ impl DeliveryEngine {
         details: &DeliveryInfo,
         earlier: &Attempts,
     ) -> Result<(), DeliveryError> {
+        delivery.admit().await?;
         let mut _guard = None;
         // A delivery that was running during an earlier crash is a suspect, and suspects run one at a time. If the
         // module starts draining while we wait, the check below postpones the attempt.
@@ -172,8 +202,10 @@ impl DeliveryEngine {
         // suffix also prevents clients from forging the ID. It is truncated to 60 bits to keep the ID within the
         // 64-character limit.
         let call_id = format!("{}{ATTEMPT_SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
-        let limit = details.timeout.unwrap_or(self.policy.timeout);
-        let setting = if details.timeout.is_some() { "Job::timeout" } else { "delivery.timeout" };
+        let (limit, setting) = self.time_limit(details);
+        if limit.is_zero() && details.overrides.deadline.is_some() {
+            return Err(DeliveryError::Postponed("the call's deadline has passed".to_owned()));
+        }
         let grace = match details.kind {
             DeliveryKind::Job => self.policy.grace,
             DeliveryKind::Call | DeliveryKind::Reminder => self.policy.grace.min(MAX_CALL_GRACE),
@@ -185,6 +217,18 @@ impl DeliveryEngine {
                 Err(DeliveryError::Failed(format!("delivery timed out after {limit:?} (`{setting}`)")))
             }),
             () = self.context.draining().then(|()| sleep(grace)) => Err(DeliveryError::Postponed(MOVING_MESSAGE.to_owned())),
+        }
+    }
+
+    /// Returns the timeout for an attempt that starts now, and the name of the setting that determines it.
+    fn time_limit(&self, DeliveryInfo { kind, overrides, .. }: &DeliveryInfo) -> (Duration, &'static str) {
+        let timeout = overrides.timeout.unwrap_or(self.policy.timeout);
+        let remaining = overrides.deadline.map(|deadline| deadline.saturating_duration_since(self.now()));
+        match remaining {
+            Some(remaining) if remaining < timeout => (remaining, "Call::within"),
+            _ if overrides.timeout.is_none() => (timeout, "delivery.timeout"),
+            _ if *kind == DeliveryKind::Job => (timeout, "Job::timeout"),
+            _ => (timeout, "Queue::timeout"),
         }
     }
 

@@ -13,8 +13,26 @@ use crate::util::Backoff;
 const MAX_CRASHES: u32 = 2;
 /// Maximum length of a stored error message, in bytes.
 const MAX_ERROR_LEN: usize = 300;
-/// Retry backoff, chosen so that 20 attempts span roughly one hour.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(409_600));
+/// How long a method can keep deferring a delivery before its deferrals count as failed attempts.
+const MAX_DEFERRAL: Duration = Duration::from_secs(24 * 3600);
+/// Minimum delay of a deferral, so that a method cannot make its delivery spin.
+const MIN_DEFERRAL: Duration = Duration::from_millis(100);
+/// The default retry backoff, chosen so that 20 attempts span roughly one hour.
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(409_600));
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RetryPolicy {
+    pub(super) max_attempts: u32,
+    pub(super) backoff: Backoff,
+}
+
+/// The reason why an attempt failed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Failure<'a> {
+    pub(super) error: &'a str,
+    /// The delay that the method has asked for.
+    pub(super) retry_after: Option<Duration>,
+}
 
 /// The outcome of a delivery attempt, including the updated [`Attempts`] that the source must persist.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,40 +73,77 @@ pub(super) fn running(attempts: &Attempts) -> Attempts {
 /// `next_period` is the next occurrence of a periodic delivery, and `None` otherwise.
 pub(super) fn failed(
     earlier: &Attempts,
-    error: &str,
-    limit: u32,
+    failure: Failure<'_>,
+    policy: RetryPolicy,
     now: Timestamp,
     next_period: Option<Timestamp>,
 ) -> DeliveryOutcome {
-    let count = earlier.count + 1;
-    let error = error[..error.floor_char_boundary(MAX_ERROR_LEN)].to_owned();
+    let mut count = earlier.count + 1;
+    let mut delay = policy.backoff.delay(count);
+    let mut deferred_since_ms = earlier.deferred_since_ms;
+    if let Some(requested) = failure.retry_after {
+        delay = requested.max(MIN_DEFERRAL);
+        let since = Timestamp(*deferred_since_ms.get_or_insert(now.0));
+        if now.saturating_duration_since(since) < MAX_DEFERRAL {
+            count = earlier.count;
+        }
+    }
+    let is_exhausted = count > earlier.count && count >= policy.max_attempts;
+
+    let error = failure.error[..failure.error.floor_char_boundary(MAX_ERROR_LEN)].to_owned();
     let failing = Attempts { error, failing_since_ms: earlier.failing_since_ms.or(Some(now.0)), ..Attempts::default() };
     // Periodic deliveries are not dead-lettered for failing. They start over at the next occurrence, and only the error
     // is carried over so that it remains visible to operators.
-    if count >= limit && next_period.is_some() {
+    if is_exhausted && next_period.is_some() {
         return DeliveryOutcome::NextPeriod(failing);
     }
-    // Cap the backoff at the next occurrence, so that a failing periodic delivery still runs on schedule.
-    let retry_ms = now.saturating_add(BACKOFF.delay(count)).min(next_period.unwrap_or(Timestamp::MAX)).0;
+    // Cap the delay at the next occurrence, so that a failing periodic delivery still runs on schedule.
+    let retry_at = now.saturating_add(delay).min(next_period.unwrap_or(Timestamp::MAX));
     DeliveryOutcome::Failed(Attempts {
         count,
         crashes: earlier.crashes,
-        is_dead_letter: count >= limit,
-        retry_ms,
+        is_dead_letter: is_exhausted,
+        retry_ms: retry_at.0,
+        delay_ms: retry_at.millis_since(now),
+        deferred_since_ms,
         ..failing
     })
 }
 
+/// Returns `true` if the delivery is only waiting because its method has asked for that, and has never failed.
+pub(super) fn is_deferred(attempts: &Attempts) -> bool {
+    attempts.count == 0 && attempts.deferred_since_ms.is_some()
+}
+
 /// Returns the time remaining until the next attempt is allowed to start.
 pub(super) fn time_to_retry(attempts: &Attempts, now: Timestamp) -> Duration {
-    let remaining = Timestamp(attempts.retry_ms).saturating_duration_since(now);
-    // A retry time beyond the backoff delay must have come from a skewed clock, so retry immediately.
-    if remaining <= BACKOFF.delay(attempts.count) { remaining } else { Duration::ZERO }
+    // A longer wait than the delay itself means that the retry time came from a skewed clock.
+    let remaining = Timestamp(attempts.retry_ms).millis_since(now);
+    Duration::from_millis(remaining.min(attempts.delay_ms))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const FAILURE: Failure<'_> = Failure { error: "no", retry_after: None };
+    const POLICY: RetryPolicy = RetryPolicy { max_attempts: 20, backoff: BACKOFF };
+
+    #[test]
+    fn deferrals_are_free_for_a_day() {
+        let hour = Duration::from_secs(3600);
+        let deferral = Failure { retry_after: Some(hour), ..FAILURE };
+        let mut attempts = Attempts::default();
+        let mut now = Timestamp::MIN;
+        for expected in [0; 24].into_iter().chain([1, 2]) {
+            let DeliveryOutcome::Failed(next) = failed(&attempts, deferral, POLICY, now, None) else {
+                panic!("expected `Failed` for a non-periodic delivery")
+            };
+            assert_eq!((next.count, time_to_retry(&next, now)), (expected, hour));
+            attempts = next;
+            now = now.saturating_add(hour);
+        }
+    }
 
     #[test]
     fn twenty_attempts_take_about_an_hour_and_end_in_a_dead_letter() {
@@ -96,7 +151,7 @@ mod tests {
         let mut now = Timestamp::MIN;
         while !attempts.is_dead_letter {
             now = now.saturating_add(time_to_retry(&attempts, now));
-            let DeliveryOutcome::Failed(next) = failed(&attempts, "no", 20, now, None) else {
+            let DeliveryOutcome::Failed(next) = failed(&attempts, FAILURE, POLICY, now, None) else {
                 panic!("expected `Failed` for a non-periodic delivery")
             };
             attempts = next;
@@ -108,14 +163,15 @@ mod tests {
     #[test]
     fn failing_periodic_delivery_stays_on_schedule_and_keeps_its_error() {
         let earlier = Attempts { count: 18, failing_since_ms: Some(5), ..Attempts::default() };
-        let DeliveryOutcome::Failed(retried) = failed(&earlier, "no", 20, Timestamp(1000), Some(Timestamp(2000)))
+        let DeliveryOutcome::Failed(retried) =
+            failed(&earlier, FAILURE, POLICY, Timestamp(1000), Some(Timestamp(2000)))
         else {
             panic!("expected one attempt to remain")
         };
         assert_eq!(retried.retry_ms, 2000);
         let fresh = Attempts { error: "no".to_owned(), failing_since_ms: Some(5), ..Attempts::default() };
         assert_eq!(
-            failed(&retried, "no", 20, Timestamp(2000), Some(Timestamp(3000))),
+            failed(&retried, FAILURE, POLICY, Timestamp(2000), Some(Timestamp(3000))),
             DeliveryOutcome::NextPeriod(fresh)
         );
     }

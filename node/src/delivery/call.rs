@@ -1,12 +1,16 @@
 //! The [`Call`] type, and the code that dispatches a stored call.
 
-use std::time::Duration;
+use std::{
+    marker::PhantomData,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
-use http::{HeaderMap, HeaderName, HeaderValue, header::AsHeaderName};
+use http::{HeaderMap, HeaderValue, header::AsHeaderName};
 use http_body_util::Full;
 use outpost_proto::{
+    id::Timestamp,
     keys::metadata::{LOST_HOST, REASON},
     shard::{AsKey, Key},
 };
@@ -14,12 +18,13 @@ use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body, metadata::MetadataMap};
 
-use super::attempt::DeliveryError;
+use super::{attempt::DeliveryError, reply::ReplyMethod};
 use crate::{
     call::{channel::Channel, upload::Upload},
     context::{
         deadline,
-        headers::{self, CALL_ID, COMMITTED, OUTBOX_TAKEN},
+        error_marks::requested_delay,
+        headers::{self, CALL_ID, COMMITTED},
         message::{self, Reply},
         trace::{TRACEPARENT, TRACESTATE, Trace},
     },
@@ -33,10 +38,12 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 /// A deferred method call that can be stored and delivered later.
 ///
 /// `outpost-build` generates a constructor for every unary method. For example, a `Wallet` service gets
-/// `WalletCall::deposit(&request)` in the `wallet_server` module.
+/// `WalletCall::deposit(&request)` in the `wallet_server` module. `Req` and `Res` are the method's request and response
+/// types, and `METHOD` is a generated number that identifies the method. Use [`untyped`](Call::untyped) to mix calls to
+/// different methods, or to name the type of a call.
 ///
-/// Pass a `Call` to [`Outbox::send`](crate::Outbox::send) to send it as a one-way call, or turn it into a
-/// [`Reminder`](crate::Reminder) with [`after`](Call::after), [`at`](Call::at), [`every`](Call::every) or
+/// Pass a `Call` to [`Outbox::send`](crate::Outbox::send) or [`JobQueue::enqueue`](crate::JobQueue::enqueue), or turn
+/// it into a [`Reminder`](crate::Reminder) with [`after`](Call::after), [`at`](Call::at), [`every`](Call::every) or
 /// [`cron`](Call::cron).
 ///
 /// The current trace context is captured when the call is constructed, and is propagated when it is delivered.
@@ -44,13 +51,14 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 /// # Examples
 ///
 /// ```
+/// # use std::time::Duration;
 /// # use outpost_docs::v1::{Name, counter_server::CounterCall};
-/// let call = CounterCall::add(&Name { name: "ada".into() });
+/// let call = CounterCall::add(&Name { name: "ada".into() }).delay(Duration::from_secs(60));
 /// assert_eq!(call.method(), "/app.v1.Counter/Add");
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Call {
+pub struct Call<Req = (), Res = (), const METHOD: u32 = 0> {
     /// Full gRPC path of the target method.
     pub(crate) method: String,
     /// Key extracted from the request, if the method is keyed.
@@ -59,13 +67,141 @@ pub struct Call {
     /// The `traceparent` and optional `tracestate` header values, separated by a space. Empty if the call is not
     /// traced.
     pub(crate) trace: String,
+    pub(crate) options: CallOptions,
+    _types: PhantomData<fn() -> (Req, Res)>,
+}
+
+/// The settings of a single call.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct CallOptions {
+    /// Path of the sender's method that receives the outcome.
+    pub(crate) reply_to: Option<&'static str>,
+    pub(crate) start: Option<Moment>,
+    /// A relative deadline is counted from the start.
+    pub(crate) deadline: Option<Moment>,
+    pub(crate) is_unordered: bool,
+    /// The module that the call is made on behalf of, if that is not the one that stores it.
+    pub(crate) sender: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Moment {
+    After(Duration),
+    At(Timestamp),
+}
+
+/// The period in which a call may be attempted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CallSchedule {
+    pub(crate) not_before: Option<Timestamp>,
+    pub(crate) deadline: Option<Timestamp>,
+}
+
+impl Moment {
+    fn resolve(self, now: Timestamp) -> Timestamp {
+        match self {
+            Self::After(delay) => now.saturating_add(delay),
+            Self::At(time) => time,
+        }
+    }
+}
+
+impl CallOptions {
+    /// Returns the schedule of a call that is stored at `now`.
+    pub(crate) fn schedule(&self, now: Timestamp) -> CallSchedule {
+        let not_before = self.start.map(|start| start.resolve(now));
+        let deadline = self.deadline.map(|deadline| deadline.resolve(not_before.unwrap_or(now).max(now)));
+        CallSchedule { not_before, deadline }
+    }
 }
 
 impl Call {
     #[doc(hidden)]
     pub fn new(method: &str, key: Option<&(impl AsKey + ?Sized)>, request: &impl Message) -> Self {
-        let request = request.encode_to_vec().into();
-        Self { method: method.to_owned(), key: key.map(Key::new), request, trace: current_trace() }
+        Self::from_parts(method.to_owned(), key.map(Key::new), request.encode_to_vec().into(), current_trace())
+    }
+
+    pub(crate) fn from_parts(method: String, key: Option<Key>, request: Bytes, trace: String) -> Self {
+        Self { method, key, request, trace, options: CallOptions::default(), _types: PhantomData }
+    }
+
+    /// Returns a copy of an event that is addressed to one of its subscribers.
+    pub(crate) fn to_subscriber(&self, method: &str) -> Self {
+        Self { method: method.to_owned(), ..self.clone() }
+    }
+}
+
+impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
+    /// Delivers the outcome of the call to a method of the entity that sends it.
+    ///
+    /// `method` is generated for an entity method with the `reply_to` option, which must name the method that is
+    /// called. Otherwise, the code doesn't compile.
+    ///
+    /// The call ends when the method succeeds, when it refuses the call, or when the call runs out of attempts or
+    /// reaches its [deadline](Call::within). It never becomes a dead letter. A method refuses a call by returning
+    /// `INVALID_ARGUMENT`, `NOT_FOUND`, `ALREADY_EXISTS`, `FAILED_PRECONDITION` or `OUT_OF_RANGE`. Other codes are
+    /// retried, and so are Outpost's own errors, even if the method passes them on with `?`.
+    ///
+    /// ```ignore
+    /// let charge = PaymentCall::charge(&request).within(Duration::from_secs(600));
+    /// self.outbox.send(order, charge.reply_to(OrderCall::charged))?;
+    /// ```
+    pub fn reply_to(mut self, method: fn() -> ReplyMethod<Req, Res, METHOD>) -> Self {
+        self.options.reply_to = Some(method().path);
+        self
+    }
+
+    /// Gives up on the call if it hasn't succeeded within `time` of being stored, or of the end of its
+    /// [delay](Call::delay).
+    ///
+    /// A running attempt is cancelled at the deadline. A call with a [reply method](Call::reply_to) then ends with
+    /// `DEADLINE_EXCEEDED`. Any other call is dropped with a warning in the log.
+    ///
+    /// A call with a deadline is [unordered](Call::unordered), so that it cannot get stuck behind another one.
+    pub fn within(mut self, time: Duration) -> Self {
+        self.options.deadline = Some(Moment::After(time));
+        self
+    }
+
+    /// Delays the first attempt by `time`, counted from when the call is stored.
+    ///
+    /// A delayed call is [unordered](Call::unordered), and cannot be cancelled. If you need that, use a
+    /// [reminder](crate::Entity::remind).
+    pub fn delay(mut self, time: Duration) -> Self {
+        self.options.start = Some(Moment::After(time));
+        self
+    }
+
+    /// [Delays](Call::delay) the first attempt until `time`.
+    pub fn delay_until(mut self, time: SystemTime) -> Self {
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.options.start = Some(Moment::At(Timestamp(0).saturating_add(since_epoch)));
+        self
+    }
+
+    /// Lets the call run concurrently with the sender's other calls to the same receiver.
+    ///
+    /// It neither waits for earlier calls nor blocks later ones, even if it becomes a dead letter.
+    pub fn unordered(mut self) -> Self {
+        self.options.is_unordered = true;
+        self
+    }
+
+    /// Removes the type parameters, so that calls to different methods have the same type.
+    pub fn untyped(self) -> Call {
+        self.typed()
+    }
+
+    #[doc(hidden)]
+    pub fn typed<NewReq, NewRes, const NEW_METHOD: u32>(self) -> Call<NewReq, NewRes, NEW_METHOD> {
+        let Self { method, key, request, trace, options, .. } = self;
+        Call { method, key, request, trace, options, _types: PhantomData }
+    }
+
+    /// Returns the gRPC path of the [reply method](Call::reply_to), if the call has one.
+    #[must_use]
+    pub fn reply_method(&self) -> Option<&str> {
+        self.options.reply_to
     }
 
     /// Returns the gRPC path of the target method, such as `/wallets.v1.Wallet/Deposit`.
@@ -109,17 +245,25 @@ pub(super) struct SavedCall<'a> {
     pub(super) headers: HeaderMap,
 }
 
+/// The response to an attempt.
+pub(super) struct AttemptResponse {
+    pub(super) status: Status,
+    pub(super) headers: HeaderMap,
+    /// The encoded response message, or `None` if the body is not a single message.
+    pub(super) message: Option<Bytes>,
+}
+
 impl SavedCall<'_> {
-    /// Sends the call and returns its status, including the [`OUTBOX_TAKEN`] header if the receiver set it.
+    /// Sends the call and waits for its response.
     ///
     /// If the call has no trace context, a new trace named `span` is started.
-    pub(super) async fn send(self, context: &Context, channel: &Channel, span: &str) -> Status {
+    pub(super) async fn send(self, context: &Context, channel: &Channel, span: &str) -> AttemptResponse {
         let has_trace = !self.trace.is_empty();
         let call = self.call(channel).boxed();
         if has_trace { call.await } else { context.trace(span, call).await }
     }
 
-    async fn call(self, channel: &Channel) -> Status {
+    async fn call(self, channel: &Channel) -> AttemptResponse {
         let mut body = BytesMut::with_capacity(message::PREFIX + self.request.len());
         message::put_prefix(self.request.len(), &mut body);
         body.extend_from_slice(self.request);
@@ -136,7 +280,10 @@ impl SavedCall<'_> {
         }
         let mut request = match builder.body(Body::new(Full::new(body.clone()))) {
             Ok(request) => request,
-            Err(error) => return Status::internal(format!("failed to build a request from the stored call: {error}")),
+            Err(error) => {
+                let status = Status::internal(format!("failed to build a request from the stored call: {error}"));
+                return AttemptResponse { status, headers: HeaderMap::new(), message: None };
+            }
         };
         request.headers_mut().extend(self.headers);
         if let Some(at) = Instant::now().checked_add(self.timeout) {
@@ -145,11 +292,8 @@ impl SavedCall<'_> {
         let Ok(response) = channel.send(request, Upload::Whole(body)).await;
         let reply = Reply::read(response).await;
         let status = Status::from_header_map(reply.trailers.as_ref().unwrap_or(&reply.headers));
-        let mut status = status.unwrap_or_else(|| Status::unknown("response is missing a gRPC status"));
-        if let Some(nonce) = reply.headers.get(OUTBOX_TAKEN) {
-            status.metadata_mut().as_mut().insert(HeaderName::from_static(OUTBOX_TAKEN), nonce.clone());
-        }
-        status
+        let status = status.unwrap_or_else(|| Status::unknown("response is missing a gRPC status"));
+        AttemptResponse { status, message: message::message_of(&reply.body), headers: reply.headers }
     }
 }
 
@@ -174,10 +318,18 @@ pub(super) fn result(status: &Status) -> Result<(), DeliveryError> {
         // ran and returned this code itself.
         Code::Unimplemented if is_not_executed || status.message().is_empty() => Err(DeliveryError::Postponed(error)),
         _ if status.metadata().contains_key(LOST_HOST) => Err(DeliveryError::HostLost(error)),
-        _ => Err(DeliveryError::Failed(error)),
+        _ => Err(failure(status)),
     }
 }
 
-pub(super) fn describe(status: &Status) -> String {
+/// Converts an error that a method has returned into a failed or deferred attempt.
+pub(super) fn failure(status: &Status) -> DeliveryError {
+    match requested_delay(status) {
+        Some(delay) => DeliveryError::Deferred(describe(status), delay),
+        None => DeliveryError::Failed(describe(status)),
+    }
+}
+
+fn describe(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }

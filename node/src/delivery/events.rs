@@ -3,7 +3,12 @@
 //! Delivers the events and one-way calls committed by the entities of a single shard.
 
 mod batch;
+mod deadlines;
+mod ending;
 mod lanes;
+mod pauses;
+mod permit;
+mod stalls;
 
 use std::{
     ops::Range,
@@ -40,12 +45,16 @@ use crate::{
     store::{
         engine::StoreError,
         entry::{EntryId, OutboxEntry},
-        outbox::{EntryFilter, EntryPage},
+        outbox::EntryFilter,
+        outbox_pages::{EntryPage, PageRequest},
         shard_store::ShardStore,
     },
 };
 use batch::DeliveryBatch;
+use deadlines::DeadlineWatch;
 use lanes::{BucketCursor, LanePermit, LaneWork, Lanes, ShardTime};
+use pauses::AwaitedMethods;
+use stalls::SlowKeys;
 
 /// Maximum number of concurrent calls from a module to one receiver.
 ///
@@ -61,6 +70,8 @@ const MIN_SHARD_BUFFER_BYTES: usize = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before retrying a failed scan of the outbox.
 const SCAN_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The [`ShardTime`] at which a dispatcher is created. This leaves room to backdate the entries of previous owners.
+const START_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Notification that a module committed outbox entries in its own database transaction.
 ///
@@ -70,7 +81,10 @@ pub(crate) struct CommitNotification {
     #[prost(uint32, tag = "1")]
     pub(crate) hash: u32,
     #[prost(string, repeated, tag = "2")]
-    pub(crate) receivers: Vec<String>,
+    pub(crate) lanes: Vec<String>,
+    /// The method of the entry in each lane.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) methods: Vec<String>,
 }
 
 impl prost::Name for CommitNotification {
@@ -88,12 +102,17 @@ pub(crate) struct Dispatcher {
     lanes: Mutex<Lanes>,
     /// Wakes the dispatch loop when a delivery lane changes, since the next delivery may now be due sooner.
     changed: Notify,
+    deadlines: DeadlineWatch,
+    awaited: AwaitedMethods,
+    slow_keys: SlowKeys,
     written: Broadcast<CommitNotification>,
     commands: CommandQueue<(DeliverySelector, Action)>,
     /// Number of operator commands and deletions that have modified the outbox.
     commands_executed: AtomicU64,
     /// Revision of the store that the lanes were last filled from, or `None` before the first scan.
     scanned_revision: Mutex<Option<u64>>,
+    /// Revision of the store at the last activation or scan. A later one may lack some recorded attempts.
+    trusted_revision: AtomicU64,
     started: Instant,
     /// Time of the last activation, according to both the monotonic clock and the cluster clock.
     activated: Mutex<(Instant, Timestamp)>,
@@ -132,10 +151,14 @@ impl Dispatcher {
             }),
             routes,
             changed: Notify::new(),
+            deadlines: DeadlineWatch::default(),
+            awaited: AwaitedMethods::default(),
+            slow_keys: SlowKeys::default(),
             written: Broadcast::of(&inputs.topics),
             commands: CommandQueue::default(),
             commands_executed: AtomicU64::new(0),
             scanned_revision: Mutex::default(),
+            trusted_revision: AtomicU64::new(0),
             started: Instant::now(),
             activated: Mutex::new((Instant::now(), Timestamp::MIN)),
         });
@@ -153,9 +176,9 @@ impl Dispatcher {
         self.commands_executed.load(Relaxed) + self.rows.node.revision()
     }
 
-    /// Returns the monotonic time since the dispatcher was created, plus any time that tests have skipped.
+    /// Returns the monotonic time, including any time that tests have skipped.
     fn shard_time(&self) -> ShardTime {
-        self.started.elapsed() + self.engine.context.clock.advanced()
+        START_TIME + self.started.elapsed() + self.engine.context.clock.advanced()
     }
 
     /// Applies `change` to the delivery lanes and wakes the dispatch loop.
@@ -169,6 +192,7 @@ impl Dispatcher {
     /// Entries left by previous owners are picked up in the background, so a backlog doesn't delay the activation.
     pub(crate) fn activate(&self, numbers: Range<i64>) {
         *self.activated.lock() = (Instant::now(), self.engine.now());
+        self.trusted_revision.store(self.rows.node.revision(), Relaxed);
         self.lanes.lock().use_numbers(numbers);
         *self.scanned_revision.lock() = None;
     }
@@ -190,8 +214,14 @@ impl Dispatcher {
 
     async fn scan_buckets(&self) -> Result<(), StoreError> {
         let revision = self.rows.node.revision();
+        if self.trusted_revision.swap(revision, Relaxed) != revision {
+            self.lanes.lock().distrust_history();
+        }
         let buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range()).await?;
-        self.update(|lanes, now| lanes.apply_summary(&buckets, now));
+        self.update(|lanes, now| lanes.apply_summary(&buckets, now, self.engine.now()));
+        if !buckets.is_empty() {
+            self.deadlines.add(Timestamp::MIN);
+        }
         *self.scanned_revision.lock() = Some(revision);
         Ok(())
     }
@@ -200,7 +230,7 @@ impl Dispatcher {
     pub(crate) fn check_backlog(&self, method: &str) -> Result<(), Status> {
         let limit = self.engine.policy.max_backlog;
         let receiver = self.routes.module_of(method);
-        if self.lanes.lock().waiting(receiver) < limit {
+        if self.lanes.lock().pending(receiver) < limit {
             return Ok(());
         }
         let shard = self.engine.context.module();
@@ -217,14 +247,32 @@ impl Dispatcher {
         let hash = key.key_hash();
         let mut staged = StagedEntries { dispatcher: self, entries: Vec::new(), is_saved: false };
         for call in calls {
-            let receiver = self.routes.module_of(&call.method).to_owned();
-            let stream = self.routes.stream(key, &call);
-            let number = self.lanes.lock().begin_save(&receiver, hash);
-            let Call { method, request, trace, .. } = call;
-            let module = self.module().to_owned();
-            let id = EntryId { module, hash: hash.into(), receiver, stream, number, nonce: rand::random(), method };
-            let key = key.as_bytes().to_vec();
-            staged.entries.push(Arc::new(OutboxEntry { id, key, sent_at, request, trace, ..OutboxEntry::default() }));
+            let schedule = call.options.schedule(sent_at);
+            let receiver = self.routes.lane(&call);
+            let stream = self.routes.stream(key, &call, schedule.deadline);
+            let Call { method, request, trace, options, .. } = call;
+            let is_transactional = options.reply_to.is_some() && self.routes.transactional.contains(&method);
+            let id = EntryId {
+                module: self.module().to_owned(),
+                hash: hash.into(),
+                number: self.lanes.lock().begin_save(&receiver, hash),
+                receiver,
+                stream,
+                nonce: rand::random(),
+                method,
+                reply_to: options.reply_to.unwrap_or_default().to_owned(),
+            };
+            staged.entries.push(Arc::new(OutboxEntry {
+                id,
+                key: key.as_bytes().to_vec(),
+                sent_at,
+                request,
+                trace,
+                is_transactional,
+                not_before: schedule.not_before,
+                sender: options.sender,
+                ..OutboxEntry::default()
+            }));
         }
         if self.lanes.lock().is_low_on_numbers() {
             self.engine.context.tasks.renew("it needs a new block of outbox sequence numbers");
@@ -278,8 +326,10 @@ impl Dispatcher {
             let interval = POLL_INTERVAL.max(started.elapsed() * 20);
             let follow = async {
                 while let Ok(written) = commits.recv().await {
-                    for receiver in &written.receivers {
-                        self.update(|lanes, now| lanes.written(receiver, written.hash as u16, self.engine.now(), now));
+                    for (lane, method) in written.lanes.iter().zip(&written.methods) {
+                        self.update(|lanes, now| {
+                            lanes.written(lane, method, written.hash as u16, self.engine.now(), now)
+                        });
                     }
                 }
             };
@@ -293,9 +343,9 @@ impl Dispatcher {
 impl SupervisedSource for Dispatcher {
     async fn deliver(self: Arc<Self>) {
         if self.routes.has_own_tables() {
-            tokio::join!(self.dispatch(), self.watch_own_tables());
+            tokio::join!(self.dispatch(), self.watch_own_tables(), self.watch_pauses());
         } else {
-            self.dispatch().await;
+            tokio::join!(self.dispatch(), self.enforce_deadlines(), self.watch_pauses());
         }
     }
 
@@ -310,7 +360,7 @@ impl SupervisedSource for Dispatcher {
         let changed = match action {
             Action::Retry => database.retry_dead_letters(&filter).await,
             Action::Discard => database.discard_dead_letters(&filter).await,
-            Action::DiscardPending => database.discard_entries(&filter, self.engine.now()).await,
+            Action::DiscardPending => self.discard(&filter).await,
         };
         // Invalidate the buffered entries even on error, since the command may have been partially applied.
         self.update(Lanes::invalidate);
@@ -327,6 +377,12 @@ impl DeliverySource for Dispatcher {
     fn backlogs(&self) -> Vec<Backlog> {
         let needs_scan = self.needs_scan();
         let mut backlogs = self.lanes.lock().describe(self.shard_time(), self.engine.now());
+        // Ending an expired call is due even if its lane is throttled.
+        if self.needs_deadline_search(self.shard_time()) {
+            for backlog in backlogs.iter_mut().filter(|backlog| backlog.next_attempt_ms.is_some()) {
+                backlog.next_attempt_ms = Some(0);
+            }
+        }
         // The receivers aren't known yet, but the outbox must not look empty.
         if needs_scan {
             backlogs.push(Backlog {
@@ -351,11 +407,15 @@ impl DeliverySource for Dispatcher {
 
 impl Drop for StagedEntries<'_> {
     fn drop(&mut self) {
+        let time = self.dispatcher.engine.now();
         self.dispatcher.update(|lanes, now| {
-            for entry in self.entries.drain(..) {
-                lanes.finish_save(entry, self.is_saved, now);
+            for entry in &self.entries {
+                lanes.finish_save(entry, self.is_saved, now, time);
             }
         });
+        if let Some(deadline) = self.entries.iter().filter_map(|entry| entry.id.deadline()).min() {
+            self.dispatcher.deadlines.add(deadline);
+        }
     }
 }
 
@@ -379,11 +439,11 @@ impl PageRead {
             // An operator command or a failover happened during the read, so the page may be out of date.
             Ok(_) if revision != self.dispatcher.revision() => {}
             Ok(page) => self.page = Some(page),
-            Err(error) => self
-                .dispatcher
-                .lanes
-                .lock()
-                .failed(&self.permit.receiver, &format!("failed to read the outbox: {error}")),
+            Err(error) => self.dispatcher.lanes.lock().failed(
+                &self.permit.lane,
+                None,
+                &format!("failed to read the outbox: {error}"),
+            ),
         }
     }
 
@@ -391,7 +451,13 @@ impl PageRead {
         let Self { dispatcher, permit, cursor, .. } = self;
         // Resolve any writes with an unknown outcome first, so that none of them can be applied after the page is read.
         dispatcher.rows.settle().await?;
-        dispatcher.rows.node.database.entries(dispatcher.module(), &permit.receiver, permit.hash, &cursor.after).await
+        let request = PageRequest {
+            module: dispatcher.module().to_owned(),
+            lane: permit.lane.to_string(),
+            hash: permit.hash,
+            after: cursor.after.clone(),
+        };
+        dispatcher.rows.node.read_outbox(request).await
     }
 }
 

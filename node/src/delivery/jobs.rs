@@ -33,7 +33,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::{
-    attempt::{Deliverable, DeliveryEngine, DeliveryError, DeliveryInfo},
+    attempt::{Deliverable, DeliveryEngine, DeliveryError, DeliveryInfo, DeliveryOverrides},
     attempts::{self, DeliveryOutcome},
     call,
     cron::Cron,
@@ -394,6 +394,7 @@ impl DeliverySource for CronJob {
         let lag_ms =
             if is_dead_letter { None } else { failing_since_ms.map(|since_ms| now.millis_since(Timestamp(since_ms))) };
         vec![Backlog {
+            methods: Vec::new(),
             kind: DeliveryKind::Job.as_str().to_owned(),
             target: self.name.to_owned(),
             waiting: is_waiting.into(),
@@ -438,7 +439,8 @@ impl Deliverable for JobRun<'_> {
     fn details(&self) -> DeliveryInfo {
         let name = self.job.name.to_owned();
         let timeout = *self.job.settings.timeout.lock();
-        DeliveryInfo { kind: DeliveryKind::Job, name, key: None, idempotency_key: String::new(), timeout }
+        let overrides = DeliveryOverrides { timeout, ..DeliveryOverrides::default() };
+        DeliveryInfo { kind: DeliveryKind::Job, name, key: None, idempotency_key: String::new(), overrides }
     }
 
     fn next_period(&self, now: Timestamp) -> Option<Timestamp> {
@@ -495,7 +497,7 @@ impl Deliverable for JobRun<'_> {
 fn classify_error(error: BoxError) -> Result<(), DeliveryError> {
     match error.downcast_ref::<Status>() {
         Some(status) if is_committed(status) => Ok(()),
-        Some(status) if status.source().is_none() => Err(DeliveryError::Failed(call::describe(status))),
+        Some(status) if status.source().is_none() => Err(call::failure(status)),
         _ => Err(DeliveryError::Failed(with_causes(&*error))),
     }
 }

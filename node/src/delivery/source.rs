@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use outpost_proto::admin::v1::{Backlog, change_deliveries_request::Action};
+use outpost_proto::{
+    admin::v1::{Backlog, change_deliveries_request::Action},
+    delivery::DeliveryKind,
+};
 use tokio::time::sleep;
 
 use super::attempt::DeliveryEngine;
@@ -12,7 +15,7 @@ use crate::{
         deliveries::{DeliverySelector, DeliverySource},
         inbox::CommandResult,
     },
-    module::RestartPolicy,
+    module::{RestartPolicy, queue_options::QUEUES_MODULE},
     supervision::Problem,
 };
 
@@ -76,9 +79,10 @@ impl DeliveryEngine {
         match backlogs.iter().find(|backlog| backlog.dead_letters > 0) {
             Some(backlog) => {
                 let subject = subject(backlog);
+                // Operators find enqueued calls without naming the built-in module that holds them.
+                let sender = if module == QUEUES_MODULE { String::new() } else { format!("{module} ") };
                 let text = format!(
-                    "some {subject} were dead-lettered; run `outpost delivery list {module} --dead-letters` for \
-                     details"
+                    "some {subject} were dead-lettered; run `outpost delivery list {sender}--dead-letters` for details"
                 );
                 supervisor.report_problem(Problem::DeadLetters, shard, &text);
             }
@@ -86,11 +90,27 @@ impl DeliveryEngine {
         }
         match backlogs.iter().find(|backlog| self.is_late(backlog)) {
             Some(backlog) => {
-                let error = if backlog.error.is_empty() { "the receiver is not keeping up" } else { &backlog.error };
-                let text = format!("{} are delayed (see `outpost delivery list {module}`): {error}", subject(backlog));
+                let subject = subject(backlog);
+                let cause = self.cause_of_delay(backlog);
+                let is_call = backlog.kind == DeliveryKind::Call.as_str();
+                let owner = if is_call { String::new() } else { format!(" {module}") };
+                let text = format!("{subject} are delayed (see `outpost delivery list{owner}`): {cause}");
                 supervisor.report_problem(Problem::Backlog, shard, &text);
             }
             None => supervisor.resolve_problem(Problem::Backlog, shard),
+        }
+    }
+
+    fn cause_of_delay(&self, backlog: &Backlog) -> String {
+        let mut methods = backlog.methods.iter();
+        if let Some(paused) = methods.find(|calls| calls.pending > 0 && self.context.is_paused(&calls.method)) {
+            format!("`{}` is paused", paused.method.trim_start_matches('/'))
+        } else if !backlog.error.is_empty() {
+            backlog.error.clone()
+        } else if let Some(throttled) = backlog.methods.iter().find(|calls| calls.throttled > 0) {
+            format!("`{}` has reached its concurrency or rate limit", throttled.method.trim_start_matches('/'))
+        } else {
+            "the receiver is not keeping up".to_owned()
         }
     }
 

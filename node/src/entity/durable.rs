@@ -83,7 +83,7 @@ pub struct Durable<T>(DurableMap<T>);
 /// }
 /// ```
 #[derive(Debug)]
-pub struct DurableMap<T>(Arc<EntityRuntime<T>>);
+pub struct DurableMap<T>(pub(super) Arc<EntityRuntime<T>>);
 
 impl<T: EntityState> Durable<T> {
     /// Calls `f` with a reference to the committed value and returns the result.

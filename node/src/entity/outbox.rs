@@ -33,7 +33,7 @@ const ENTRY_OVERHEAD: usize = 256;
 ///
 /// Calls are committed atomically with the sending entity's changes, so they are delivered only if the transaction
 /// commits. Delivery happens in the background, without holding the entity's lock, and is retried until it succeeds or
-/// the call is dead-lettered.
+/// the call is dead-lettered. To receive its outcome instead, use [`Call::reply_to`].
 ///
 /// To obtain an outbox, add an `Outbox` parameter to the factory of a [durable](crate::Module::durable) module whose
 /// state is in the node's store. This type is cheap to clone.
@@ -41,7 +41,7 @@ const ENTRY_OVERHEAD: usize = 256;
 /// # Delivery guarantees
 ///
 /// - Calls and events from one sending key to one receiving key are delivered in order, even if they target different
-///   methods.
+///   methods. [`Call::unordered`] and [`Queue`](crate::Queue) describe the exceptions.
 /// - If the receiver is a durable entity, each call takes effect **exactly once**.
 /// - For any other receiver, delivery is at least once. Duplicates carry the same `idempotency-key` metadata.
 ///
@@ -99,20 +99,24 @@ impl Outbox {
     /// - `PERMISSION_DENIED` if the module is not allowed to call the method.
     /// - `INVALID_ARGUMENT` if the receiver's key is empty or longer than 1,024 bytes.
     /// - `FAILED_PRECONDITION` if the receiving module is checkpointed.
-    pub fn send<T>(&self, entity: &mut Entity<T>, call: Call) -> Result<(), Status> {
-        // Validate the key up front, since the receiver would reject every attempt.
-        if let Some(key) = &call.key {
-            key_field::check("key", key.as_bytes()).map_err(|_| {
-                Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
-            })?;
-        }
+    /// - `INTERNAL` if the call's [reply method](Call::reply_to) belongs to another module.
+    pub fn send<T, Req, Res, const METHOD: u32>(
+        &self,
+        entity: &mut Entity<T>,
+        call: Call<Req, Res, METHOD>,
+    ) -> Result<(), Status> {
+        let call = call.untyped();
+        check_key(&call)?;
         if let Some(inner) = &self.0 {
             inner.context.channel().check(&call.method)?;
-            if inner.routes.is_checkpointed(&call.method) {
-                return Err(Status::failed_precondition(format!(
-                    "cannot send a one-way call to checkpointed module `{}`, because a crash could lose the call \
-                     after it is acknowledged; make the module durable",
-                    inner.routes.module_of(&call.method)
+            check_receiver(&inner.routes, &call)?;
+            if let Some(reply_to) = call.options.reply_to
+                && inner.routes.module_of(reply_to) != inner.context.module().module()
+            {
+                return Err(Status::internal(format!(
+                    "invalid reply method `{reply_to}`: a reply goes to the entity that sent the call, so the method \
+                     must belong to module `{}`",
+                    inner.context.module().module()
                 )));
             }
         }
@@ -140,7 +144,26 @@ impl Outbox {
 const NOT_DURABLE: &str = "cannot use the outbox because the module's entities are not durable; use `Topic::statement` to publish events \
      instead";
 
-fn check_size(Call { method, request, .. }: &Call) -> Result<(), Status> {
+/// Validates a call's key up front, since the receiver would reject every attempt.
+pub(super) fn check_key(call: &Call) -> Result<(), Status> {
+    let Some(key) = &call.key else { return Ok(()) };
+    key_field::check("key", key.as_bytes()).map_err(|_| {
+        Status::invalid_argument(format!("invalid key in call to `{}`: expected 1 to 1,024 bytes", call.method))
+    })
+}
+
+pub(super) fn check_receiver(routes: &OutboxRoutes, call: &Call) -> Result<(), Status> {
+    if !routes.is_checkpointed(&call.method) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "cannot send a one-way call to checkpointed module `{}`, because a crash could lose the call after it is \
+         acknowledged; make the module durable",
+        routes.module_of(&call.method)
+    )))
+}
+
+pub(super) fn check_size(Call { method, request, .. }: &Call) -> Result<(), Status> {
     match request.len() {
         0..=MAX_REQUEST_BYTES => Ok(()),
         size => Err(Status::resource_exhausted(format!(
@@ -237,7 +260,7 @@ impl<M: Name> Topic<M> {
     /// Returns `RESOURCE_EXHAUSTED` if one of the size or backlog limits described in [`Outbox::send`] is exceeded.
     pub fn publish<T>(&self, entity: &mut Entity<T>, event: &M) -> Result<(), Status> {
         let call = Call::new("", None::<&str>, event);
-        let calls = self.subscribers.iter().map(|method| Call { method: method.clone(), ..call.clone() });
+        let calls = self.subscribers.iter().map(|method| call.to_subscriber(method));
         self.outbox.send_all(entity, calls.collect())
     }
 
@@ -294,8 +317,8 @@ impl<M: Name> Topic<M> {
         }
         let store = inner.context.recorded_store();
         let store = store.ok_or_else(|| Status::unavailable("no node has connected to the store yet"))?;
-        let receivers = self.subscribers.iter().map(|method| inner.routes.module_of(method).to_owned()).collect();
-        let written = CommitNotification { hash: key.key_hash().into(), receivers };
+        let lanes = self.subscribers.iter().map(|method| inner.routes.lane(&call.to_subscriber(method))).collect();
+        let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
         let sql = insert(inner, &store, &key, &call, &self.subscribers);
         Ok(Publication { sql, notification: Some((Arc::clone(inner), written)) })
     }
@@ -311,8 +334,9 @@ fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[S
     let mut rows = String::new();
     for method in methods {
         let comma = if rows.is_empty() { "" } else { ", " };
-        let receiver = inner.routes.module_of(method);
-        let stream = HEXLOWER.encode(&inner.routes.stream(key, &Call { method: method.clone(), ..call.clone() }));
+        let call = call.to_subscriber(method);
+        let receiver = inner.routes.lane(&call);
+        let stream = HEXLOWER.encode(&inner.routes.stream(key, &call, None));
         let _ = write!(rows, "{comma}('{receiver}', '{stream}', '{method}', {})", rand::random::<i64>());
     }
     if rows.is_empty() {

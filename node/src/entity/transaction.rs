@@ -20,7 +20,7 @@ use crate::{
         error_marks::is_committed,
     },
     machine::probes::{self, SafetyRule},
-    store::{batch::StoredResponse, entry::EntryId},
+    store::{batch::StoredResponse, entry::OutboxReport},
 };
 
 /// Returns `true` if a method that returned `result` should have its changes committed.
@@ -35,8 +35,8 @@ pub(super) fn commits<R>(result: &Result<R, Status>) -> bool {
 pub(super) struct DedupeRecords {
     /// Response to cache for a call with an idempotency key or a call ID.
     pub(super) response: Option<StoredResponse>,
-    /// Outbox entry that triggered the call, which is deleted by the commit.
-    pub(super) taken: Option<EntryId>,
+    /// Outbox entry that triggered the call, which the commit deletes or turns into a reply.
+    pub(super) taken: Option<OutboxReport>,
 }
 
 /// An in-progress update to one entity. The update is rolled back if this is dropped without being committed.
@@ -95,10 +95,20 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
     /// If the future is dropped, the outcome is unknown until the entity is next loaded.
     #[inline]
     pub(super) async fn commit(
-        mut self,
+        self,
         dedupe_records: DedupeRecords,
         broadcasts: Vec<AfterCommit>,
     ) -> Result<(), CallError> {
+        self.try_commit(dedupe_records, broadcasts).await.map(drop)
+    }
+
+    /// Commits like [`EntityTransaction::commit`], but returns `false` if the call's outbox entry was already gone.
+    #[inline]
+    pub(super) async fn try_commit(
+        mut self,
+        dedupe_records: DedupeRecords,
+        broadcasts: Vec<AfterCommit>,
+    ) -> Result<bool, CallError> {
         // Even if the method changed nothing, a call from the outbox needs a commit to delete its entry.
         if self.entity.has_effect() || dedupe_records.taken.is_some() {
             self.entity.prepare_commit(|| self.entities.context.clock.now());
@@ -116,7 +126,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         for broadcast in broadcasts {
             broadcast(CommitOutcome::Succeeded);
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn save(
@@ -124,7 +134,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         storage: &EntityStorage,
         dedupe_records: DedupeRecords,
         broadcasts: Vec<AfterCommit>,
-    ) -> Result<(), CallError> {
+    ) -> Result<bool, CallError> {
         let Self { entities: EntityRuntime { table, .. }, cell, mut committed, mut entity } = self;
         let DedupeRecords { response, taken } = dedupe_records;
         let sent = entity.take_sent();
@@ -154,7 +164,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
             // The outbox entry was already gone. It could have been deleted by an earlier delivery, or by this very
             // commit if the response was lost and the write was retried. Leave the entity unloaded so that the next
             // call reads whichever version is stored.
-            return Ok(());
+            return Ok(false);
         }
 
         table.schedule.set(&cell.key, entity.reminders());
@@ -165,7 +175,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         for broadcast in broadcasts.0.drain(..) {
             broadcast(CommitOutcome::Succeeded);
         }
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -46,12 +46,15 @@ use crate::{
         chain::{AfterCommit, CommitOutcome, EntityFrame},
         error::CallError,
         error_marks::retryable,
-        headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_TAKEN},
+        headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_REPLIED, OUTBOX_TAKEN},
         idempotency::IDEMPOTENCY_KEY,
     },
-    delivery::reminders::reminder::parse_firing_id,
+    delivery::{
+        reminders::reminder::parse_firing_id,
+        reply::{Outcome, check_response_size},
+    },
     machine::probes::{self, SafetyRule},
-    store::entry::EntryId,
+    store::entry::{EntryId, EntryUpdate, OutboxReport},
     supervision::Incident,
 };
 
@@ -412,24 +415,46 @@ impl<T: EntityState> EntityTurn<'_, T> {
                 transaction.entity.is_changed = true;
             }
             Some(IdempotentCall::Outbox(entry)) => {
-                let deletes_entry =
+                let ends_call =
                     visit.entities.storage.is_some() && !probes::is_broken(SafetyRule::ReceiverDeletesEntry);
-                dedupe_records.taken = deletes_entry.then_some(entry);
+                if ends_call {
+                    dedupe_records.taken = Some(end_of_call(entry, &result)?);
+                }
             }
             Some(IdempotentCall::Identified(call)) => dedupe_records.response = Some(call.record(result.as_ref().ok())),
         }
-        let nonce = dedupe_records.taken.as_ref().map(|entry| entry.nonce);
+        let taken = dedupe_records.taken.as_ref().map(|report| (report.id.nonce, report.id.has_reply()));
         let broadcasts = visit.broadcasts.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default();
-        transaction.commit(dedupe_records, broadcasts).await.map_err(CallError::into_sourced_status)?;
+        let is_applied =
+            transaction.try_commit(dedupe_records, broadcasts).await.map_err(CallError::into_sourced_status)?;
 
         let mut result = result.map(Response::new);
-        if let Some(nonce) = nonce {
+        if let Some((nonce, has_reply)) = taken {
             // Tell the sender that we already deleted the entry, which saves it a write.
             let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
             metadata.insert(OUTBOX_TAKEN, nonce.into());
+            // Otherwise, the stored reply has the outcome of another attempt, and the sender has to read it.
+            if has_reply && is_applied {
+                metadata.insert(OUTBOX_REPLIED, nonce.into());
+            }
         }
         result
     }
+}
+
+/// Returns the update that ends a call from the outbox, when its change is committed with the given result.
+fn end_of_call<R: Message>(id: EntryId, result: &Result<R, Status>) -> Result<OutboxReport, Status> {
+    if !id.has_reply() {
+        return Ok(OutboxReport { id, update: EntryUpdate::Delete });
+    }
+    let outcome = match result {
+        Ok(response) => {
+            check_response_size(response.encoded_len())?;
+            Outcome::Done(response.encode_to_vec().into())
+        }
+        Err(status) => Outcome::Failed(status.clone()),
+    };
+    Ok(OutboxReport { update: EntryUpdate::Reply(outcome.to_wire(&id.method)), id })
 }
 
 /// Drop guard that logs a warning if a method is interrupted before it returns.

@@ -227,6 +227,12 @@ impl<T> Entity<T> {
         &self.key
     }
 
+    /// Returns `false` if the entity has never been changed or has been deleted, so that it only has the default state.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.exists
+    }
+
     /// Schedules a [`Reminder`] that calls one of this entity's methods at a later time.
     ///
     /// Any existing reminder with the same name is replaced. Reminders are stored as part of the entity, so they move

@@ -17,7 +17,7 @@ use super::{
     shard::Shard,
 };
 use crate::{
-    context::{CallContext, error::CallError, message::Request, origin::CallOrigin},
+    context::{CallContext, error::CallError, message::Request, origin::CallOrigin, requester::Requester},
     observe::{recorder::CallLocation, stats::Locality},
 };
 
@@ -121,7 +121,8 @@ impl Local {
             request.intercept(|headers, extensions| observation.serve(place, call.context, headers, extensions))?;
         }
         let AdmissionRequest { shard, path, context, .. } = *call;
-        Ok(Some(Execution { local: self, shard, path, context, pass, check: GateGuard::may_respond }))
+        let is_delivery = call.claim.requester == Requester::DELIVERY;
+        Ok(Some(Execution { local: self, shard, path, context, pass, check: GateGuard::may_respond, is_delivery }))
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) struct Execution<'a> {
     pub(crate) pass: GateGuard,
     /// Function that checks whether the module's response may be returned to the caller.
     pub(super) check: fn(&GateGuard) -> Result<(), DiscardReason>,
+    /// Whether the caller is the delivery engine, which is the only caller that receives panic messages.
+    pub(super) is_delivery: bool,
 }
 
 /// A pending invocation of module code, together with its request.
@@ -66,7 +68,7 @@ impl Execution<'_> {
     /// Dropping the future cancels the call.
     #[inline]
     pub(crate) fn run<'r, W: Invocation<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Outcome> {
-        let Self { local, shard, path, context, check, .. } = *self;
+        let Self { local, shard, path, context, check, is_delivery, .. } = *self;
         let pass = &mut self.pass;
         let executor = local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref());
         let code = panics::catch(shard, path, || match executor {
@@ -75,7 +77,7 @@ impl Execution<'_> {
                 ModuleFuture::HandedOff(work.hand_off(ThreadHandoff::new(executor, shard, path, context, pass)))
             }
         });
-        ModuleCall { code: code.ok(), shard, path, context, pass, check }
+        ModuleCall { code: code.ok(), shard, path, context, pass, check, is_delivery }
     }
 }
 
@@ -90,6 +92,7 @@ pub(crate) struct ModuleCall<'a, T> {
     context: CallContext,
     pass: &'a mut GateGuard,
     check: fn(&GateGuard) -> Result<(), DiscardReason>,
+    is_delivery: bool,
 }
 
 enum ModuleFuture<'a, T> {
@@ -129,7 +132,8 @@ impl<T> Future for ModuleCall<'_, T> {
         if this.pass.is_cancelled() {
             return Poll::Ready(Err(this.error(DiscardReason::Cancel)));
         }
-        match panics::poll(this.shard, this.path, this.context, &mut this.code, cx)? {
+        let polled = panics::poll(this.shard, this.path, this.context, &mut this.code, cx);
+        match polled.map_err(|panic| panic.into_error(this.is_delivery))? {
             Poll::Pending => {
                 // Register with the gate so that we are woken if the call is cancelled.
                 ready!(this.pass.poll_cancelled(cx));

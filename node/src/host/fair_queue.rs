@@ -31,6 +31,11 @@ pub(crate) struct QueueClaim {
 }
 
 impl QueueClaim {
+    /// Returns the connection whose turn this call uses. Deliveries share one with the application's other calls.
+    fn connection(self) -> Requester {
+        if self.requester == Requester::DELIVERY { Requester::default() } else { self.requester }
+    }
+
     /// Returns the client whose stream quota this call counts against, if any.
     fn quota_owner(self) -> Option<u32> {
         if self.is_stream { self.requester.client() } else { None }
@@ -80,7 +85,7 @@ impl QueueState {
 
     fn remove(&mut self, sort_key: SortKey) -> Option<Waiter> {
         let waiter = self.waiting.remove(&sort_key)?;
-        self.rounds.remove(&(waiter.claim.requester, sort_key.0));
+        self.rounds.remove(&(waiter.claim.connection(), sort_key.0));
         self.bytes -= waiter.bytes;
         self.turn.take_if(|turn| *turn == sort_key);
         Some(waiter)
@@ -159,14 +164,14 @@ impl FairQueue {
         let sort_key = self.update(|state| {
             // A requester has at most one call per round. The call goes after the requester's own calls, and never into
             // a round that is already being served.
-            let own = state.rounds.range((claim.requester, 0)..=(claim.requester, u64::MAX)).next_back();
+            let own = state.rounds.range((claim.connection(), 0)..=(claim.connection(), u64::MAX)).next_back();
             let round = own.map_or(0, |(_, round)| *round).max(state.round) + 1;
             if state.waiting.len() >= max && !state.displace_after(round) {
                 return None;
             }
             state.arrivals += 1;
             let sort_key = (round, state.arrivals);
-            state.rounds.insert((claim.requester, round));
+            state.rounds.insert((claim.connection(), round));
             state.waiting.insert(sort_key, Waiter { claim, bytes: 0, waker: None });
             Some(sort_key)
         });

@@ -22,7 +22,7 @@ use crate::{
         error::CallError,
         error_marks::is_committed,
         headers,
-        message::{Reply, Request, Response},
+        message::{Reply, Request, Response, code_in},
         web,
     },
 };
@@ -101,6 +101,7 @@ impl Execution<'_> {
         let local = self.local.without_dedupe();
         let shard = Arc::clone(self.shard);
         let path = self.path.to_owned();
+        let is_delivery = self.is_delivery;
         let pass = self.pass.again();
         let baggage = BaggageGuard::again(self.context.baggage);
         let context = self.context.with_baggage(baggage.as_ref().map(BaggageGuard::id));
@@ -109,7 +110,8 @@ impl Execution<'_> {
             // The response must be cached whenever the call took effect, even if the lease was lost in the meantime.
             // Each caller checks the lease separately before returning the response.
             let check = GateGuard::check_not_cancelled;
-            let mut execution = Execution { local: &local, shard: &shard, path: &path, context, pass, check };
+            let mut execution =
+                Execution { local: &local, shard: &shard, path: &path, context, pass, check, is_delivery };
             match execution.respond(request).await {
                 Ok(response) => context.around(DedupeOutcome::read(response)).await,
                 Err(status) => Reply::of(status).into(),
@@ -142,7 +144,8 @@ impl Execution<'_> {
         // The module may have propagated a status from a nested call. Strip Outpost's headers, since they describe that
         // call rather than this one.
         if CallError::inside(&response).is_none() {
-            headers::strip(response.headers_mut());
+            let code = code_in(response.headers()).unwrap_or(Code::Ok);
+            headers::strip_status(response.headers_mut(), code);
         }
         match response.extensions().get::<Status>() {
             Some(status) if is_committed(status) => headers::write_committed(response.headers_mut()),

@@ -10,27 +10,37 @@ use std::{
 use super::shard::Shard;
 use crate::context::{CallContext, error::CallError, panics::panic_text};
 
+/// A panic that was caught in module code.
+#[derive(Debug)]
+pub(crate) struct Panic {
+    message: String,
+}
+
+impl Panic {
+    /// Returns the error for the call that panicked. Only a delivery's error includes the panic message (INV-16).
+    #[cold]
+    pub(super) fn into_error(self, is_delivery: bool) -> CallError {
+        if is_delivery { CallError::DeliveryPanicked(self.message) } else { CallError::Panicked }
+    }
+}
+
 /// Runs module code within the context of a call.
 ///
-/// A panic is logged, counted and converted into an error that does not expose the panic message.
+/// A panic is logged, counted and returned as an error.
 ///
 /// As in any Rust server, the module is responsible for keeping shared state consistent after a panic, for example by
 /// relying on `Mutex` poisoning.
 #[inline]
-pub(crate) fn run<T>(
-    shard: &Shard,
-    path: &str,
-    context: CallContext,
-    code: impl FnOnce() -> T,
-) -> Result<T, CallError> {
+pub(crate) fn run<T>(shard: &Shard, path: &str, context: CallContext, code: impl FnOnce() -> T) -> Result<T, Panic> {
     shard.module.site.at(path).enter(|| context.within(shard.module.call_path).enter(|| catch(shard, path, code)))
 }
 
 #[inline]
-pub(crate) fn catch<T>(shard: &Shard, path: &str, code: impl FnOnce() -> T) -> Result<T, CallError> {
+pub(crate) fn catch<T>(shard: &Shard, path: &str, code: impl FnOnce() -> T) -> Result<T, Panic> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
-        report(shard, path, &panic_text(&*panic));
-        CallError::Panicked
+        let message = panic_text(&*panic);
+        report(shard, path, &message);
+        Panic { message }
     })
 }
 
@@ -42,7 +52,7 @@ pub(crate) fn poll<F: Future + Unpin>(
     context: CallContext,
     future: &mut Option<F>,
     cx: &mut Context<'_>,
-) -> Result<Poll<F::Output>, CallError> {
+) -> Result<Poll<F::Output>, Panic> {
     run(shard, path, context, || {
         let polled = Pin::new(future.as_mut().expect("future polled after completion")).poll(cx);
         if polled.is_ready() {

@@ -98,8 +98,9 @@ pub(crate) async fn whole(response: Response, lane: Lane) -> Result<Reply, Box<R
 /// Builds the error reply for a response whose body failed partway through. The epochs from the original headers are
 /// preserved, and reserved headers are stripped from the module's status.
 fn broken(head: &HeaderMap, status: Status) -> Reply {
+    let code = status.code();
     let mut reply = Reply::of(status);
-    headers::strip(&mut reply.headers);
+    headers::strip_status(&mut reply.headers, code);
     if let Some(epoch) = headers::epoch_of(head)
         && let Some(fence) = headers::fence_of(head)
     {

@@ -70,6 +70,10 @@ pub enum SafetyRule {
     IndexFollowsState,
     /// The store skips a change that claims a unique value of another entity.
     UniqueValueHasOneHolder,
+    /// A call that has failed for good is turned into a reply.
+    CallEndsInReply,
+    /// The store skips the change of an attempt whose call has already ended with a reply.
+    FailureRemovesCall,
 }
 
 #[cfg(not(outpost_simulation))]

@@ -164,6 +164,26 @@ impl Context {
         self.ownership.0.hooks.lock().insert(0, Arc::new(prepare));
     }
 
+    /// Returns `true` if an operator has paused deliveries to the method with the given path.
+    ///
+    /// This only reads the node's copy of the cluster state, so it is cheap enough to call before every attempt.
+    pub(crate) fn is_paused(&self, method: &str) -> bool {
+        self.ownership.0.state.borrow().paused_methods.contains_key(method)
+    }
+
+    /// Completes once at least one of the given methods is not [paused](Context::is_paused).
+    pub(crate) async fn any_resumed(&self, methods: &std::collections::BTreeSet<String>) {
+        let mut state = self.ownership.0.state.clone();
+        if state
+            .wait_for(|state| methods.iter().any(|method| !state.paused_methods.contains_key(method)))
+            .await
+            .is_err()
+        {
+            // The node is shutting down.
+            std::future::pending().await
+        }
+    }
+
     /// Returns the store ID recorded in the placement log.
     pub(crate) fn recorded_store(&self) -> Option<String> {
         self.ownership.0.state.borrow().store.as_ref().map(|store| store.id.clone())

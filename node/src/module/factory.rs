@@ -71,7 +71,8 @@ pub struct FactoryInputs {
 ///
 /// This trait is implemented for generated handles, [`Config`], [`State`], [`Entities`](crate::Entities),
 /// [`Durable`](crate::Durable), [`DurableMap`](crate::DurableMap), [`Outbox`](crate::Outbox), [`Topic`](crate::Topic),
-/// [`Queries`](crate::Queries), [`PrefixDeleter`](crate::PrefixDeleter), [`Broadcast`], [`Resource`] and [`Context`].
+/// [`JobQueue`](crate::JobQueue), [`Queries`](crate::Queries), [`PrefixDeleter`](crate::PrefixDeleter), [`Broadcast`],
+/// [`Resource`] and [`Context`].
 ///
 /// `S` is the source that the parameter is extracted from. Functions passed to [`App::provide`](crate::App::provide)
 /// and [`App::command`](crate::App::command) do not belong to a module, so they use a different source and accept a
@@ -82,7 +83,7 @@ pub struct FactoryInputs {
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>` where `T: Serialize \
          + Deserialize + Clone`, `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
          `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
-         `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
+         `outpost::JobQueue`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
          `outpost::Resource<T>` and `outpost::Context`",
     note = "a stored `T` must implement `Clone`, `Default`, `Serialize` and `Deserialize`, and `M` must be a protobuf \
          message that implements `prost::Name`",

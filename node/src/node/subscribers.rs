@@ -1,6 +1,9 @@
 //! Matches a program's event publishers with their subscribers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use outpost_placement::StateClass;
 use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
@@ -74,19 +77,35 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     let dispatcher = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
     let mut receivers = BTreeMap::new();
     let mut keys = BTreeMap::new();
+    let mut transactional = BTreeSet::new();
+    let mut reply_fallbacks = BTreeMap::new();
     for module in &app.modules {
         let is_checkpointed = module.class() == StateClass::Checkpointed;
         for service in &module.services {
             receivers.insert(service.clone(), ReceiverModule { module: module.name.clone(), is_checkpointed });
+            // Invalid descriptors are reported at startup, so they can be skipped here.
+            let Some(set) = module.descriptors_of(service) else { continue };
+            if module.has_durable_entities() {
+                transactional.extend(options::entity_writers(set, service).unwrap_or_default());
+            }
+            if module.name == sender.name
+                && let Ok(Some(fallback)) = options::reply_fallback(set, service)
+            {
+                reply_fallbacks.insert(service.clone(), fallback);
+            }
         }
         keys.extend(key_readers(module));
     }
+    let queues = app.modules.iter().flat_map(|module| &module.queues);
     Some(OutboxRoutes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
         dispatcher: find_module(app, program, &dispatcher.unwrap_or(sender).name)?.1.clone(),
         subscribers,
         receivers,
         keys,
+        queues: queues.map(|queue| (queue.method.clone(), Arc::clone(queue))).collect(),
+        transactional,
+        reply_fallbacks,
         dialect,
     })
 }

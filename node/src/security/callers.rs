@@ -299,7 +299,8 @@ impl CallPolicy {
         path: &str,
     ) -> Result<(), CallDenial> {
         let Some(policy) = &self.0.policy else { return Ok(()) };
-        if policy.now().allows(from, module, path) {
+        // The built-in module only stores and paces calls. The policy applies when they are delivered.
+        if policy.now().allows(from, module, path) || path.starts_with("/outpost.cluster.v1.Queues/") {
             return Ok(());
         }
         let reason = format!("`auth.policy` denies access to {path}");

@@ -10,6 +10,7 @@ mod entities;
 pub(crate) mod error;
 mod external;
 pub(crate) mod guard;
+mod pauses;
 mod prefixes;
 mod render;
 mod replicas;
@@ -413,6 +414,12 @@ fn audit_entry(command: &Command) -> (&'static str, String) {
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::AdoptStore { id } => ("adopt", format!("store {id}")),
         Command::Job { module, name, .. } => ("run", format!("job {name} of {module}")),
+        Command::PauseMethod { method, reason, .. } => {
+            ("deliveries-paused", with_reason(method.trim_start_matches('/').to_owned(), reason))
+        }
+        Command::ResumeMethod { method, reason, .. } => {
+            ("deliveries-resumed", with_reason(method.trim_start_matches('/').to_owned(), reason))
+        }
         Command::RemoveNode(node) => ("remove-node", node.to_string()),
         Command::SetVoters { count: 0 } => ("voters", "set voter count to auto".to_owned()),
         Command::SetVoters { count } => ("voters", format!("set voter count to {count}")),
@@ -918,6 +925,14 @@ impl Admin for AdminService {
         // Record the request first, so that deliveries are never changed without an audit log entry.
         self.announce(&operator, request.author.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
         Ok(Response::new(reports::change_deliveries(&self.node_info, &self.view, &request).await))
+    }
+
+    async fn pause_method(
+        &self,
+        request: Request<proto::PauseMethodRequest>,
+    ) -> Result<Response<proto::PauseMethodResponse>, Status> {
+        let operator = operator(&request)?;
+        Ok(Response::new(self.set_paused(&operator, request.into_inner()).await?))
     }
 
     async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {

@@ -584,6 +584,8 @@ impl Collector for Telemetry {
         let Some(joined) = self.joined.get() else { return Ok(()) };
         kinds::write(&mut page, &joined.view)?;
         joined.placement(&mut page)?;
+        let state = Arc::clone(&joined.view.log.state().borrow());
+        supervision::write_pauses(&mut page, &state)?;
         if let Some(store) = &joined.store {
             store::write(&mut page, store)?;
         }

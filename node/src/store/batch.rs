@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     condition::StoreIdentity,
-    entry::{EntryId, OutboxEntry, OutboxReport},
+    entry::{OutboxEntry, OutboxReport},
 };
 
 /// The sequence number of a batch. Positions keep increasing across node restarts.
@@ -65,7 +65,7 @@ pub(crate) struct IndexEdit {
     pub(crate) action: IndexAction,
 }
 
-/// The discriminants are passed to the `outpost_commit_4` SQL function.
+/// The discriminants are passed to the `outpost_commit_5` SQL function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexAction {
     Remove = 0,
@@ -118,16 +118,18 @@ pub(crate) struct EntityChange {
     pub(crate) key: Key,
     /// The new row, or `None` to delete the entity.
     pub(crate) row: Option<Row>,
+    /// Whether the change leaves the entity's row alone, in which case `row` is `None`.
+    pub(crate) keeps_row: bool,
     pub(crate) reminder_count: i64,
     /// The deadline for the shard owner to load the entity's reminders.
     pub(crate) due: Option<Timestamp>,
     pub(crate) response: Option<StoredResponse>,
     /// Outbox entries for the events and one-way calls that the entity sent.
     pub(crate) sent: Vec<Arc<OutboxEntry>>,
-    /// The outbox entry that triggered the call, which is deleted along with the change.
+    /// The outbox entry that triggered the call, which is deleted or turned into its reply along with the change.
     ///
     /// If the entry no longer exists, the call is a duplicate and the change is skipped (INV-13).
-    pub(crate) taken: Option<EntryId>,
+    pub(crate) taken: Option<OutboxReport>,
     pub(crate) index_edits: Vec<IndexEdit>,
     pub(crate) collections: CollectionEdits,
 }
@@ -138,6 +140,7 @@ impl EntityChange {
         Self {
             key,
             row,
+            keeps_row: false,
             reminder_count: 0,
             due: None,
             response: None,
@@ -155,7 +158,8 @@ impl EntityChange {
         let sent: usize = self.sent.iter().map(|entry| entry.size()).sum();
         let entries: usize = self.index_edits.iter().map(|edit| edit.entry.len()).sum();
         let rows: usize = self.collections.rows.iter().map(RowEdit::size).sum();
-        self.key.as_bytes().len() + row + response + sent + entries + rows
+        let taken = self.taken.as_ref().map_or(0, OutboxReport::size);
+        self.key.as_bytes().len() + row + response + sent + taken + entries + rows
     }
 }
 

@@ -31,6 +31,7 @@ use super::{
     index_stamps::{self, StampUpdate, StoredStamps},
     maintenance::Maintenance,
     mark,
+    outbox_pages::{self, EntryPage, PageRequest},
     pacing::Pace,
     queue::{self, GroupQueue, GroupResults},
     range_read::{RangePage, RangeRead},
@@ -71,6 +72,7 @@ pub(crate) struct NodeStore {
     pub(super) raises: GroupQueue<FenceClaim, RaisedFence>,
     pub(super) stamps: GroupQueue<StampUpdate, ()>,
     reads: GroupQueue<RangeRead, RangePage>,
+    outbox_pages: GroupQueue<PageRequest, EntryPage>,
     /// Requests to bring `tombstones` up to date, each after executing the statements that it contains.
     deletions: GroupQueue<Vec<String>, ()>,
     tombstones: watch::Sender<Tombstones>,
@@ -95,6 +97,7 @@ impl NodeStore {
             raises: GroupQueue::new(database.timeout),
             stamps: GroupQueue::new(database.timeout),
             reads: GroupQueue::new(database.timeout),
+            outbox_pages: GroupQueue::new(database.timeout),
             deletions: GroupQueue::new(database.timeout),
             tombstones: watch::Sender::default(),
             future_modules: OnceLock::new(),
@@ -192,6 +195,11 @@ impl NodeStore {
         self.reads.submit(read, queue::MAX_BYTES / READS_PER_GROUP).await
     }
 
+    /// Reads a page of outbox entries. This method is cancel safe.
+    pub(crate) async fn read_outbox(&self, request: PageRequest) -> Result<EntryPage, StoreError> {
+        self.outbox_pages.submit(request, outbox_pages::PAGE_BYTES).await
+    }
+
     /// Returns the node's copy of the deleted prefixes, which can be about a second out of date.
     pub(crate) fn tombstones(&self) -> &watch::Sender<Tombstones> {
         &self.tombstones
@@ -258,6 +266,7 @@ impl NodeStore {
             self.raises.serve(|| Pace::ONE_AT_A_TIME, |claims| self.raise(committer, claims)),
             self.stamps.serve(|| Pace::ONE_AT_A_TIME, |updates| self.stamp(committer, updates)),
             self.reads.serve(|| Pace::RANGE_READS, |reads| self.read_ranges(committer, reads)),
+            self.outbox_pages.serve(|| Pace::ONE_AT_A_TIME, |requests| self.read_outbox_pages(committer, requests)),
             self.deletions.serve(|| Pace::ONE_AT_A_TIME, |changes| self.change_deletions(committer, changes)),
             self.tombstone_loop(committer),
             self.probe_loop(committer),
@@ -299,6 +308,7 @@ impl NodeStore {
             self.raises.end_outage();
             self.stamps.end_outage();
             self.reads.end_outage();
+            self.outbox_pages.end_outage();
             self.deletions.end_outage();
         }
         Ok(results)
@@ -341,6 +351,12 @@ impl NodeStore {
         self.verify(committer).await?;
         let pages = self.checked(|after| self.database.engine.read(after, reads)).await?;
         Ok(pages.into_iter().map(Ok).collect())
+    }
+
+    async fn read_outbox_pages(&self, committer: &Committer, requests: Vec<PageRequest>) -> GroupResults<EntryPage> {
+        self.verify(committer).await?;
+        let pages = self.database.entry_pages(&requests).await;
+        Ok(self.retry_if_stale(pages).await?.into_iter().map(Ok).collect())
     }
 
     async fn change_deletions(&self, committer: &Committer, changes: Vec<Vec<String>>) -> GroupResults<()> {

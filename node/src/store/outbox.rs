@@ -8,34 +8,26 @@ use outpost_proto::{
 use super::{
     database::{LimitedDelete, StoreDatabase, limited_delete},
     engine::{Columns, StoreError, StoreValue},
-    entry::{DEAD_LETTER, EntryId, OutboxEntry},
+    entry::{DEAD_LETTER, DEADLINE_STREAM_LEN, EntryId, OutboxEntry, REPLY_LANE},
+    envelope::REPLY_TO_KEY,
 };
 
-/// Maximum number of entries in a page.
-const PAGE: i64 = 32;
-/// Total request size in bytes at which a page is considered full.
-const PAGE_BYTES: i64 = 64 << 10;
+/// Maximum number of calls that are read at once in order to end them.
+const ENDING_PAGE: i64 = 128;
 /// Maximum number of entries deleted by one statement.
 const CHUNK: i64 = 2000;
 /// Maximum number of entries summarized by one query.
 const SUMMARY_CHUNK: u64 = 5000;
 
-/// Statistics for a bucket, which is the set of entries with the same receiving module and sender key hash.
+/// Statistics for the entries with the same lane, sender key hash and method.
 #[derive(Debug, Clone)]
 pub(crate) struct BucketSummary {
     pub(crate) hash: u16,
     pub(crate) receiver: String,
+    pub(crate) method: String,
     pub(crate) entries: u64,
     pub(crate) oldest: Timestamp,
     pub(crate) dead_letters: u64,
-}
-
-/// A page of entries from a bucket, ordered by stream and sequence number.
-#[derive(Debug)]
-pub(crate) struct EntryPage {
-    pub(crate) entries: Vec<OutboxEntry>,
-    /// Whether the page was truncated. More entries may follow in the last stream or in later ones.
-    pub(crate) is_truncated: bool,
 }
 
 /// Selects the outbox entries that an operator command applies to.
@@ -78,71 +70,77 @@ macro_rules! selected_and_failed {
     };
 }
 
+/// The columns that [`read_entry`] expects, with the given expression for the request.
 macro_rules! columns {
-    () => {
-        "hash, receiver, stream, number, nonce, method, key, at_ms, request, trace, attempts, due_ms"
+    ($request:literal) => {
+        concat!("hash, receiver, stream, number, nonce, method, key, at_ms, trace, attempts, due_ms, ", $request)
     };
+}
+pub(super) use columns;
+
+/// The SQL condition for entries that an operator's command may delete. The parameters that follow those of the
+/// [`EntryFilter`] must be [`reply_values`].
+///
+/// A saga is stranded without its reply, so calls that have one are excluded, and replies must be selected by method.
+macro_rules! deletable {
+    () => {
+        " AND (substr(request, 1, 3) <> $6 OR (receiver = $7 AND $5 <> ''))"
+    };
+}
+
+fn reply_values() -> Vec<StoreValue> {
+    vec![REPLY_TO_KEY[..].into(), REPLY_LANE.into()]
 }
 
 fn read_bucket(row: &mut Columns) -> BucketSummary {
     BucketSummary {
         hash: row.number() as u16,
         receiver: row.text(),
+        method: row.text(),
         entries: row.number().cast_unsigned(),
         oldest: row.time(),
         dead_letters: row.number().cast_unsigned(),
     }
 }
 
-/// Appends a summary to the list, or merges it into the last one if the bucket was split between two queries.
-fn append(buckets: &mut Vec<BucketSummary>, bucket: BucketSummary) {
-    match buckets.last_mut() {
-        Some(last) if last.hash == bucket.hash && last.receiver == bucket.receiver => {
-            last.entries += bucket.entries;
-            last.oldest = last.oldest.min(bucket.oldest);
-            last.dead_letters += bucket.dead_letters;
-        }
-        _ => buckets.push(bucket),
-    }
-}
-
-fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
-    let module = module.to_owned();
-    OutboxEntry {
+pub(super) fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
+    let entry = OutboxEntry {
         id: EntryId {
-            module,
+            module: module.to_owned(),
             hash: row.number() as u32,
             receiver: row.text(),
             stream: row.bytes(),
             number: row.number(),
             nonce: row.number(),
             method: row.text(),
+            reply_to: String::new(),
         },
         key: row.bytes(),
         sent_at: row.time(),
-        request: row.bytes().into(),
         trace: row.text(),
         attempts: row.bytes(),
         is_dead_letter: row.number() == DEAD_LETTER,
-    }
+        ..OutboxEntry::default()
+    };
+    entry.with_request_column(row.bytes().into())
 }
 
 impl StoreDatabase {
-    /// Returns a summary of every non-empty bucket in the given hash range.
+    /// Summarizes the entries in the given hash range. A bucket can have several summaries, which add up.
     ///
     /// The total time depends on the size of the backlog, but each query reads a limited number of entries.
     pub(crate) async fn scan_buckets(&self, module: &str, range: HashRange) -> Result<Vec<BucketSummary>, StoreError> {
         // Each row ends with the stream and number of the last entry in the chunk, where the next query resumes.
         const READ: &str = "WITH chunk AS MATERIALIZED ( \
-                 SELECT hash, receiver, stream, number, at_ms, due_ms FROM outpost_outbox \
+                 SELECT hash, receiver, stream, number, method, at_ms, due_ms FROM outpost_outbox \
                  WHERE module = $1 AND (hash, receiver, stream, number) > ($2, $3, $4, $5) AND hash <= $6 \
                  ORDER BY hash, receiver, stream, number LIMIT $7 \
              ), final AS MATERIALIZED ( \
                  SELECT stream, number FROM chunk ORDER BY hash DESC, receiver DESC, stream DESC, number DESC LIMIT 1 \
              ) \
-             SELECT hash, receiver, count(*), min(at_ms), count(CASE WHEN due_ms < 0 THEN 1 END), \
+             SELECT hash, receiver, method, count(*), min(at_ms), count(CASE WHEN due_ms < 0 THEN 1 END), \
                  (SELECT stream FROM final), (SELECT number FROM final) \
-             FROM chunk GROUP BY hash, receiver ORDER BY hash, receiver";
+             FROM chunk GROUP BY hash, receiver, method ORDER BY hash, receiver";
         let mut buckets: Vec<BucketSummary> = Vec::new();
         let mut stream = Vec::new();
         let mut number = 0;
@@ -162,7 +160,7 @@ impl StoreDatabase {
                 stream = row.bytes();
                 number = row.number();
                 entries += bucket.entries;
-                append(&mut buckets, bucket);
+                buckets.push(bucket);
             }
             if entries < SUMMARY_CHUNK {
                 return Ok(buckets);
@@ -182,28 +180,36 @@ impl StoreDatabase {
         self.count("SELECT count(*) FROM outpost_outbox WHERE module = $1", module).await
     }
 
-    /// Returns a page of entries from a bucket, starting with the first stream after `after`.
-    pub(crate) async fn entries(
+    /// Returns the calls in the hash range that have the earliest deadlines, in that order.
+    ///
+    /// This reads the shard's entire backlog.
+    pub(crate) async fn earliest_deadlines(
         &self,
         module: &str,
-        receiver: &str,
-        hash: u16,
-        after: &[u8],
-    ) -> Result<EntryPage, StoreError> {
+        range: HashRange,
+    ) -> Result<Vec<OutboxEntry>, StoreError> {
         const READ: &str = concat!(
             "SELECT ",
-            columns!(),
-            " FROM (SELECT *, sum(length(request)) OVER (ORDER BY stream, number) AS through FROM ( \
-                 SELECT * FROM outpost_outbox WHERE module = $1 AND hash = $2 AND receiver = $3 AND stream > $4 \
-                 ORDER BY stream, number LIMIT $5 \
-             ) AS page) AS sized WHERE through - length(request) < $6 ORDER BY stream, number"
+            columns!("request"),
+            " FROM outpost_outbox WHERE module = $1 AND hash BETWEEN $2 AND $3 AND length(stream) = $4 \
+             AND receiver <> $5 ORDER BY stream LIMIT $6"
         );
-        let values =
-            vec![module.into(), i64::from(hash).into(), receiver.into(), after.into(), PAGE.into(), PAGE_BYTES.into()];
-        let rows = self.query(READ, values).await?;
-        let entries: Vec<OutboxEntry> = rows.into_iter().map(|row| read_entry(module, row)).collect();
-        let bytes: usize = entries.iter().map(|entry| entry.request.len()).sum();
-        Ok(EntryPage { is_truncated: entries.len() as i64 >= PAGE || bytes as i64 >= PAGE_BYTES, entries })
+        let values = vec![
+            module.into(),
+            i64::from(range.first()).into(),
+            i64::from(range.last()).into(),
+            (DEADLINE_STREAM_LEN as i64).into(),
+            REPLY_LANE.into(),
+            ENDING_PAGE.into(),
+        ];
+        Ok(self.query(READ, values).await?.into_iter().map(|row| read_entry(module, row)).collect())
+    }
+
+    /// Returns `true` if `key` has a pending call to `method`.
+    pub(crate) async fn has_entry(&self, module: &str, key: &Key, method: &str) -> Result<bool, StoreError> {
+        const READ: &str = concat!("SELECT hash FROM outpost_outbox WHERE ", selected!(), " LIMIT 1");
+        let filter = EntryFilter { module, range: HashRange::ALL, key: Some(key), method: Some(method) };
+        Ok(!self.query(READ, filter.values()).await?.is_empty())
     }
 
     /// Returns up to `limit` failed entries and the total number that match the filter.
@@ -216,9 +222,9 @@ impl StoreDatabase {
         limit: usize,
     ) -> Result<(Vec<OutboxEntry>, u64), StoreError> {
         const READ: &str = concat!(
-            "SELECT count(*) OVER (), hash, receiver, stream, number, nonce, method, key, at_ms, \
-             substr(request, 1, 0), trace, attempts, due_ms \
-             FROM outpost_outbox WHERE due_ms < $6 AND ",
+            "SELECT count(*) OVER (), ",
+            columns!("substr(request, 1, 0)"),
+            " FROM outpost_outbox WHERE due_ms < $6 AND ",
             selected_and_failed!(),
             " ORDER BY due_ms, at_ms LIMIT $7"
         );
@@ -246,8 +252,9 @@ impl StoreDatabase {
 
     /// Deletes matching dead letters and returns the number of deleted entries.
     pub(crate) async fn discard_dead_letters(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
-        const DISCARD: &str = concat!("DELETE FROM outpost_outbox WHERE due_ms < 0 AND ", selected_and_failed!());
-        self.update(DISCARD, filter.values()).await
+        const DISCARD: &str =
+            concat!("DELETE FROM outpost_outbox WHERE due_ms < 0 AND ", selected_and_failed!(), deletable!());
+        self.update(DISCARD, [filter.values(), reply_values()].concat()).await
     }
 
     /// Deletes matching entries sent at or before `until`, including dead letters. Returns the number of deleted
@@ -257,16 +264,35 @@ impl StoreDatabase {
             "outpost_outbox",
             "module, hash, receiver, stream, number",
             selected!(),
-            " AND at_ms <= $6 LIMIT $7"
+            deletable!(),
+            " AND at_ms <= $8 LIMIT $9"
         );
+        let values = [filter.values(), reply_values(), vec![until.into(), CHUNK.into()]].concat();
         let mut total = 0;
         loop {
-            let deleted = self.delete(DISCARD, [filter.values(), vec![until.into(), CHUNK.into()]].concat()).await?;
+            let deleted = self.delete(DISCARD, values.clone()).await?;
             total += deleted;
             // Concurrent deliveries can delete some of the selected rows, so a short chunk doesn't mean we're done.
             if deleted == 0 {
                 return Ok(total);
             }
         }
+    }
+
+    /// Returns some of the matching calls that have a reply method and were sent at or before `until`.
+    pub(crate) async fn calls_with_replies(
+        &self,
+        filter: &EntryFilter<'_>,
+        until: Timestamp,
+    ) -> Result<Vec<OutboxEntry>, StoreError> {
+        const READ: &str = concat!(
+            "SELECT ",
+            columns!("request"),
+            " FROM outpost_outbox WHERE ",
+            selected!(),
+            " AND substr(request, 1, 3) = $6 AND receiver <> $7 AND at_ms <= $8 LIMIT $9"
+        );
+        let values = [filter.values(), reply_values(), vec![until.into(), ENDING_PAGE.into()]].concat();
+        Ok(self.query(READ, values).await?.into_iter().map(|row| read_entry(filter.module, row)).collect())
     }
 }

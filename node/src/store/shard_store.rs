@@ -29,8 +29,6 @@ use super::{
     tombstones::Deletion,
 };
 
-/// Estimated size of an outbox report in bytes.
-const REPORT_SIZE: usize = 256;
 /// Number of outbox sequence numbers in a block. This leaves room for 134 million blocks.
 const BLOCK_SIZE: i64 = 1 << 36;
 
@@ -163,7 +161,7 @@ impl ShardStore {
 
     /// Commits delivery status updates for outbox entries, waiting up to `linger` to piggyback on another commit.
     pub(crate) async fn report(&self, reports: Arc<[OutboxReport]>, linger: Duration) -> Result<(), StoreError> {
-        let bytes = reports.len() * REPORT_SIZE;
+        let bytes = reports.iter().map(OutboxReport::size).sum();
         self.write(linger, WriteRequest { reports: Some(reports), ..WriteRequest::default() }, bytes).await.map(drop)
     }
 

@@ -189,21 +189,46 @@ fn peek_rows<T>(
     rows.and_then(Result::ok).unwrap_or_default()
 }
 
-/// The status of an entity's oldest outbox entry.
+/// The status of an outbox entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FirstEntry {
+pub enum EntryStatus {
     /// The entry is waiting to be delivered.
     Due,
     /// The entry is a dead letter that requires operator action.
     DeadLetter,
 }
 
+impl EntryStatus {
+    fn of(due_ms: i64) -> Self {
+        if due_ms == DEAD_LETTER { Self::DeadLetter } else { Self::Due }
+    }
+}
+
 /// Returns the status of an entity's oldest outbox entry. Must not be called while any node is running.
 #[must_use]
-pub fn first_entry(module: &str, key: &Key) -> Option<FirstEntry> {
+pub fn first_entry(module: &str, key: &Key) -> Option<EntryStatus> {
     const READ: &str = "SELECT due_ms FROM outpost_outbox WHERE module = ?1 AND key = ?2 ORDER BY number LIMIT 1";
     let due: i64 = peek_row(READ, module, key, |row| row.get(0))?;
-    Some(if due == DEAD_LETTER { FirstEntry::DeadLetter } else { FirstEntry::Due })
+    Some(EntryStatus::of(due))
+}
+
+/// Returns the status of each of a module's outbox entries, by the key of its sender. Must not be called while any node
+/// is running.
+#[must_use]
+pub fn stored_outbox(module: &str) -> BTreeMap<Vec<u8>, Vec<EntryStatus>> {
+    const READ: &str = "SELECT key, due_ms FROM outpost_outbox WHERE module = ?1";
+    let mut outbox: BTreeMap<Vec<u8>, Vec<EntryStatus>> = BTreeMap::new();
+    for (key, due) in peek_rows(READ, (module,), |row| Ok((row.get::<_, Vec<u8>>(0)?, row.get::<_, i64>(1)?))) {
+        outbox.entry(key).or_default().push(EntryStatus::of(due));
+    }
+    outbox
+}
+
+/// Returns the JSON state of each of a module's entities, by key. Must not be called while any node is running.
+#[must_use]
+pub fn stored_states(module: &str) -> BTreeMap<Vec<u8>, String> {
+    const READ: &str = "SELECT key, state FROM outpost_entities WHERE module = ?1";
+    peek_rows(READ, (module,), |row| Ok((row.get::<_, Vec<u8>>(0)?, row.get::<_, String>(1)?))).into_iter().collect()
 }
 
 /// Executes a query that selects a single row for an entity.

@@ -30,7 +30,7 @@ use super::{
     engine::{
         ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue, sql_time,
     },
-    entry::{EntryId, OutboxEntry, OutboxReport},
+    entry::{EntryId, OutboxEntry, OutboxReport, REPLY_LANE},
     pacing::Pace,
     range_read::{RangePage, RangeRead},
 };
@@ -460,7 +460,7 @@ fn commit(sql: &Connection, instance: &str, batch: &WriteBatch) -> rusqlite::Res
         }
     }
     for report in reports.iter().filter(|(token_index, _)| held[*token_index]).flat_map(|(_, reports)| &**reports) {
-        apply_report(sql, report)?;
+        apply_report(sql, report, *now)?;
     }
     Ok(Some(CommitResult { held, skipped }))
 }
@@ -476,12 +476,13 @@ fn apply_change(
         && !probes::is_broken(SafetyRule::UniqueValueHasOneHolder)
     {
         return match &change.taken {
-            Some(id) if !has_entry(sql, id)? => Ok(Some(SkipReason::Duplicate)),
+            Some(report) if !has_entry(sql, &report.id)? => Ok(Some(SkipReason::Duplicate)),
             _ => Ok(Some(SkipReason::Conflict(index))),
         };
     }
-    if let Some(id) = &change.taken
-        && !delete_entry(sql, id)?
+    if let Some(report) = &change.taken
+        && !apply_report(sql, report, now)?
+        && !(report.id.has_reply() && probes::is_broken(SafetyRule::FailureRemovesCall))
     {
         return Ok(Some(SkipReason::Duplicate));
     }
@@ -496,22 +497,33 @@ fn has_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
     sql.prepare_cached(FIND)?.exists(params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce])
 }
 
-/// Deletes an outbox entry. Returns `true` if it existed.
-fn delete_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
-    const DELETE: &str = "DELETE FROM outpost_outbox WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 \
-         AND nonce = ?6";
-    let values = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce];
-    Ok(sql.prepare_cached(DELETE)?.execute(values)? > 0)
-}
-
-fn apply_report(sql: &Connection, report: &OutboxReport) -> rusqlite::Result<()> {
-    const UPDATE: &str = "UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8 WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND \
-         stream = ?4 AND number = ?5 AND nonce = ?6";
+/// Applies a report. Returns `true` if its entry existed.
+fn apply_report(sql: &Connection, report: &OutboxReport, now: Timestamp) -> rusqlite::Result<bool> {
+    macro_rules! on_entry {
+        ($action:literal) => {
+            concat!(
+                $action,
+                " WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 AND nonce = ?6"
+            )
+        };
+    }
+    const DELETE: &str = on_entry!("DELETE FROM outpost_outbox");
+    const UPDATE: &str = on_entry!("UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8");
+    const REPLY: &str = on_entry!(
+        "UPDATE outpost_outbox SET receiver = ?7, nonce = ~nonce, method = ?8, request = CAST(request || ?9 AS BLOB), \
+         at_ms = ?10, attempts = x'', due_ms = 0"
+    );
     let id = &report.id;
-    let Some(attempts) = report.attempts_column() else { return delete_entry(sql, id).map(drop) };
-    let values =
-        params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce, attempts, report.due_column()];
-    sql.prepare_cached(UPDATE)?.execute(values).map(drop)
+    let entry = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce];
+    let changed = if let Some(attempts) = report.attempts_column() {
+        sql.prepare_cached(UPDATE)?.execute(&*[entry, params![attempts, report.due_column()]].concat())?
+    } else if let Some(reply) = report.reply_suffix() {
+        sql.prepare_cached(REPLY)?
+            .execute(&*[entry, params![REPLY_LANE, id.reply_to, reply, sql_time(now)]].concat())?
+    } else {
+        sql.prepare_cached(DELETE)?.execute(entry)?
+    };
+    Ok(changed > 0)
 }
 
 fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) -> rusqlite::Result<()> {
@@ -534,12 +546,15 @@ fn write(sql: &Connection, module: &str, change: &EntityChange, now: Timestamp) 
             let values = params![module, hash, key, version, state, now, reminders, reminder_count, due.map(sql_time)];
             sql.prepare_cached(WRITE)?.execute(values)?
         }
+        None if change.keeps_row => 0,
         None => sql.prepare_cached(DELETE)?.execute(params![module, hash, key])?,
     };
     if let Some(StoredResponse { call, response }) = stored {
         sql.prepare_cached(RESPONSE)?.execute(params![module, key, call, now, response])?;
     }
-    for OutboxEntry { id, sent_at, request, trace, .. } in sent.iter().map(Arc::as_ref) {
+    for entry in sent {
+        let OutboxEntry { id, sent_at, trace, .. } = &**entry;
+        let request = entry.request_column();
         let values = params![
             module,
             hash,

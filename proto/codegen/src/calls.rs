@@ -1,28 +1,20 @@
 //! Generates the `FooCall` constructors used for one-way calls and reminders.
 
+use proc_macro2::{Literal, TokenStream};
 use quote::{format_ident, quote};
 use syn::{File, Ident, Item, parse_quote};
 
-use crate::handle::{Method, key_accessor};
+use crate::handle::{Method, ReplyTypes, key_accessor};
 
 /// Generates the `FooCall` struct and its constructors, to be added to tonic's server module.
 pub(crate) fn items(service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
     let call = format_ident!("{service_trait}Call");
-    // Read-only methods are skipped because the response of a deferred call is discarded. Retired methods are skipped
+    // Read-only methods are skipped because a deferred call to them would have no effect. Retired methods are skipped
     // because a stored call could still be pending when the method is removed.
     let methods = methods.iter().filter(|method| method.is_unary() && !method.options.reads && !method.options.retired);
-    let constructors = methods.map(|Method { ident, path, request, options, .. }| {
-        let key = match options.key.as_slice() {
-            [] => quote!(::std::option::Option::None::<&str>),
-            fields => key_accessor(fields, &quote!(request)).1,
-        };
-        quote! {
-            /// Creates a deferred call to this method, which can be passed to `Outbox::send` or scheduled as a
-            /// reminder.
-            pub fn #ident(request: &#request) -> ::outpost::Call {
-                ::outpost::Call::new(#path, #key, request)
-            }
-        }
+    let constructors = methods.map(|method| match &method.reply {
+        Some(types) => reply_method(method, types),
+        None => constructor(method),
     });
     let file: File = parse_quote! {
         /// Constructors for deferred calls to this service, such as one-way calls and reminders.
@@ -35,4 +27,39 @@ pub(crate) fn items(service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
         }
     };
     file.items
+}
+
+/// Returns the number that identifies a method in the type of its calls, which is the FNV-1a hash of its path.
+///
+/// Unlike a marker type, a number can be named from any package or crate.
+fn method_id(path: &str) -> Literal {
+    let hash = path.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    Literal::u32_unsuffixed(hash)
+}
+
+fn constructor(Method { ident, path, request, response, options, .. }: &Method) -> TokenStream {
+    let key = match options.key.as_slice() {
+        [] => quote!(::std::option::Option::None::<&str>),
+        fields => key_accessor(fields, &quote!(request)).1,
+    };
+    let id = method_id(path);
+    quote! {
+        /// Creates a deferred call to this method, which can be passed to `Outbox::send` or `JobQueue::enqueue`, or
+        /// scheduled as a reminder.
+        pub fn #ident(request: &#request) -> ::outpost::Call<#request, #response, #id> {
+            ::outpost::Call::new(#path, #key, request).typed()
+        }
+    }
+}
+
+fn reply_method(Method { ident, path, .. }: &Method, types: &ReplyTypes) -> TokenStream {
+    let ReplyTypes { target, request, response } = types;
+    let id = target.as_deref().map_or(Literal::u32_unsuffixed(0), method_id);
+    quote! {
+        /// Identifies this reply method. Pass the function itself to `Call::reply_to`.
+        #[must_use]
+        pub fn #ident() -> ::outpost::ReplyMethod<#request, #response, #id> {
+            ::outpost::ReplyMethod::new(#path)
+        }
+    }
 }

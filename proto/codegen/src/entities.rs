@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::{File, Ident, Item, parse_quote};
 
-use crate::handle::{Method, key_accessor};
+use crate::handle::{Method, ReplyTypes, key_accessor};
 
 /// Generates the `KeyedFoo` trait and its adapter, to be added to tonic's server module.
 ///
@@ -25,21 +25,22 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             continue;
         }
         let mutable = (!options.reads).then(|| quote!(mut));
+        let parameter = match &method.reply {
+            Some(ReplyTypes { request, response, .. }) => quote!(reply: ::outpost::Reply<#request, #response>),
+            None => quote!(request: #request),
+        };
         declared.push(quote! {
             #(#docs)*
             fn #ident(
                 &self,
                 entity: &#mutable ::outpost::Entity<Self::State>,
-                request: #request,
+                #parameter,
             ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
         });
         let receiver = receiver(method);
         let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #key).await?; };
-        let run = |entity| {
-            quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(keyed.methods(), #entity, request.into_inner()))).await }
-        };
         let body = if options.reads {
-            let read = run(quote!(&entity));
+            let read = invocation(&keyed, method, &quote!(&entity));
             quote! {
                 let keyed: &Self = &self;
                 #visit
@@ -47,7 +48,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 #read.map(::tonic::Response::new)
             }
         } else {
-            let write = run(quote!(turn.entity()));
+            let write = invocation(&keyed, method, &quote!(turn.entity()));
             quote! {
                 let keyed = <Self as ::std::clone::Clone>::clone(&self);
                 ::outpost::KeyedService::run_to_end(&self, async move {
@@ -97,6 +98,22 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         }
     };
     file.items
+}
+
+/// Generates an expression that calls a keyed method of the `KeyedFoo` trait and awaits its result.
+fn invocation(keyed: &Ident, method: &Method, entity: &TokenStream) -> TokenStream {
+    let ident = &method.ident;
+    let argument = if method.reply.is_some() { quote!(reply) } else { quote!(request.into_inner()) };
+    let run = quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(keyed.methods(), #entity, #argument))).await };
+    if method.reply.is_none() {
+        return run;
+    }
+    quote! {
+        match ::outpost::Reply::decode(request.into_inner()) {
+            ::std::result::Result::Ok(reply) => #run,
+            ::std::result::Result::Err(status) => ::std::result::Result::Err(status),
+        }
+    }
 }
 
 fn receiver(method: &Method) -> TokenStream {

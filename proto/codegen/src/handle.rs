@@ -3,6 +3,8 @@
 //! This module parses tonic's output and takes all types, names and doc comments from it. As a result, every tonic and
 //! prost option also applies to handles, and their naming rules do not have to be duplicated here.
 
+use std::collections::HashMap;
+
 use heck::ToSnakeCase as _;
 use prost_build::{Service, ServiceGenerator};
 use quote::{format_ident, quote};
@@ -15,6 +17,7 @@ use syn::{
 use crate::{
     calls, entities, names,
     options::{FieldRef, MethodOptions, Options, Resume},
+    replies::{self, ReplyTarget},
 };
 
 /// Returns the name of a package's descriptor file, which is written next to the generated code.
@@ -39,16 +42,53 @@ impl HandleGenerator {
     pub(crate) fn wrap(tonic: Box<dyn ServiceGenerator>, options: Options, suffix: Option<String>) -> Self {
         Self { tonic, options, suffix }
     }
+
+    fn tonic_output(&mut self, service: &Service) -> File {
+        let mut text = String::new();
+        self.tonic.generate(service.clone(), &mut text);
+        syn::parse_file(&text).expect("tonic should generate valid Rust")
+    }
+
+    /// Restores the wire types of the service's reply methods, and returns the types of their targets by method path.
+    fn take_reply_types(&mut self, service: &mut Service) -> HashMap<String, ReplyTypes> {
+        let mut types = HashMap::new();
+        let prefix = format!("/{}/", full_name(service));
+        if !self.options.iter().any(|(path, options)| options.reply_to.is_some() && path.starts_with(&prefix)) {
+            return types;
+        }
+        // At this point, reply methods have the types of their targets. This extra run shows how tonic spells them.
+        let mut file = self.tonic_output(service);
+        if let Some(mut server) = ServerModule::find(&mut file, service) {
+            for Method { path, options, request, response, .. } in
+                methods(&server.service_trait(), service, &self.options)
+            {
+                let reply = match options.reply_to {
+                    Some(ReplyTarget::Method { path, .. }) => ReplyTypes { request, response, target: Some(path) },
+                    Some(ReplyTarget::Any) => {
+                        ReplyTypes { request: parse_quote!(()), response: parse_quote!(()), target: None }
+                    }
+                    None => continue,
+                };
+                types.insert(path, reply);
+            }
+        }
+        for method in &mut service.methods {
+            let options = self.options.get(&format!("{prefix}{}", method.proto_name));
+            if options.is_some_and(|options| options.reply_to.is_some()) {
+                replies::use_wire_types(method);
+            }
+        }
+        types
+    }
 }
 
 impl ServiceGenerator for HandleGenerator {
     fn generate(&mut self, mut service: Service, buf: &mut String) {
         names::make_unique(&mut service);
-        let mut text = String::new();
-        self.tonic.generate(service.clone(), &mut text);
-        let mut file = syn::parse_file(&text).expect("tonic should generate valid Rust");
+        let reply_types = self.take_reply_types(&mut service);
+        let mut file = self.tonic_output(&service);
         if let Some(suffix) = &self.suffix {
-            add_handle(&mut file, &service, &self.options, suffix);
+            add_handle(&mut file, &service, &self.options, reply_types, suffix);
         }
         buf.push_str(&prettyplease::unparse(&file));
     }
@@ -69,7 +109,13 @@ impl ServiceGenerator for HandleGenerator {
 /// - a module containing the handle, which is re-exported at the package root.
 ///
 /// Does nothing if tonic did not generate a server, because the handle depends on the server trait.
-fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &str) {
+fn add_handle(
+    file: &mut File,
+    service: &Service,
+    options: &Options,
+    mut reply_types: HashMap<String, ReplyTypes>,
+    suffix: &str,
+) {
     let Some(mut server) = ServerModule::find(file, service) else { return };
     let names = GeneratedNames {
         server_mod: server.module.ident.clone(),
@@ -81,7 +127,10 @@ fn add_handle(file: &mut File, service: &Service, options: &Options, suffix: &st
         descriptors: descriptors_file(&service.package),
         comments: comments_file(&service.package),
     };
-    let methods = methods(&server.service_trait(), service, options);
+    let mut methods = methods(&server.service_trait(), service, options);
+    for method in &mut methods {
+        method.reply = reply_types.remove(&method.path);
+    }
     let docs = server.docs();
     let codec = server.codec();
     server.register_on_construction();
@@ -249,6 +298,16 @@ pub(crate) struct Method {
     pub(crate) stream_type: Option<Ident>,
     /// Whether the trait method takes `self: Arc<Self>` instead of `&self` (tonic's `use_arc_self` option).
     pub(crate) takes_arc: bool,
+    /// The types that the method receives, if it is a reply method.
+    pub(crate) reply: Option<ReplyTypes>,
+}
+
+/// The request and response types of a reply method's target.
+pub(crate) struct ReplyTypes {
+    /// Path of the target, or `None` for the fallback method.
+    pub(crate) target: Option<String>,
+    pub(crate) request: Type,
+    pub(crate) response: Type,
 }
 
 fn methods(service_trait: &ItemTrait, service: &Service, options: &Options) -> Vec<Method> {
@@ -306,6 +365,7 @@ impl Method {
             server_streams: proto.server_streaming,
             stream_type: stream_type.map(|stream| stream.ident.clone()),
             takes_arc,
+            reply: None,
         }
     }
 
@@ -452,7 +512,8 @@ fn handle_module(names: &GeneratedNames, methods: &[Method], docs: &[Attribute],
     );
     let local_docs = format!(" In-process interface to a [`{server}`](super::{server_mod}::{server}).");
     let signatures = methods.iter().map(local_signature);
-    let functions = methods.iter().map(|method| handle_function(method, codec));
+    // Reply methods are left out because only Outpost is supposed to call them.
+    let functions = methods.iter().filter(|method| method.reply.is_none()).map(|method| handle_function(method, codec));
     parse_quote! {
         /// Generated handle implementations.
         pub mod #handle_mod {

@@ -25,6 +25,7 @@ mod entities;
 mod handle;
 mod names;
 mod options;
+mod replies;
 #[expect(unreachable_pub, reason = "this file is shared with `outpost-proto`, which exports it")]
 mod routing;
 
@@ -174,6 +175,7 @@ impl Builder {
 
         // The options file is only needed by this crate and no message depends on it, so don't generate code for it.
         descriptors.file.retain(|file| file.name() != options::FILE);
+        replies::use_target_types(&mut descriptors, &options);
         let generator = handle::HandleGenerator::wrap(self.tonic.clone().service_generator(), options, self.handles);
         // Broadcast topics are named after their message type, which requires `prost::Name`.
         self.prost.enable_type_names();

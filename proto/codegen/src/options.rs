@@ -2,10 +2,16 @@
 
 use std::collections::HashMap;
 
-use prost_reflect::{Cardinality, DescriptorPool, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value};
+use prost_reflect::{
+    Cardinality, DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value,
+};
+use prost_types::method_options::IdempotencyLevel;
 use protox::file::{File, FileResolver};
 
-use crate::routing::{self, Routing};
+use crate::{
+    replies::{self, ReplyTarget},
+    routing::{self, Routing},
+};
 
 /// The import path of the options file.
 pub(crate) const FILE: &str = "outpost/v1/options.proto";
@@ -13,6 +19,7 @@ pub(crate) const FILE: &str = "outpost/v1/options.proto";
 const SOURCE: &str = include_str!("../options.proto");
 
 const DELIVERY: &str = "outpost.v1.delivery";
+const REPLY_TO: &str = "outpost.v1.reply_to";
 const RESUME: &str = "outpost.v1.resume";
 const RETIRED: &str = "outpost.v1.retired";
 const SUBSCRIBE: &str = "outpost.v1.subscribe";
@@ -45,6 +52,8 @@ pub(crate) struct MethodOptions {
     pub(crate) reads: bool,
     /// Whether the method is retired, meaning that it may be removed in the next release.
     pub(crate) retired: bool,
+    /// The method whose outcome this method receives, if it is a reply method.
+    pub(crate) reply_to: Option<ReplyTarget>,
 }
 
 /// The response and request fields that a handle uses to resume an interrupted stream.
@@ -82,6 +91,14 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     for method in methods {
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+        let reply_to = match replies::target(&method) {
+            Ok(target) => target,
+            Err(error) => {
+                // The remaining checks would only report consequences of this error, such as a missing key field.
+                errors.push(option_error(pool, &method, REPLY_TO, format!("method `{}` {error}", method.name())));
+                continue;
+            }
+        };
         let delivery = delivery(pool, &method).unwrap_or_else(|problem| {
             errors.push(option_error(pool, &method, DELIVERY, problem));
             String::new()
@@ -90,14 +107,14 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
             errors.push(option_error(pool, &method, SUBSCRIBE, problem));
         }
         let entity = routing::has_entities(&method);
-        let level = method.method_descriptor_proto().options.as_ref().map(|options| options.idempotency_level());
         let own = MethodOptions {
             key: key(&method, entity).unwrap_or_else(|problem| {
                 errors.push(option_error(pool, &method, "", problem));
                 Vec::new()
             }),
             entity,
-            reads: entity && level == Some(prost_types::method_options::IdempotencyLevel::NoSideEffects),
+            reads: is_read_only(&method),
+            reply_to,
             retired: routing::option(&method.options(), RETIRED) == Some(Value::Bool(true)),
             dedupe: delivery == "DEDUPE",
             resume: resume(&method).unwrap_or_else(|problem| {
@@ -109,7 +126,21 @@ pub(crate) fn read(pool: &DescriptorPool) -> Result<Options, Vec<OptionError>> {
             options.insert(path, own);
         }
     }
+    for field in replies::fields_of_reply_type(pool) {
+        let file = field.parent_file();
+        let problem = format!(
+            "field `{}` cannot use `outpost.v1.Reply`, which is reserved for reply methods; define a message of your own",
+            field.full_name()
+        );
+        errors.push(OptionError { file: file.name().to_owned(), at: position(&file, field.path()), problem });
+    }
     if errors.is_empty() { Ok(options) } else { Err(errors) }
+}
+
+/// Returns `true` if the method belongs to an entity service and cannot change its entity.
+pub(crate) fn is_read_only(method: &MethodDescriptor) -> bool {
+    let level = method.method_descriptor_proto().options.as_ref().map(|options| options.idempotency_level());
+    routing::has_entities(method) && level == Some(IdempotencyLevel::NoSideEffects)
 }
 
 fn check_subscriber(method: &MethodDescriptor) -> Result<(), String> {
@@ -236,17 +267,21 @@ fn position_field(option: &str, name: &str, message: &MessageDescriptor) -> Resu
     Ok(field)
 }
 
-/// Creates an error that points to the given method option, or to the method itself if `option` is not a known
-/// extension.
+/// Creates an error that points to the given method option, or to the method itself if that option is not set.
 fn option_error(pool: &DescriptorPool, method: &MethodDescriptor, option: &str, problem: String) -> OptionError {
     const OPTIONS: i32 = 4; // `MethodDescriptorProto.options`
     let file = method.parent_file();
     let number = pool.get_extension_by_name(option).map(|extension| extension.number());
     let path = [method.path(), &number.map_or(Vec::new(), |number| vec![OPTIONS, number.cast_signed()])].concat();
+    let at = position(&file, &path).or_else(|| position(&file, method.path()));
+    OptionError { file: file.name().to_owned(), at, problem }
+}
+
+/// Returns the one-based line and column of the element at `path`.
+fn position(file: &FileDescriptor, path: &[i32]) -> Option<(i32, i32)> {
     let info = file.file_descriptor_proto().source_code_info.as_ref();
     // An aggregate option may only have locations for its individual fields, so match by prefix and use the earliest.
     let locations = info.into_iter().flat_map(|info| &info.location);
-    let span = locations.filter(|location| location.path.starts_with(&path)).map(|location| &location.span).min();
-    let at = span.and_then(|span| Some((span.first()? + 1, span.get(1)? + 1)));
-    OptionError { file: file.name().to_owned(), at, problem }
+    let span = locations.filter(|location| location.path.starts_with(path)).map(|location| &location.span).min()?;
+    Some((span.first()? + 1, span.get(1)? + 1))
 }

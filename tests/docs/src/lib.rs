@@ -17,6 +17,40 @@ pub mod hello {
     tonic::include_proto!("hello");
 }
 
+/// Generated code for checking that a call must match its reply method.
+///
+/// ```
+/// # use outpost_docs::replies::{Amount, Receipt, order_server::OrderCall, payment_server::PaymentCall};
+/// let _ = PaymentCall::charge(&Amount::default()).reply_to(OrderCall::charged);
+/// let _ = PaymentCall::reissue(&Receipt::default());
+/// let _ = PaymentCall::quote(&Amount::default());
+/// let _ = PaymentCall::refund(&Amount::default());
+/// ```
+///
+/// A call with a different request type is rejected:
+///
+/// ```compile_fail,E0308
+/// # use outpost_docs::replies::{Amount, Receipt, order_server::OrderCall, payment_server::PaymentCall};
+/// let _ = PaymentCall::reissue(&Receipt::default()).reply_to(OrderCall::charged);
+/// ```
+///
+/// A call with a different response type is rejected too:
+///
+/// ```compile_fail,E0308
+/// # use outpost_docs::replies::{Amount, Receipt, order_server::OrderCall, payment_server::PaymentCall};
+/// let _ = PaymentCall::quote(&Amount::default()).reply_to(OrderCall::charged);
+/// ```
+///
+/// Having the same types is not enough:
+///
+/// ```compile_fail,E0308
+/// # use outpost_docs::replies::{Amount, Receipt, order_server::OrderCall, payment_server::PaymentCall};
+/// let _ = PaymentCall::refund(&Amount::default()).reply_to(OrderCall::charged);
+/// ```
+pub mod replies {
+    tonic::include_proto!("replies.v1");
+}
+
 /// Returns an application containing the `counter` module.
 pub fn app() -> outpost::App {
     let counter = outpost::Module::new("counter", counter::new);

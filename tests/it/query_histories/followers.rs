@@ -24,9 +24,9 @@ use tokio::time::sleep;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
-use super::{
-    cluster::{Connections, InventoryCluster, call},
-    model::key,
+use super::{model::key, start_cluster};
+use crate::histories::{
+    cluster::{Connections, FaultyCluster, call},
     scaled,
 };
 
@@ -181,7 +181,7 @@ impl Workload<'_> {
         }
     }
 
-    async fn disturb(&mut self, cluster: &mut InventoryCluster, crashes: usize) {
+    async fn disturb(&mut self, cluster: &mut FaultyCluster, crashes: usize) {
         for _ in 0..crashes {
             for _ in 0..MOVES_PER_CRASH {
                 self.append_during(Duration::from_millis(100), cluster.move_shard()).await;
@@ -203,7 +203,7 @@ impl Workload<'_> {
 #[expect(clippy::print_stdout, reason = "the test prints its results")]
 async fn check_followers(url: &str) {
     let crashes = scaled(1, 10);
-    let mut cluster = InventoryCluster::start(url).await;
+    let mut cluster = start_cluster(url).await;
     let followers: Vec<Follower> =
         (0..scaled(100, 1000)).map(|index| Follower { item: index % ITEMS, ..Follower::default() }).collect();
     let appenders = (0..ITEMS).map(|item| Appender { item, ..Appender::default() }).collect();

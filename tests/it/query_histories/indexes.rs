@@ -22,8 +22,12 @@ use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use super::{
-    cluster::{Connections, InventoryCluster, NODES, Version, call},
+    CURRENT, PREVIOUS,
     model::{History, ItemPage, Outcome, RevisionPage, Write, key},
+    start_cluster,
+};
+use crate::histories::{
+    cluster::{Connections, FaultyCluster, NODES, call},
     scaled,
 };
 
@@ -261,7 +265,7 @@ fn random_query() -> ListRequest {
 }
 
 /// Moves a shard, splits one and crashes a node in each round, with `writes` writes between two faults.
-async fn disturb(cluster: &mut InventoryCluster, workload: &Workload, rounds: usize, writes: usize) {
+async fn disturb(cluster: &mut FaultyCluster, workload: &Workload, rounds: usize, writes: usize) {
     for round in 0..rounds {
         cluster.move_shard().await;
         workload.progress(writes, &SOURCES).await;
@@ -278,13 +282,13 @@ async fn disturb(cluster: &mut InventoryCluster, workload: &Workload, rounds: us
 }
 
 /// Deploys the version without the `tag` index to the first `nodes` nodes, and then the current version again.
-async fn roll_back_and_forward(cluster: &mut InventoryCluster, workload: &Workload, nodes: usize, writes: usize) {
+async fn roll_back_and_forward(cluster: &mut FaultyCluster, workload: &Workload, nodes: usize, writes: usize) {
     workload.is_rolling_back.set(true);
-    for version in [Version::Previous, Version::Current] {
+    for version in [PREVIOUS, CURRENT] {
         for index in 0..nodes {
             cluster.deploy(index, version).await;
             cluster.move_shard_to(|_| index).await;
-            if matches!(version, Version::Previous) && index == 0 {
+            if version == PREVIOUS && index == 0 {
                 grown("the other nodes to refuse queries on the `tag` index", &workload.refusals, 1).await;
             }
             workload.progress(writes, &[Source::Keys, Source::Shelf, Source::Serial]).await;
@@ -309,7 +313,7 @@ async fn check_history(url: &str) {
     let rounds = scaled(1, 10);
     let rolled_back_nodes = scaled(1, NODES);
     let writes = scaled(1500, 100_000).div_ceil(3 * rounds + 2 * rolled_back_nodes + 1);
-    let mut cluster = InventoryCluster::start(url).await;
+    let mut cluster = start_cluster(url).await;
     let workload = Workload {
         connections: cluster.connect(),
         max_pause: Duration::from_millis(scaled(100, 0) as u64),

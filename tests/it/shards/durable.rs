@@ -8,6 +8,7 @@ mod idempotency;
 mod migrations;
 mod plans;
 mod queries;
+mod sagas;
 mod servers;
 mod urls;
 mod values;

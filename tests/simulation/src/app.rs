@@ -9,7 +9,7 @@ use outpost::{App, BoxError, Budget, Context, Module, State, StateClass};
 use tonic::{Request, Response, Status, service::Interceptor};
 
 use crate::{
-    book,
+    book, couriers,
     machine::turn,
     pulse, replicas, shards,
     state::{self, LEDGER, PAD, SHELF},
@@ -154,7 +154,7 @@ pub fn app(data_dir: &Path) -> App {
         .state(StateClass::Durable)
         .budget(budget.clone().threads(1).concurrency(64));
     let all = modules.map(limited).into_iter().chain([ledger]).chain(shards::modules().map(limited));
-    all.chain(replicas::modules()).fold(App::new("register", "1.0.0"), App::add)
+    all.chain(replicas::modules()).chain(couriers::modules()).fold(App::new("register", "1.0.0"), App::add)
 }
 
 async fn desk(register: RegisterHandle) -> Result<DeskServer<impl Desk>, BoxError> {

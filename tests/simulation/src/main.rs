@@ -16,6 +16,7 @@ use outpost_simulation::{
     chaos::{Fault, NOT_YET},
     machine::turn,
     paths::Hops,
+    reply_checks::ReplyStats,
     run::{Plan, Report, Waits, run},
     shards::RollbackStats,
     status::Reported,
@@ -148,6 +149,10 @@ enum Broken {
     StaleIndex,
     /// Commit a change that claims the unique value of another entity.
     TwoHolders,
+    /// Delete a failed call without sending its reply.
+    LostReply,
+    /// Commit an attempt that finishes after its call was reported as failed.
+    LateEffect,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -185,6 +190,8 @@ impl Options {
             Broken::NoRescan => SafetyRule::OutboxIsReadAfterFailover,
             Broken::StaleIndex => SafetyRule::IndexFollowsState,
             Broken::TwoHolders => SafetyRule::UniqueValueHasOneHolder,
+            Broken::LostReply => SafetyRule::CallEndsInReply,
+            Broken::LateEffect => SafetyRule::FailureRemovesCall,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
@@ -289,6 +296,7 @@ struct Totals {
     failovers: u64,
     splits: u64,
     rollbacks: RollbackStats,
+    replies: ReplyStats,
     faults: BTreeMap<String, u64>,
     sprung: u64,
     starts: u64,
@@ -334,6 +342,11 @@ impl Totals {
         self.rollbacks.lost_changes += report.rollbacks.lost_changes;
         self.rollbacks.lost_deliveries += report.rollbacks.lost_deliveries;
         self.rollbacks.reports += report.rollbacks.reports;
+        self.replies.done += report.replies.done;
+        self.replies.failed += report.replies.failed;
+        self.replies.late += report.replies.late;
+        self.replies.unknown += report.replies.unknown;
+        self.replies.jobs += report.replies.jobs;
         self.sprung += report.sprung;
         self.starts += report.starts;
         self.slowest_recovery_ms = self.slowest_recovery_ms.max(report.recovered_ms);
@@ -389,6 +402,9 @@ impl fmt::Display for Totals {
             "rollbacks     {count}, which undid {lost_changes} changes and {lost_deliveries} deliveries; \
              {reports} loss reports"
         )?;
+        let ReplyStats { done, failed, late, unknown, jobs } = self.replies;
+        writeln!(f, "replies       {done} done, {failed} failed ({late} with a late attempt), {unknown} unknown")?;
+        writeln!(f, "jobs          {jobs}")?;
         write!(f, "faults        {faults}, {} of them at a step of a move: {}", self.sprung, kinds.join(", "))
     }
 }

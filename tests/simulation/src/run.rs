@@ -25,8 +25,11 @@ use crate::{
     index_checks, indexes, interpose,
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, NetworkHandle, Quality},
+    parcels,
     paths::Hops,
-    pulse, replicas, shards,
+    pulse, replicas,
+    reply_checks::{self, ReplyStats},
+    shards,
     shards::RollbackStats,
     site::{Ended, NodeSample, SimNode},
     status, store,
@@ -109,6 +112,8 @@ pub struct Report {
     pub splits: u64,
     /// Statistics on store rollbacks.
     pub rollbacks: RollbackStats,
+    /// Statistics on replies and jobs.
+    pub replies: ReplyStats,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
     /// Number of faults injected at a specific step of a move.
@@ -203,6 +208,7 @@ impl World {
             let board = Arc::clone(&self.clients.board);
             self.clients.spawn(replicas::call(format!("r{client}"), board, Rc::clone(&self.orders)));
         }
+        self.clients.spawn(parcels::call(Arc::clone(&self.clients.board), Rc::clone(&self.orders)));
         self.clients.spawn(crate::state::rival());
         self.orders.borrow_mut().crowds = true;
         let board = Arc::clone(&self.clients.board);
@@ -282,6 +288,8 @@ impl World {
         book::settle();
         self.check_status();
         index_checks::check();
+        reply_checks::check();
+        report_reply_violation();
         for (service, admit) in SERVICES.iter().zip(admit) {
             if admit.len() > 1 {
                 let names: Vec<&str> = admit.iter().map(|index| self.sites[*index].name.as_str()).collect();
@@ -388,6 +396,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     }));
     simulation::break_rule(plan.broken);
     indexes::configure(plan.broken);
+    reply_checks::configure(plan.broken);
     simulation::watch(ProbeHooks { calls: book::hops, responses: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut world = World::new(&mut random, data);
@@ -419,6 +428,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         failovers,
         splits: book::shards().1,
         rollbacks: store::stats(),
+        replies: reply_checks::stats(),
         faults: std::mem::take(&mut chaos.counts),
         sprung: chaos.sprung,
         starts: world.starts,
@@ -503,7 +513,7 @@ fn scenario(
         }
     }
     let until = world.now + RECOVER;
-    while fine() && world.now < until && !shards::is_delivered() {
+    while fine() && world.now < until && !(shards::is_delivered() && reply_checks::is_delivered()) {
         world.tick();
     }
     let running: Vec<(String, u64)> =
@@ -512,6 +522,8 @@ fn scenario(
     store::last_check(&running);
     shards::last_check(store::is_rollback_unnoticed());
     index_checks::last_check();
+    reply_checks::last_check(store::is_rollback_unnoticed());
+    report_reply_violation();
     if fine() {
         for site in &mut world.sites {
             let waiting = site.look(|seen| seen.waiting()).unwrap_or_default();
@@ -577,4 +589,10 @@ fn recover(world: &mut World, chaos: &mut Chaos, report: &mut Report) {
         }
     }
     tracing::info!("cluster recovered");
+}
+
+fn report_reply_violation() {
+    if let Some((invariant, text)) = reply_checks::take_violation() {
+        book::violation(invariant, text);
+    }
 }

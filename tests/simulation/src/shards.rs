@@ -28,6 +28,7 @@ use crate::{
     clients::{self, ClientControl, ClientStrategy},
     indexes::{self, KEYS, List},
     machine::{MachineEnv, turn},
+    reply_checks::{COURIER, QUEUES},
     status::{self, Target},
     v1::{
         KeyedEntry, Listed, Pushed,
@@ -85,10 +86,10 @@ pub fn modules() -> [Module; 2] {
     ]
 }
 
-/// Returns `true` if `name` refers to one of the two modules or to one of their shards.
+/// Returns `true` if `name` refers to a module with entities or to one of its shards.
 #[must_use]
 pub fn has_keys(name: &str) -> bool {
-    name.starts_with(TALLY) || name.starts_with(VAULT)
+    [TALLY, VAULT, COURIER, QUEUES].iter().any(|module| name.starts_with(module))
 }
 
 /// A guard that tracks a running method.
@@ -387,7 +388,7 @@ pub struct RollbackStats {
 /// Returns `true` if every event has been delivered or is blocked by a dead letter.
 #[must_use]
 pub fn is_delivered() -> bool {
-    (0..KEYS).all(|key| simulation::first_entry(VAULT, &Key::new(&key)) != Some(simulation::FirstEntry::Due))
+    (0..KEYS).all(|key| simulation::first_entry(VAULT, &Key::new(&key)) != Some(simulation::EntryStatus::Due))
 }
 
 /// Checks that the twin of `key` contains the entries of its list exactly once and in order.
@@ -410,7 +411,7 @@ fn check_twin(key: u32, undelivered: &BTreeMap<String, usize>, is_rollback_unnot
             }
         }
     }
-    if simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::FirstEntry::DeadLetter) {
+    if simulation::first_entry(VAULT, &Key::new(&key)) == Some(simulation::EntryStatus::DeadLetter) {
         return;
     }
     for id in pending.iter().map(|position| &original[*position]) {

@@ -11,6 +11,7 @@ use rand::{RngExt as _, rngs::StdRng};
 use crate::{
     book,
     network::MS,
+    reply_checks,
     shards::{self, RollbackStats},
 };
 
@@ -90,6 +91,7 @@ impl Rollback {
 fn roll_back(snapshot: StoreSnapshot, is_failover: bool) {
     let lists = shards::stored_lists();
     let witnesses = snapshot.restore();
+    reply_checks::rolled_back();
     tracing::warn!("rolled back the store, discarding confirmed changes of {witnesses:?}");
     HISTORY.with_borrow_mut(|history| {
         let reports = history.stats.reports;

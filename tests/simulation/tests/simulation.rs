@@ -120,6 +120,8 @@ fn simulation_detects_each_broken_rule() {
         ("no-rescan --only store-rollback", SEEDS, ["INV-13, order", "INV-13, stuck"]),
         ("stale-index", FEW, ["INV-21, entries"; 2]),
         ("two-holders", FEW, ["INV-22, two holders"; 2]),
+        ("lost-reply", FEW, ["INV-25, lost reply"; 2]),
+        ("late-effect", FEW, ["INV-26, late effect"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();

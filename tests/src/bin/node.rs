@@ -7,6 +7,7 @@
 //! - `wallets`: the wallets example
 //! - `post`: an event publisher and two subscribers
 //! - `inventory` or `previous-inventory`: items with indexes and a collection, with or without the `tag` index
+//! - `sagas` or `previous-sagas`: orders that are sagas, with or without their last step
 //! - `job`: a module on every node with a job that logs forever
 //! - `counter`: durable counters in four shards
 //! - `whole`, `precopied`, `checkpointed` or a database address: the `store` module with that kind of state. If
@@ -36,6 +37,8 @@ fn main() -> ExitCode {
         "wallets" => return wallets::app().main(),
         "inventory" => return outpost_tests::inventory::app().main(),
         "previous-inventory" => return outpost_tests::inventory::previous_app().main(),
+        "sagas" => return outpost_tests::sagas::app().main(),
+        "previous-sagas" => return outpost_tests::sagas::previous_app().main(),
         "job" => Module::worker("office", office).on_every_node(),
         "counter" => counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),

@@ -5,21 +5,26 @@ import { clusterPage } from "./cluster.js";
 import { entitiesPage, entityPage } from "./entities.js";
 import { graphPage } from "./graph.js";
 import { modulePage } from "./module.js";
+import { queuesPage } from "./queues.js";
 import { events, h, patch } from "./view.js";
 
 const eventsPage = (all, matches) => [h("h1", {}, "Events"), events(all.filter((it) => matches(Object.values(it).join(" "))))];
-const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, events: eventsPage, entities: entitiesPage, entity: entityPage };
+const PAGES = { cluster: clusterPage, graph: graphPage, module: modulePage, queues: queuesPage, events: eventsPage, entities: entitiesPage, entity: entityPage };
 // Refresh interval in milliseconds.
 const REFRESH_INTERVAL = 1000;
+// A method's failed calls are read from the store, so they are refreshed less often.
+const STORE_REFRESH_INTERVAL = 5000;
 const MAX_EVENTS = 5000;
 
-const [main, filter, pause, error] = ["main", "#filter", "#pause", "#error"].map((name) => document.querySelector(name));
+const [main, filter, freeze, error] = ["main", "#filter", "#freeze", "#error"].map((name) => document.querySelector(name));
 let controller = new AbortController();
+// Ends the wait for the next refresh, so that the effect of an action is shown immediately.
+let refresh;
 
 function show(page, data, view) {
   const matches = (text) => text.toLowerCase().includes(filter.value.trim().toLowerCase());
   const redraw = () => view.signal.aborted || filter.oninput();
-  filter.oninput = () => patch(main, page(data, matches, { ...view, redraw }));
+  filter.oninput = () => patch(main, page(data, matches, { ...view, redraw, refresh: () => refresh() }));
   filter.oninput();
   error.hidden = true;
   const { application, seen_by, window } = data.head ?? {};
@@ -31,7 +36,7 @@ function show(page, data, view) {
 // Loads and renders the current page. Returns `true` if the page must not be refreshed periodically.
 async function load(signal) {
   logIn();
-  const [, path = "cluster", search] = /^#(graph|events|entities|(?:module|entities|entity)\/[\w-]+)(?:\?(.*))?$/.exec(location.hash) ?? [];
+  const [, path = "cluster", search] = /^#(graph|queues|events|entities|(?:module|entities|entity)\/[\w-]+)(?:\?(.*))?$/.exec(location.hash) ?? [];
   const [name, module] = path.split("/");
   const query = new URLSearchParams(search);
   const isStored = name.startsWith("entit");
@@ -50,8 +55,9 @@ async function load(signal) {
 async function watch() {
   controller.abort();
   const { signal } = (controller = new AbortController());
-  while (!signal.aborted && !document.hidden && pause.ariaPressed !== "true") {
-    const period = new Promise((resolve) => setTimeout(resolve, REFRESH_INTERVAL));
+  while (!signal.aborted && !document.hidden && freeze.ariaPressed !== "true") {
+    const interval = location.hash.startsWith("#queues?") ? STORE_REFRESH_INTERVAL : REFRESH_INTERVAL;
+    const period = new Promise((resolve) => setTimeout((refresh = resolve), interval));
     const isFinal = await load(signal).catch(({ message }) => {
       if (!signal.aborted) Object.assign(error, { hidden: false, textContent: `Failed to refresh: ${message}` });
     });
@@ -63,9 +69,10 @@ async function watch() {
 const KEYS = {
   c: () => location.assign("#cluster"),
   g: () => location.assign("#graph"),
+  q: () => location.assign("#queues"),
   e: () => location.assign("#events"),
   n: () => location.assign("#entities"),
-  p: () => pause.click(),
+  f: () => freeze.click(),
   "/": () => filter.select(),
 };
 
@@ -87,14 +94,14 @@ addEventListener("submit", (event) => {
 addEventListener("hashchange", () => {
   // Inputs are reused by `patch`, and would otherwise keep showing the text that was typed on the previous page.
   for (const form of document.forms) form.reset();
-  [filter.value, pause.ariaPressed] = ["", false];
+  [filter.value, freeze.ariaPressed] = ["", false];
   main.focus();
   scrollTo(0, 0);
   watch();
 });
 
-pause.onclick = () => {
-  pause.ariaPressed = pause.ariaPressed !== "true";
+freeze.onclick = () => {
+  freeze.ariaPressed = freeze.ariaPressed !== "true";
   watch();
 };
 

@@ -51,6 +51,7 @@ export function openMoveDialog(module, node) {
   const show = (update) => closed.signal.aborted || patch(dialog, content(Object.assign(move, update), confirm));
   show({});
   dialog.onclose = () => dialog.open || closed.abort();
+  dialog.ariaLabel = "Move a module";
   dialog.showModal();
   fetchJson(`plan/${module}/${node}`).then((plan) => show({ plan, error: plan.refusal }), fail);
 }

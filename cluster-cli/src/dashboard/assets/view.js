@@ -38,7 +38,7 @@ export function patch(parent, children) {
   while (parent.childNodes.length > next.length) parent.lastChild.remove();
 }
 
-const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+export const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 export const rate = (value) => (value > 0 && value < 9.95 ? Math.max(value, 0.1).toFixed(1) : whole.format(value));
 export const calls = (measured) => (measured.estimated ? "~" : "") + rate(measured.calls_per_second);
 export const count = (number, noun) => `${whole.format(number)} ${noun}${number === 1 ? "" : "s"}`;

@@ -37,7 +37,7 @@ ingress: {tls: {secretName: shop-tls, clientCA: {secretName: shop-clients}, clie
 auth:
   policy:
     catalog: {clients: [anyone]}
-    payment: {modules: [checkout]}
+    payment: {modules: [checkout, orders]}
     orders:
       clients: ["token"]
       modules: [checkout]

@@ -25,21 +25,26 @@ class Payment:
     def __init__(self, messages):
         self.messages, self.charges = messages, {}
 
+    def Tokenize(self, request, context):
+        # The built-in module understands these tokens too, so orders can continue when `payment` moves back.
+        return self.messages.TokenizeResponse(card_token=f"tok_valid_{request.card.number.replace(' ', '')[-4:]}")
+
     def Charge(self, request, context):
-        charge = self.messages.Charge(
-            # Hash the key, because the shop restricts the characters and length of an ID.
-            id=f"python-{hashlib.sha256(request.idempotency_key.encode()).hexdigest()[:24]}",
-            amount=request.amount,
-            card_last_four=request.card.number[-4:],
-            test_mode=True,
-        )
-        return self.messages.ChargeResponse(charge=self.charges.setdefault(charge.id, charge))
+        charge = self.record(request.idempotency_key, amount=request.amount, card_last_four=request.card_token[-4:])
+        if charge.refunded:
+            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "the charge for this `idempotency_key` was refunded")
+        return self.messages.ChargeResponse(charge=charge)
 
     def Refund(self, request, context):
-        if request.charge_id not in self.charges:
-            context.abort(grpc.StatusCode.NOT_FOUND, f"charge `{request.charge_id}` not found")
-        self.charges[request.charge_id].refunded = True
-        return self.messages.RefundResponse(charge=self.charges[request.charge_id])
+        # If the charge has not arrived yet, this record causes it to be rejected when it does.
+        charge = self.record(request.idempotency_key, refunded=True)
+        charge.refunded = True
+        return self.messages.RefundResponse(charge=charge)
+
+    def record(self, key, **fields):
+        """Returns the charge for an idempotency key, atomically creating it from `fields` if the key is new."""
+        charge_id = f"python-{hashlib.sha256(key.encode()).hexdigest()[:24]}"
+        return self.charges.setdefault(key, self.messages.Charge(id=charge_id, test_mode=True, **fields))
 
 
 def main():

@@ -20,7 +20,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_tools import protoc
 
 PROTO_ROOT = Path(__file__).resolve().parents[2] / "proto"
-# cart.proto imports Outpost's options.proto from this directory. Outside this repository, you can get the file
+# The shop's files import Outpost's options.proto from this directory. Outside this repository, you can get the file
 # with `outpost new --options-proto`.
 OPTIONS_ROOT = PROTO_ROOT.parents[2] / "proto/proto"
 GOOD_CARD = "4111 1111 1111 1111"
@@ -153,7 +153,7 @@ def run(channel, pb):
     expect_error(checkout.PlaceOrder, order(year=2020), grpc.StatusCode.FAILED_PRECONDITION)
     expect_error(checkout.PlaceOrder, order(card="4111 1111 1111 1112"), grpc.StatusCode.INVALID_ARGUMENT)
     details = expect_error(checkout.PlaceOrder, order(postcode=REFUSED_POSTCODE), grpc.StatusCode.FAILED_PRECONDITION)
-    check("refunded" in details, "the payment was refunded")
+    check("refunded" in details, "the payment will be refunded")
     check_cart_unchanged()
 
     step("place an order")

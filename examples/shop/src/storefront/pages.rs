@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::{PageError, StorefrontState, session::Session};
 use crate::{
-    check,
+    check, ids,
     money::BASE_CURRENCY,
     orders::STATUSES,
     v1::{
@@ -84,6 +84,8 @@ pub(super) async fn buy(
     Form(purchase): Form<CheckoutForm>,
 ) -> Result<Redirect, PageError> {
     let CheckoutForm { key, recipient, street, postcode, city, country_code, card } = purchase;
+    // A cancelled order keeps its key, so a buyer who goes back and corrects the form needs a different one.
+    let key = ids::from_key("FORM", &format!("{key} {card} {postcode}"));
     let request = PlaceOrderRequest {
         user_id,
         currency_code: BASE_CURRENCY.to_owned(),

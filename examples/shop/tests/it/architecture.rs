@@ -23,8 +23,8 @@ fn shop_follows_its_architecture_rules() {
 fn violations_fail_with_a_suggested_fix() {
     for (old, new, code, remedy) in [
         (
-            "modules = [\"checkout\"]",
-            "modules = []",
+            "modules = [\"checkout\", \"orders\"]",
+            "modules = [\"orders\"]",
             1,
             "remove the `payment` handle from the `checkout` factory, or add \"checkout\" to `modules`",
         ),

@@ -3,9 +3,9 @@
 use outpost_testkit::{TestCluster, nodes, until};
 use shop::v1::{
     Address, Card, CartAddRequest, CartGetRequest, CartHandle, CartLine, ChargeRequest, ChargeResponse, CheckoutHandle,
-    Money, Order, OrderStatus, OrdersCreateRequest, OrdersGetRequest, OrdersHandle, OrdersListRequest, PaymentHandle,
-    PlaceOrderRequest, RefundRequest, RefundResponse, Review, ReviewsHandle, ReviewsListRequest, ShipRequest,
-    ShippingHandle, UploadRequest,
+    Money, Order, OrderStatus, OrdersGetRequest, OrdersHandle, OrdersListRequest, PaymentHandle, PlaceOrderRequest,
+    RefundRequest, RefundResponse, Review, ReviewsHandle, ReviewsListRequest, ShipRequest, ShippingHandle,
+    TokenizeRequest, TokenizeResponse, UploadRequest,
     orders_get_request::Selector,
     payment_server::{Payment, PaymentServer},
 };
@@ -25,11 +25,16 @@ fn address() -> Option<Address> {
     })
 }
 
-fn mugs(quantity: u32) -> CartAddRequest {
+pub(crate) fn charge(key: &str) -> ChargeRequest {
+    let amount = Some(Money::new("EUR", 500));
+    ChargeRequest { idempotency_key: key.into(), amount, card_token: "tok_valid_1111".into() }
+}
+
+pub(crate) fn mugs(quantity: u32) -> CartAddRequest {
     CartAddRequest { user_id: "ada".into(), product_id: "mug".into(), quantity }
 }
 
-fn place() -> PlaceOrderRequest {
+pub(crate) fn place() -> PlaceOrderRequest {
     PlaceOrderRequest {
         user_id: "ada".into(),
         currency_code: "EUR".into(),
@@ -71,22 +76,22 @@ async fn cart_survives_a_move() {
 async fn all_orders_of_a_user_are_listed_newest_first() {
     let cluster = nodes(1).start(shop::app).await;
     let orders: OrdersHandle = cluster.handle("n1");
+    let cart: CartHandle = cluster.handle("n1");
+    cart.add(CartAddRequest { user_id: "adam".into(), ..mugs(1) }).await.unwrap();
+    let checkout: CheckoutHandle = cluster.handle("n1");
+    checkout.place_order(PlaceOrderRequest { user_id: "adam".into(), ..place() }).await.unwrap();
     let mut expected = Vec::new();
-    for (number, user) in ["adam"].into_iter().chain(["ada"; 105]).enumerate() {
-        let create =
-            OrdersCreateRequest { idempotency_key: number.to_string(), user_id: user.into(), ..Default::default() };
-        let order = orders.create(create).await.unwrap().into_inner().order.unwrap();
-        if user == "ada" {
-            expected.push((order.created_at_unix_ms, order.id));
-        }
+    for _ in 0..12 {
+        let order = buy(&cluster, "n1").await;
+        expected.push((order.created_at_unix_ms, order.id));
     }
     expected.sort_by(|one, other| other.cmp(one));
 
-    let mut request = OrdersListRequest { user_id: "ada".into(), limit: Some(50), page_token: String::new() };
+    let mut request = OrdersListRequest { user_id: "ada".into(), limit: Some(5), page_token: String::new() };
     let mut listed = Vec::new();
-    for size in [50, 50, 5] {
+    for size in [5, 5, 2] {
         let page = orders.list(request.clone()).await.unwrap().into_inner();
-        assert_eq!((page.orders.len(), page.next_page_token.is_empty()), (size, size < 50));
+        assert_eq!((page.orders.len(), page.next_page_token.is_empty()), (size, size < 5));
         listed.extend(page.orders.into_iter().map(|order| (order.created_at_unix_ms, order.id)));
         request.page_token = page.next_page_token;
     }
@@ -97,12 +102,16 @@ struct DecliningPayment;
 
 #[tonic::async_trait]
 impl Payment for DecliningPayment {
+    async fn tokenize(&self, _: Request<TokenizeRequest>) -> Result<Response<TokenizeResponse>, Status> {
+        Ok(Response::new(TokenizeResponse::default()))
+    }
+
     async fn charge(&self, _: Request<ChargeRequest>) -> Result<Response<ChargeResponse>, Status> {
         Err(Status::failed_precondition("card declined"))
     }
 
     async fn refund(&self, _: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
-        Err(Status::not_found("charge not found"))
+        Ok(Response::new(RefundResponse::default()))
     }
 }
 
@@ -130,13 +139,11 @@ async fn checkout_works_while_its_host_is_partitioned() {
 }
 
 /// Orders a mug through the given node.
-async fn buy(cluster: &TestCluster, node: &str) {
+async fn buy(cluster: &TestCluster, node: &str) -> Order {
     cluster.handle::<CartHandle>(node).add(mugs(1)).await.unwrap();
-    cluster
-        .handle::<CheckoutHandle>(node)
-        .place_order(PlaceOrderRequest { idempotency_key: None, ..place() })
-        .await
-        .unwrap();
+    let checkout: CheckoutHandle = cluster.handle(node);
+    let placed = checkout.place_order(PlaceOrderRequest { idempotency_key: None, ..place() }).await.unwrap();
+    placed.into_inner().order.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,11 +153,9 @@ async fn charges_parcels_orders_and_reviews_survive_a_move() {
         assert_eq!(cluster.host_of(module).await, "n1", "modules should start on the first node");
     }
     let payment: PaymentHandle = cluster.handle("n1");
-    let charge =
-        |key: &str| ChargeRequest { idempotency_key: key.into(), amount: Some(Money::new("EUR", 500)), card: card() };
     let charged = payment.charge(charge("key")).await.unwrap().into_inner().charge.unwrap();
-    let refunded = payment.charge(charge("refunded")).await.unwrap().into_inner().charge.unwrap();
-    payment.refund(RefundRequest { charge_id: refunded.id }).await.unwrap();
+    payment.charge(charge("refunded")).await.unwrap();
+    payment.refund(RefundRequest { idempotency_key: "refunded".into() }).await.unwrap();
     let shipping: ShippingHandle = cluster.handle("n1");
     let parcel = ShipRequest { reference: "1".into(), address: address(), weight_grams: 1 };
     let sent = shipping.ship(parcel.clone()).await.unwrap().into_inner();
@@ -196,12 +201,8 @@ async fn orders_survive_the_crash_of_their_node() {
     let home = cluster.host_of("orders").await;
     let other = cluster.node_without("orders").await;
     let orders: OrdersHandle = cluster.handle(&other);
-    let create =
-        OrdersCreateRequest { idempotency_key: "key".into(), user_id: "ada".into(), ..OrdersCreateRequest::default() };
-    let created = orders.create(create.clone()).await.unwrap().into_inner().order.unwrap();
+    let placed = buy(&cluster, &other).await;
     cluster.kill(&home);
-    let found = until("`orders` to fail over", async || order(&orders, &created.id).await.map_err(|e| e.to_string()));
-    assert_eq!(found.await.user_id, "ada");
-    let again = orders.create(create).await.unwrap().into_inner().order.unwrap();
-    assert_eq!(again.created_at_unix_ms, created.created_at_unix_ms);
+    let found = until("`orders` to fail over", async || order(&orders, &placed.id).await.map_err(|e| e.to_string()));
+    assert_eq!(found.await.created_at_unix_ms, placed.created_at_unix_ms);
 }

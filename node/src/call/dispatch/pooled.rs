@@ -18,7 +18,6 @@ use crate::{
     context::{
         arrival::ForwardedContext,
         error::{BudgetLimit, CallError},
-        requester::Requester,
     },
     host::queue::QueueLimits,
 };
@@ -36,8 +35,8 @@ impl<'a> Dispatch<'a> {
         let until = Instant::now() + wait;
         // The pool's queue already enforces fairness. Clear the requester so that the host doesn't make the call wait
         // for its client's share a second time.
-        let admitted =
-            Dispatch { arrival: ForwardedContext { requester: Requester::default(), ..self.arrival }, ..*self };
+        let requester = self.arrival.requester.without_client();
+        let admitted = Dispatch { arrival: ForwardedContext { requester, ..self.arrival }, ..*self };
         // Every call goes through the queue, even if a permit is free, so extend its capacity by the number of free
         // permits.
         let running = (calls - 1).saturating_sub(pool.waiting());

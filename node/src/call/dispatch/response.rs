@@ -195,7 +195,8 @@ impl CallBody {
                 // The module may have propagated node metadata from a nested call. It doesn't apply to this call, so
                 // strip it from the trailers, as we do for the headers.
                 if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {
-                    headers::strip(trailers);
+                    let code = code_in(trailers).unwrap_or(Code::Ok);
+                    headers::strip_status(trailers, code);
                 }
                 // tonic's body can yield more frames after its trailers, so drop it now. See
                 // `findings/tonic-body-goes-on-after-trailers.sh`.
@@ -205,7 +206,7 @@ impl CallBody {
                 Poll::Ready(Some(Ok(frame)))
             }
             Ok(frame) => frame,
-            Err(panic) => self.abort(panic),
+            Err(_) => self.abort(CallError::Panicked),
         }
     }
 }

@@ -110,7 +110,7 @@ impl<T> Future for DirectCall<'_, T> {
         let mut polled =
             match panics::poll(this.call.slot.shard(), this.call.path, this.call.context, &mut this.future, cx) {
                 Ok(polled) => polled,
-                Err(panic) => return this.fail(panic),
+                Err(_) => return this.fail(CallError::Panicked),
             };
         // The lease may have expired while the method was running, so check it again before responding (INV-1).
         if polled.is_ready()

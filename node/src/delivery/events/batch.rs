@@ -1,52 +1,45 @@
 //! In-order delivery of a batch of outbox entries that belong to the same stream.
 
+mod entry;
+
 use std::{mem, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
-use http::{HeaderMap, HeaderName, HeaderValue};
-use outpost_proto::{
-    delivery::{Attempts, DeliveryKind},
-    keys::metadata as keys,
-    shard::Key,
-};
-use prost::Message as _;
+use outpost_proto::delivery::Attempts;
 use tokio::time::timeout;
-use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Code, Status};
 
 use super::{
     Dispatcher,
-    lanes::{LanePermit, StreamStatus},
+    ending::final_report,
+    lanes::{LanePermit, StreamStatus, time_to_attempt, time_to_expiry},
 };
 use crate::{
-    context::headers,
     delivery::{
-        attempt::{self, Deliverable, DeliveryError, DeliveryInfo},
         attempts::{self, DeliveryOutcome},
-        call::{self, SavedCall},
+        reply::Outcome,
     },
     machine::probes::{self, SafetyRule},
     store::{
         engine::StoreError,
-        entry::{OutboxEntry, OutboxReport},
+        entry::{EntryUpdate, OutboxEntry, OutboxReport},
     },
     util::Backoff,
 };
+use entry::{CallResult, EntryDelivery};
 
 /// Delay before retrying a failed store request.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Backoff for attempts that never reached the receiver.
 const POSTPONE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+/// Delay before retrying a paused call. This is only a safeguard, since resuming the method reschedules its calls.
+const PAUSED_DELAY: Duration = Duration::from_secs(600);
 /// Number of times a failing bucket tries an unreachable receiver before yielding to other buckets.
 const MAX_POSTPONED_TRIES: u32 = 5;
 /// How long to wait for another commit that delivery results can be batched with. Committing them separately would
 /// delay the next entity write.
 const LINGER: Duration = Duration::from_millis(5);
-/// How long after activation to persist each delivery attempt in advance, for entries inherited from the previous
-/// owner.
-///
-/// One of these entries may have crashed the previous owner. Attempts are not persisted in advance after this period,
-/// because the extra write would double the cost of every event.
-const PROBATION: Duration = Duration::from_secs(10);
 
 /// A batch of entries being delivered. The lane permit is released on drop.
 pub(super) struct DeliveryBatch {
@@ -57,22 +50,26 @@ pub(super) struct DeliveryBatch {
     revision: u64,
     /// Delivery results that have not been written to the store yet.
     reports: Vec<OutboxReport>,
-    delivered: u64,
-    status: StreamStatus,
+    /// The calls that `reports` turns into replies, along with their outcomes.
+    replies: Vec<(Arc<OutboxEntry>, Outcome<Bytes>)>,
+    /// The number of entries that have ended and the state of the stream, once both are in the store.
+    progress: Option<(usize, StreamStatus)>,
+    /// The method that blocks the stream because it is paused.
+    paused_method: Option<String>,
 }
 
 impl DeliveryBatch {
     pub(super) fn new(dispatcher: Arc<Dispatcher>, permit: LanePermit, entries: Vec<Arc<OutboxEntry>>) -> Self {
         let revision = dispatcher.revision();
-        // Start out as `Retry`, so that the stream is reloaded from the store if the batch is cancelled.
         Self {
             dispatcher,
             permit,
             entries,
             revision,
             reports: Vec::new(),
-            delivered: 0,
-            status: StreamStatus::Retry(STORE_RETRY_DELAY),
+            replies: Vec::new(),
+            progress: None,
+            paused_method: None,
         }
     }
 
@@ -84,6 +81,14 @@ impl DeliveryBatch {
                 status = StreamStatus::Retry(Duration::ZERO);
                 break;
             }
+            // The wait for a permit can take hours, and a crash during that time would repeat the earlier calls.
+            if delivered > 0 && self.needs_permit(&entry) {
+                if self.save_reports(Duration::ZERO).await.is_err() {
+                    return;
+                }
+                let ended: Vec<_> = self.entries.drain(..mem::take(&mut delivered)).collect();
+                self.dispatcher.lanes.lock().count_ended(&self.permit, &ended);
+            }
             match self.deliver(&entry).await {
                 StreamStatus::Drained => delivered += 1,
                 blocked => status = blocked,
@@ -92,11 +97,13 @@ impl DeliveryBatch {
             if status != StreamStatus::Drained && !probes::is_broken(SafetyRule::DeliveryIsOrderedByKey) {
                 break;
             }
+            // The sender is waiting for this, and the next entry may be slow.
+            if !self.replies.is_empty() && self.save_reports(Duration::ZERO).await.is_err() {
+                return;
+            }
         }
-        // Progress only counts once it is in the store. Otherwise, keep the initial `Retry` status.
         if self.save_reports(LINGER).await.is_ok() {
-            self.delivered = delivered;
-            self.status = status;
+            self.progress = Some((delivered, status));
         }
     }
 
@@ -105,55 +112,95 @@ impl DeliveryBatch {
         self.dispatcher.revision() != self.revision
     }
 
-    async fn deliver(&mut self, entry: &OutboxEntry) -> StreamStatus {
-        let dispatcher = Arc::clone(&self.dispatcher);
-        let engine = &dispatcher.engine;
-        let tries = if self.permit.has_failed { MAX_POSTPONED_TRIES } else { 1 };
-        let mut delivery = EntryDelivery { batch: self, entry, is_marked: false, is_deleted: false };
-        let mut outcome = engine.attempt(&mut delivery, entry.attempts()).await;
-        // Hold on to the permit while retrying. This throttles calls to a receiver that is down and avoids reloading
-        // the entries from the store.
-        for failures in 1..tries {
-            let DeliveryOutcome::Postponed(attempts, _) = &outcome else { break };
-            if timeout(POSTPONE_BACKOFF.delay(failures), engine.context.draining()).await.is_ok()
-                || delivery.batch.is_stale()
-            {
-                break;
-            }
-            outcome = engine.attempt(&mut delivery, attempts.clone()).await;
-        }
+    fn needs_permit(&self, entry: &OutboxEntry) -> bool {
+        self.dispatcher.routes.queues.get(&entry.id.method).is_some_and(|queue| queue.has_limits())
+    }
 
-        let EntryDelivery { is_marked, is_deleted, .. } = delivery;
+    fn is_expired(&self, entry: &OutboxEntry) -> bool {
+        entry.id.deadline().is_some_and(|deadline| deadline <= self.dispatcher.engine.now())
+    }
+
+    async fn deliver(&mut self, entry: &Arc<OutboxEntry>) -> StreamStatus {
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let history = entry.attempts();
+        if self.is_expired(entry) {
+            return self.end(entry, dispatcher.expiry(entry, &history));
+        }
+        let mut delivery = EntryDelivery::new(self, entry);
+        let outcome = attempt(&dispatcher, &mut delivery, history.clone()).await;
+        let EntryDelivery { is_marked, is_in_doubt, result, last_error, .. } = delivery;
         match outcome {
-            DeliveryOutcome::Delivered => {
-                if !is_deleted {
-                    self.reports.push(OutboxReport { id: entry.id.clone(), attempts: None });
-                }
-                StreamStatus::Drained
-            }
+            DeliveryOutcome::Delivered => self.delivered(entry, &history, result),
             DeliveryOutcome::Postponed(attempts, reason) => {
-                self.record_error(&reason);
+                // A pause must not replace the error that made the operator pause the method.
+                let is_paused = dispatcher.engine.context.is_paused(&entry.id.method);
+                if !is_paused {
+                    self.record_error(entry, &reason);
+                }
+                if self.is_expired(entry) {
+                    return self.end(entry, dispatcher.expiry(entry, &Attempts { error: reason, ..attempts }));
+                }
                 // Clear the running flag, or the next attempt would be counted as following a crash.
                 if is_marked {
                     self.report(entry, &attempts);
                 }
+                if is_paused {
+                    self.paused_method = Some(entry.id.method.clone());
+                    return StreamStatus::Retry(PAUSED_DELAY.min(time_to_expiry(entry, dispatcher.engine.now())));
+                }
                 StreamStatus::Retry(POSTPONE_BACKOFF.delay(1))
             }
             DeliveryOutcome::Failed(attempts) | DeliveryOutcome::NextPeriod(attempts) => {
-                self.record_error(&attempts.error);
+                self.record_error(entry, &attempts.error);
+                if self.is_expired(entry) {
+                    return self.end(entry, dispatcher.expiry(entry, &attempts));
+                }
+                if attempts.is_dead_letter && entry.id.has_reply() {
+                    // Without a response, the attempt has either timed out or was interrupted by a crash.
+                    let code = if is_in_doubt { Code::DeadlineExceeded } else { Code::Unavailable };
+                    let status = last_error.unwrap_or_else(|| Status::new(code, &attempts.error));
+                    return self.end(entry, dispatcher.failure(entry, &attempts, status));
+                }
                 self.report(entry, &attempts);
-                let delay = attempts::time_to_retry(&attempts, engine.now());
+                if attempts::is_deferred(&attempts) {
+                    // Reading the entry again reschedules it without counting the wait as lag.
+                    return StreamStatus::Retry(Duration::ZERO);
+                }
+                let delay = time_to_attempt(entry, &attempts, dispatcher.engine.now());
                 if attempts.is_dead_letter { StreamStatus::DeadLetter } else { StreamStatus::Retry(delay) }
             }
         }
     }
 
-    fn record_error(&self, error: &str) {
-        self.dispatcher.lanes.lock().failed(&self.permit.receiver, error);
+    /// Handles the result of an attempt that ends its call. `history` describes the attempts before it.
+    fn delivered(&mut self, entry: &Arc<OutboxEntry>, history: &Attempts, result: CallResult) -> StreamStatus {
+        match result {
+            CallResult::Taken(outcome) => {
+                if entry.id.has_reply() {
+                    self.dispatcher.schedule_reply(entry, outcome.as_ref());
+                }
+                StreamStatus::Drained
+            }
+            CallResult::Ended(outcome) => self.end(entry, outcome),
+            CallResult::Refused(status) => self.end(entry, self.dispatcher.failure(entry, history, status)),
+        }
+    }
+
+    /// Ends a call that its receiver has not ended.
+    fn end(&mut self, entry: &Arc<OutboxEntry>, outcome: Outcome<Bytes>) -> StreamStatus {
+        self.reports.push(final_report(entry, &outcome));
+        if entry.id.has_reply() {
+            self.replies.push((Arc::clone(entry), outcome));
+        }
+        StreamStatus::Drained
+    }
+
+    fn record_error(&self, entry: &OutboxEntry, error: &str) {
+        self.dispatcher.lanes.lock().failed(&self.permit.lane, Some(&entry.id.method), error);
     }
 
     fn report(&mut self, entry: &OutboxEntry, attempts: &Attempts) {
-        self.reports.push(OutboxReport { id: entry.id.clone(), attempts: Some(attempts.clone()) });
+        self.reports.push(OutboxReport { id: entry.id.clone(), update: EntryUpdate::Attempts(attempts.clone()) });
     }
 
     async fn save_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
@@ -162,7 +209,13 @@ impl DeliveryBatch {
         }
         // Box the future so that it doesn't inflate batches to durable receivers, which delete their own entries and
         // never get here.
-        self.write_reports(linger).boxed().await
+        self.write_reports(linger).boxed().await?;
+        for (call, outcome) in mem::take(&mut self.replies) {
+            // A late attempt may have succeeded before our report of a failure, so only the store knows that outcome.
+            let is_certain = matches!(outcome, Outcome::Done(_));
+            self.dispatcher.schedule_reply(&call, is_certain.then_some(&outcome));
+        }
+        Ok(())
     }
 
     /// Writes the pending results to the store, retrying until it succeeds or the instance starts draining.
@@ -171,7 +224,8 @@ impl DeliveryBatch {
     async fn write_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
         let reports: Arc<[OutboxReport]> = mem::take(&mut self.reports).into();
         while let Err(error) = self.dispatcher.rows.report(Arc::clone(&reports), linger).await {
-            self.record_error(&format!("failed to store the delivery result: {error}"));
+            let text = format!("failed to store the delivery result: {error}");
+            self.dispatcher.lanes.lock().failed(&self.permit.lane, None, &text);
             if timeout(STORE_RETRY_DELAY, self.dispatcher.engine.context.draining()).await.is_ok() {
                 return Err(error);
             }
@@ -180,67 +234,44 @@ impl DeliveryBatch {
     }
 }
 
+/// Makes an attempt, and a few more if the bucket is failing and they don't reach the receiver.
+async fn attempt(dispatcher: &Dispatcher, delivery: &mut EntryDelivery<'_>, history: Attempts) -> DeliveryOutcome {
+    let engine = &dispatcher.engine;
+    let tries = if delivery.batch.permit.has_failed { MAX_POSTPONED_TRIES } else { 1 };
+    let mut outcome = engine.attempt(delivery, history).await;
+    // Hold on to the permit while retrying. This throttles calls to a receiver that is down and avoids reloading the
+    // entries from the store.
+    for failures in 1..=tries {
+        let DeliveryOutcome::Postponed(attempts, _) = &outcome else { break };
+        delivery.postponed();
+        if failures == tries
+            || engine.context.is_paused(&delivery.entry.id.method)
+            || delivery.batch.is_expired(delivery.entry)
+            || dispatcher.lanes.lock().is_crowded(&delivery.batch.permit)
+            || timeout(POSTPONE_BACKOFF.delay(failures), engine.context.draining()).await.is_ok()
+            || delivery.batch.is_stale()
+        {
+            break;
+        }
+        outcome = engine.attempt(delivery, attempts.clone()).await;
+    }
+    outcome
+}
+
 impl Drop for DeliveryBatch {
     fn drop(&mut self) {
-        let stream = &self.entries[0].id.stream;
-        self.dispatcher.update(|lanes, now| lanes.finish_batch(&self.permit, stream, self.delivered, self.status, now));
-    }
-}
-
-struct EntryDelivery<'a> {
-    batch: &'a mut DeliveryBatch,
-    entry: &'a OutboxEntry,
-    /// Whether the entry might already be marked as running in the store.
-    is_marked: bool,
-    /// Whether the receiver deleted the entry as part of its own commit.
-    is_deleted: bool,
-}
-
-#[async_trait::async_trait]
-impl Deliverable for EntryDelivery<'_> {
-    fn details(&self) -> DeliveryInfo {
-        DeliveryInfo {
-            kind: DeliveryKind::Call,
-            name: self.entry.id.method.clone(),
-            key: Some(Key::new(&self.entry.key)),
-            idempotency_key: self.entry.id.idempotency_key(),
-            timeout: None,
-        }
-    }
-
-    async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
-        let (activated, activated_at) = *self.batch.dispatcher.activated.lock();
-        let is_on_probation = self.entry.sent_at < activated_at && activated.elapsed() < PROBATION;
-        // Skip the write if an earlier try already made it, or if there is no reason to suspect this entry of causing a
-        // crash.
-        if self.is_marked || (running.crashes == 0 && !is_on_probation) {
-            return Ok(());
-        }
-        self.is_marked = true;
-        self.batch.report(self.entry, running);
-        self.batch.save_reports(Duration::ZERO).await.map_err(|error| DeliveryError::Postponed(error.to_string()))
-    }
-
-    async fn run(&mut self, call_id: &str, timeout: Duration) -> Result<(), DeliveryError> {
-        let OutboxEntry { id, request, trace, .. } = self.entry;
-        let mut metadata = MetadataMap::new();
-        metadata.insert_bin(headers::OUTBOX_ENTRY, MetadataValue::from_bytes(&id.encode_to_vec()));
-        let mut extra: HeaderMap = metadata.into_headers();
-        let key = attempt::idempotency_key(call_id).expect("attempt call IDs always contain an idempotency key");
-        extra.insert(
-            HeaderName::from_static(keys::IDEMPOTENCY_KEY),
-            HeaderValue::try_from(key).expect("idempotency keys are ASCII"),
-        );
-
-        let Dispatcher { engine, channel, .. } = &*self.batch.dispatcher;
-        let call = SavedCall { method: &id.method, request, trace, call_id, timeout, headers: extra };
-        let status = call.send(&engine.context, channel, "delivery").await;
-
-        // Compare the nonce, because the method may have forwarded response headers from a nested call.
-        self.is_deleted = status.metadata().get(headers::OUTBOX_TAKEN) == Some(&id.nonce.into());
-        if self.is_deleted {
-            return Ok(());
-        }
-        call::result(&status)
+        self.dispatcher.update(|lanes, now| {
+            if self.progress.is_none() {
+                lanes.distrust_history();
+            }
+            // If the batch was cancelled or could not save its results, reload the stream from the store.
+            let (delivered, mut status) = self.progress.unwrap_or((0, StreamStatus::Retry(STORE_RETRY_DELAY)));
+            if let Some(method) = self.paused_method.take()
+                && !self.dispatcher.wait_for_resume(method)
+            {
+                status = StreamStatus::Retry(Duration::ZERO);
+            }
+            lanes.finish_batch(&self.permit, &self.entries, delivered, status, now);
+        });
     }
 }

@@ -1,15 +1,15 @@
 //! Scheduling of a shard's outbox entries. This module performs no I/O.
 //!
 //! ```text
-//! lane (a receiving module) ─▶ bucket (a hash of sending keys) ─▶ stream (one sending key, one receiving key)
+//! receiver (a module) ─▶ lane ─▶ bucket (a hash of sending keys) ─▶ stream (one sending key, one receiving key)
 //! ```
+//!
+//! A receiver's methods share one lane, except that a method with limits or a queue key has a dedicated lane for each
+//! key. Replies have their own receiver.
 //!
 //! Entries within a stream are delivered in order, while different streams are delivered concurrently. New entries are
 //! buffered in their bucket's inbox. If the inbox is full or a stream is blocked, the entries stay in the store and the
 //! bucket schedules a paginated *scan* instead, which keeps memory usage independent of the backlog size.
-//!
-//! Buckets whose last delivery failed are limited to half of a lane's concurrency, so that one unavailable receiver
-//! shard cannot starve the others.
 //!
 //! **Invariant:** an entry is added to an inbox only if all earlier entries in its stream are delivered, in flight or
 //! already in the inbox.
@@ -18,6 +18,8 @@
 //! it again.
 
 mod bucket;
+mod lane;
+mod receiver;
 #[cfg(test)]
 mod tests;
 
@@ -25,128 +27,52 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::Arc,
-    time::Duration,
 };
 
-use outpost_proto::{admin::v1::Backlog, delivery::DeliveryKind, id::Timestamp};
+use outpost_proto::{admin::v1::Backlog, id::Timestamp};
 
 use crate::store::{
-    entry::OutboxEntry,
-    outbox::{BucketSummary, EntryPage},
+    entry::{EntryId, OutboxEntry, REPLY_LANE},
+    outbox::BucketSummary,
+    outbox_pages::EntryPage,
 };
-use bucket::{Bucket, min_option};
-pub(super) use bucket::{BucketCursor, StreamStatus};
-
-/// Time elapsed since the shard was started.
-pub(super) type ShardTime = Duration;
+pub(super) use bucket::{BucketCursor, ShardTime, StreamStatus, time_to_attempt, time_to_expiry};
+pub(super) use lane::{LanePermit, LaneWork};
+use receiver::Receiver;
 
 #[derive(Debug)]
 pub(super) struct Lanes {
-    lanes: BTreeMap<String, ReceiverLane>,
+    receivers: BTreeMap<String, Receiver>,
     /// Maximum number of concurrent reads and batches per lane.
     concurrency: usize,
-    /// Maximum size of the new entries buffered by each lane, in bytes.
+    /// Maximum size of the new entries buffered for each receiver, in bytes.
     buffer_bytes: usize,
     /// Sequence number to assign to the next entry.
     next_number: i64,
     /// Sequence number at which half of the available ones have been used.
     halfway_number: i64,
+    /// Entries with a lower sequence number may have had attempts that the store doesn't know about.
+    first_trusted_number: i64,
+    /// The streams that have a deadline and a batch in flight.
+    running_deadlines: BTreeSet<Vec<u8>>,
 }
 
-#[derive(Debug, Default)]
-struct ReceiverLane {
-    /// Buckets indexed by key hash. They are boxed because most events insert and remove a bucket, which shifts the
-    /// map's values.
-    buckets: BTreeMap<u16, Box<Bucket>>,
-    healthy: BucketQueue,
-    failing: BucketQueue,
-    /// Total size of the entries in all inboxes, in bytes.
-    bytes: usize,
-    /// Approximate number of undelivered entries.
-    waiting: u64,
-    delivered: u64,
-    /// Error message from the most recent failed attempt.
-    error: String,
-}
-
-#[derive(Debug, Default)]
-struct BucketQueue {
-    /// Buckets with pending work, ordered by due time.
-    waiting: BTreeSet<(ShardTime, u16)>,
-    running: usize,
-}
-
-/// A permit to run one read or batch for a bucket. Each permit counts against the lane's concurrency limit.
-#[derive(Debug)]
-pub(super) struct LanePermit {
-    pub(super) receiver: String,
-    pub(super) hash: u16,
-    pub(super) has_failed: bool,
-}
-
-#[derive(Debug)]
-pub(super) enum LaneWork {
-    /// Read a page of the bucket's entries from the store. The caller must then call [`Lanes::finish_read`].
-    Read(BucketCursor),
-    /// Deliver entries from a single stream in order. The caller must then call [`Lanes::finish_batch`].
-    Batch(Vec<Arc<OutboxEntry>>),
-}
-
-impl ReceiverLane {
-    fn queue(&mut self, has_failed: bool) -> &mut BucketQueue {
-        if has_failed { &mut self.failing } else { &mut self.healthy }
-    }
-
-    fn running(&self) -> usize {
-        self.healthy.running + self.failing.running
-    }
-
-    /// Returns the due time and hash of the next bucket to process, or `None` if the lane is idle or at capacity.
-    fn next(&self, concurrency: usize) -> Option<(ShardTime, u16)> {
-        if self.running() >= concurrency {
-            return None;
-        }
-        // Reserve half of the permits for healthy buckets, so that failing ones cannot starve them.
-        if self.failing.running >= concurrency / 2 {
-            return self.healthy.waiting.first().copied();
-        }
-        min_option(self.healthy.waiting.first(), self.failing.waiting.first()).copied()
-    }
-
-    /// Applies `change` to a bucket and updates the queues and byte count to match.
-    fn change<T>(&mut self, hash: u16, change: impl FnOnce(&mut Bucket) -> T) -> T {
-        let Self { buckets, healthy, failing, .. } = self;
-        let bucket = buckets.entry(hash).or_default();
-        let before = (bucket.due(), bucket.has_failed);
-        self.bytes -= bucket.bytes();
-        let changed = change(bucket);
-        self.bytes += bucket.bytes();
-        let after = (bucket.due(), bucket.has_failed);
-        if before != after {
-            if let (Some(at), has_failed) = before {
-                let queue = if has_failed { &mut *failing } else { &mut *healthy };
-                queue.waiting.remove(&(at, hash));
-            }
-            if let (Some(at), has_failed) = after {
-                let queue = if has_failed { failing } else { healthy };
-                queue.waiting.insert((at, hash));
-            }
-        }
-        if bucket.is_empty() {
-            buckets.remove(&hash);
-        }
-        if self.buckets.is_empty() {
-            // The count is approximate, so reset it whenever the lane is known to be empty.
-            self.waiting = 0;
-            self.error.clear();
-        }
-        changed
-    }
+/// Returns the name of the receiver that a lane belongs to.
+fn receiver_of(lane: &str) -> &str {
+    lane.split_once('/').map_or(lane, |(receiver, _)| receiver)
 }
 
 impl Lanes {
     pub(super) fn new(concurrency: usize, buffer_bytes: usize) -> Self {
-        Self { lanes: BTreeMap::new(), concurrency, buffer_bytes, next_number: 0, halfway_number: i64::MAX }
+        Self {
+            receivers: BTreeMap::new(),
+            concurrency,
+            buffer_bytes,
+            next_number: 0,
+            halfway_number: i64::MAX,
+            first_trusted_number: 0,
+            running_deadlines: BTreeSet::new(),
+        }
     }
 
     /// Creates lanes for entries that the module writes in its own database transactions.
@@ -157,10 +83,15 @@ impl Lanes {
         Self { next_number: i64::MAX, ..Self::new(concurrency, 0) }
     }
 
+    pub(super) fn concurrency(&self) -> usize {
+        self.concurrency
+    }
+
     /// Sets the sequence numbers to assign to new entries. They must be higher than those of all stored entries.
     pub(super) fn use_numbers(&mut self, numbers: Range<i64>) {
         self.next_number = self.next_number.max(numbers.start);
         self.halfway_number = numbers.start.midpoint(numbers.end);
+        self.distrust_history();
     }
 
     /// Returns `true` if the shard should be activated again to get more sequence numbers.
@@ -168,92 +99,155 @@ impl Lanes {
         self.next_number > self.halfway_number
     }
 
-    fn lane(&mut self, receiver: &str) -> &mut ReceiverLane {
-        if !self.lanes.contains_key(receiver) {
-            self.lanes.insert(receiver.to_owned(), ReceiverLane::default());
-        }
-        self.lanes.get_mut(receiver).expect("the lane was inserted above")
+    /// Records that the existing entries may have had attempts that are missing from their stored history.
+    pub(super) fn distrust_history(&mut self) {
+        self.first_trusted_number = self.next_number;
     }
 
-    /// Returns the approximate number of undelivered entries for `receiver`.
-    pub(super) fn waiting(&self, receiver: &str) -> u64 {
-        self.lanes.get(receiver).map_or(0, |lane| lane.waiting)
+    pub(super) fn has_full_history(&self, id: &EntryId) -> bool {
+        id.number >= self.first_trusted_number
+    }
+
+    fn receiver(&mut self, lane: &str) -> &mut Receiver {
+        let name = receiver_of(lane);
+        if !self.receivers.contains_key(name) {
+            self.receivers.insert(name.to_owned(), Receiver::new(self.concurrency));
+        }
+        self.receivers.get_mut(name).expect("the receiver was inserted above")
+    }
+
+    /// Returns the approximate number of undelivered entries for the module `receiver`.
+    pub(super) fn pending(&self, receiver: &str) -> u64 {
+        self.receivers.get(receiver).map_or(0, Receiver::pending)
     }
 
     /// Allocates a sequence number for an entry that is about to be committed.
     ///
     /// The caller must call [`Lanes::finish_save`] once the commit completes or is cancelled.
-    pub(super) fn begin_save(&mut self, receiver: &str, hash: u16) -> i64 {
+    pub(super) fn begin_save(&mut self, lane: &str, hash: u16) -> i64 {
         let number = self.next_number;
         self.next_number += 1;
-        self.lane(receiver).change(hash, |bucket| bucket.unsaved.push(number));
+        self.receiver(lane).change_bucket(lane, hash, |bucket| bucket.unsaved.push(number));
         number
     }
 
-    /// Records that an entry's commit has finished.
+    /// Records that the commit that wrote an entry has finished. `time` is the current cluster time.
     ///
     /// If `is_saved` is `false`, the outcome is unknown and the store is scanned to find out whether the entry exists.
-    pub(super) fn finish_save(&mut self, entry: Arc<OutboxEntry>, is_saved: bool, now: ShardTime) {
+    pub(super) fn finish_save(&mut self, entry: &Arc<OutboxEntry>, is_saved: bool, now: ShardTime, time: Timestamp) {
         let buffer_bytes = self.buffer_bytes;
-        let lane = self.lane(&entry.id.receiver);
-        let can_buffer = is_saved && lane.bytes < buffer_bytes;
-        lane.waiting += u64::from(is_saved);
-        lane.change(entry.id.hash(), |bucket| bucket.add(entry, can_buffer, now));
+        let EntryId { receiver: lane, method, .. } = &entry.id;
+        let receiver = self.receiver(lane);
+        let can_buffer = is_saved && receiver.bytes < buffer_bytes;
+        receiver.change_bucket(lane, entry.id.hash(), |bucket| bucket.add(entry, can_buffer, now, time));
+        receiver.count_added(lane, method, u64::from(is_saved));
     }
 
-    /// Schedules a scan for an entry that the module may have written in its own transaction.
-    pub(super) fn written(&mut self, receiver: &str, hash: u16, sent_at: Timestamp, now: ShardTime) {
-        let lane = self.lane(receiver);
-        lane.waiting += 1;
-        lane.change(hash, |bucket| bucket.scan_at(now, Some(sent_at)));
+    /// Schedules a scan for an entry that was probably written without passing through the lanes.
+    pub(super) fn written(&mut self, lane: &str, method: &str, hash: u16, sent_at: Timestamp, now: ShardTime) {
+        let receiver = self.receiver(lane);
+        receiver.change_bucket(lane, hash, |bucket| bucket.scan_at(now, Some(sent_at)));
+        receiver.count_added(lane, method, 1);
+    }
+
+    /// Records that an entry was ended in the store while it was waiting in its lane.
+    pub(super) fn removed(&mut self, id: &EntryId, now: ShardTime) {
+        let receiver = self.receiver(&id.receiver);
+        receiver.change_bucket(&id.receiver, id.hash(), |bucket| bucket.reload(now));
+        receiver.count_delivered(&id.receiver, &id.method);
     }
 
     /// Discards all buffered entries and schedules a rescan, in case the stored entries have been modified.
     pub(super) fn invalidate(&mut self, now: ShardTime) {
-        for lane in self.lanes.values_mut() {
-            for hash in lane.buckets.keys().copied().collect::<Vec<_>>() {
-                lane.change(hash, |bucket| bucket.invalidate(now));
-            }
+        for receiver in self.receivers.values_mut() {
+            receiver.invalidate(now);
         }
     }
 
     /// Resets the lanes from a summary of the shard's stored entries and schedules a scan of every bucket.
-    pub(super) fn apply_summary(&mut self, buckets: &[BucketSummary], now: ShardTime) {
+    pub(super) fn apply_summary(&mut self, buckets: &[BucketSummary], now: ShardTime, time: Timestamp) {
         self.invalidate(now);
-        for lane in self.lanes.values_mut() {
-            lane.waiting = 0;
+        for receiver in self.receivers.values_mut() {
+            receiver.reset_counts();
         }
-        for summary in buckets {
-            let lane = self.lane(&summary.receiver);
-            lane.waiting += summary.entries;
-            lane.change(summary.hash, |bucket| {
-                bucket.scan_at(now, (summary.dead_letters == 0).then_some(summary.oldest));
-                bucket.dead_letters = summary.dead_letters;
+        for BucketSummary { hash, receiver: lane, method, entries, oldest, dead_letters } in buckets {
+            let receiver = self.receiver(lane);
+            // Backdate the scan, so that the oldest entries are delivered first.
+            let due = now.saturating_sub(time.saturating_duration_since(*oldest));
+            receiver.change_bucket(lane, *hash, |bucket| {
+                bucket.scan_at(due, (*dead_letters == 0).then_some(*oldest));
+                bucket.dead_letters.add(method, *dead_letters);
             });
+            receiver.count_added(lane, method, *entries);
         }
     }
 
     /// Returns the earliest time at which more work can be started.
     pub(super) fn next(&self) -> Option<ShardTime> {
-        self.lanes.values().filter_map(|lane| lane.next(self.concurrency)).map(|(at, _)| at).min()
+        self.receivers.values().filter_map(Receiver::next).min()
+    }
+
+    /// Returns `true` if work that was due at `time` has not been started yet.
+    pub(super) fn is_behind(&self, time: ShardTime) -> bool {
+        self.receivers.values().any(|receiver| receiver.is_behind(time))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.receivers.values().all(Receiver::is_empty)
+    }
+
+    /// Returns `true` if the commit that writes an entry is still in flight.
+    pub(super) fn is_unsaved(&self, id: &EntryId) -> bool {
+        let bucket = self.receivers.get(receiver_of(&id.receiver)).and_then(|it| it.bucket(&id.receiver, id.hash()));
+        bucket.is_some_and(|bucket| bucket.unsaved.contains(&id.number))
+    }
+
+    /// Returns the streams that have a deadline and a batch in flight.
+    pub(super) fn running_deadlines(&self) -> BTreeSet<Vec<u8>> {
+        self.running_deadlines.clone()
     }
 
     /// Claims the next piece of work that is due at `now`, if any.
     pub(super) fn begin(&mut self, now: ShardTime) -> Option<(LanePermit, LaneWork)> {
-        for (receiver, lane) in &mut self.lanes {
-            let Some((at, hash)) = lane.next(self.concurrency) else { continue };
-            if at > now {
-                continue;
-            }
-            let has_failed = lane.buckets[&hash].has_failed;
-            lane.queue(has_failed).running += 1;
-            let work = lane.change(hash, |bucket| match bucket.begin_batch(now) {
-                Some(entries) => LaneWork::Batch(entries),
-                None => LaneWork::Read(bucket.begin_read(at, self.next_number)),
-            });
-            return Some((LanePermit { receiver: receiver.clone(), hash, has_failed }, work));
+        let (permit, work) = self.receivers.values_mut().find_map(|receiver| receiver.begin(now, self.next_number))?;
+        if let LaneWork::Batch(entries) = &work
+            && entries[0].id.deadline().is_some()
+        {
+            self.running_deadlines.insert(entries[0].id.stream.clone());
         }
-        None
+        Some((permit, work))
+    }
+
+    /// Records that a batch needs a permit for another attempt.
+    pub(super) fn block(&mut self, permit: &mut LanePermit, now: ShardTime) {
+        let name = Arc::clone(&permit.lane);
+        self.receiver(&name).change_lane(&name, |lane| lane.block(permit, now));
+    }
+
+    /// Records that a batch is waiting for a limit, and cannot start before `until`.
+    ///
+    /// If permits are scarce, the lane is parked until then, and the batch is expected to give up its permit.
+    pub(super) fn throttled(&mut self, permit: &LanePermit, until: ShardTime) {
+        let receiver = self.receiver(&permit.lane);
+        let parks = receiver.is_contended();
+        receiver.change_lane(&permit.lane, |lane| lane.throttled(permit, until, parks));
+    }
+
+    /// Records that a batch is within its limits, which lets the next batch of a dedicated lane start.
+    pub(super) fn admitted(&mut self, permit: &mut LanePermit) {
+        let name = Arc::clone(&permit.lane);
+        self.receiver(&name).change_lane(&name, |lane| lane.admitted(permit));
+    }
+
+    /// Stops counting a batch against its lane's concurrency limit, because it is stuck behind other calls.
+    pub(super) fn stalled(&mut self, permit: &mut LanePermit) {
+        let name = Arc::clone(&permit.lane);
+        self.receiver(&name).change_lane(&name, |lane| lane.stalled(permit));
+    }
+
+    /// Returns `true` if other lanes of the same receiver cannot start until a batch like this one makes room.
+    pub(super) fn is_crowded(&mut self, permit: &LanePermit) -> bool {
+        self.receiver(&permit.lane).is_crowded(&permit.lane)
     }
 
     /// Completes a page read and releases its permit.
@@ -267,52 +261,58 @@ impl Lanes {
         now: ShardTime,
         time: Timestamp,
     ) {
-        let lane = self.lane(&permit.receiver);
-        lane.queue(permit.has_failed).running -= 1;
-        lane.change(permit.hash, |bucket| match page {
-            Some(page) => bucket.apply_page(cursor, page, now, time),
-            None => bucket.read_failed(now),
+        if page.as_ref().is_some_and(|page| page.has_replies) {
+            self.receiver(REPLY_LANE).change_bucket(REPLY_LANE, permit.hash, |bucket| bucket.scan_at(now, None));
+        }
+        self.receiver(&permit.lane).change_lane(&permit.lane, |lane| {
+            lane.finish(permit, |bucket| match page {
+                Some(page) => bucket.apply_page(cursor, page, now, time),
+                None => bucket.read_failed(now),
+            });
         });
     }
 
-    /// Completes a batch and releases its permit. `delivered` is the number of entries that were delivered
-    /// successfully.
+    /// Completes a batch and releases its permit. The first `delivered` entries have ended, and `status` applies to the
+    /// next one.
     pub(super) fn finish_batch(
         &mut self,
         permit: &LanePermit,
-        stream: &[u8],
-        delivered: u64,
+        entries: &[Arc<OutboxEntry>],
+        delivered: usize,
         status: StreamStatus,
         now: ShardTime,
     ) {
-        let lane = self.lane(&permit.receiver);
-        lane.queue(permit.has_failed).running -= 1;
-        lane.waiting = lane.waiting.saturating_sub(delivered);
-        lane.delivered += delivered;
-        lane.change(permit.hash, |bucket| bucket.end_batch(stream, status, now));
+        let last = &entries[delivered.min(entries.len() - 1)].id;
+        self.running_deadlines.remove(&last.stream);
+        self.count_ended(permit, &entries[..delivered]);
+        let receiver = self.receiver(&permit.lane);
+        receiver.change_lane(&permit.lane, |lane| lane.finish(permit, |bucket| bucket.end_batch(last, status, now)));
     }
 
-    /// Records the latest delivery error for `receiver`, to be shown in status output.
-    pub(super) fn failed(&mut self, receiver: &str, error: &str) {
-        error.clone_into(&mut self.lane(receiver).error);
+    /// Counts entries of a batch that have ended in the store.
+    pub(super) fn count_ended(&mut self, permit: &LanePermit, entries: &[Arc<OutboxEntry>]) {
+        let receiver = self.receiver(&permit.lane);
+        for entry in entries {
+            receiver.count_delivered(&permit.lane, &entry.id.method);
+        }
     }
 
-    /// Returns a backlog summary for each lane. `time` is the current cluster time.
+    /// Records the start or the end of an attempt.
+    pub(super) fn set_running(&mut self, id: &EntryId, is_running: bool) {
+        self.receiver(&id.receiver).count_running(&id.method, is_running);
+    }
+
+    /// Records the latest error in a lane, to be shown in status output.
+    pub(super) fn failed(&mut self, lane: &str, method: Option<&str>, error: &str) {
+        self.receiver(lane).record_error(method, error);
+    }
+
+    /// Returns a backlog summary for each receiver. `time` is the current cluster time.
     pub(super) fn describe(&self, now: ShardTime, time: Timestamp) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
-        for (receiver, lane) in &self.lanes {
-            let oldest = lane.buckets.values().filter_map(|bucket| bucket.oldest()).min();
-            let next = if lane.running() > 0 { Some(now) } else { lane.next(usize::MAX).map(|(at, _)| at) };
-            backlogs.push(Backlog {
-                kind: DeliveryKind::Call.as_str().to_owned(),
-                target: receiver.clone(),
-                waiting: lane.waiting,
-                dead_letters: lane.buckets.values().map(|bucket| bucket.dead_letters).sum(),
-                delivered: lane.delivered,
-                lag_ms: oldest.map(|oldest| time.millis_since(oldest)),
-                error: lane.error.clone(),
-                next_attempt_ms: next.map(|at| at.saturating_sub(now).as_millis() as u64),
-            });
+        for (name, receiver) in &self.receivers {
+            let target = if name == REPLY_LANE { "(replies)" } else { name };
+            backlogs.push(Backlog { target: target.to_owned(), ..receiver.describe(now, time) });
         }
         backlogs
     }

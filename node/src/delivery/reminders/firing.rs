@@ -14,7 +14,7 @@ use super::{Reminders, reminder::SavedReminder, schedule::Alarm};
 use crate::{
     context::error::CallError,
     delivery::{
-        attempt::{Deliverable, DeliveryError, DeliveryInfo},
+        attempt::{Deliverable, DeliveryError, DeliveryInfo, DeliveryOverrides},
         attempts::DeliveryOutcome,
         call::{self, SavedCall},
         source::MISSING_METHOD_PREFIX,
@@ -127,7 +127,7 @@ impl Deliverable for Firing {
             name: self.alarm.reminder.name.clone(),
             key: Some(self.key.clone()),
             idempotency_key: self.alarm.reminder.firing(),
-            timeout: None,
+            overrides: DeliveryOverrides::default(),
         }
     }
 
@@ -169,7 +169,7 @@ impl Deliverable for Firing {
         let SavedReminder { method, request, trace, .. } = &self.alarm.reminder;
         self.reminders.schedule.expect_call(&self.key, call_id);
         let call = SavedCall { method, request, trace, call_id, timeout, headers: HeaderMap::new() };
-        let status = call.send(context, &context.channel(), "reminder").await;
+        let status = call.send(context, &context.channel(), "reminder").await.status;
         // If the firing is no longer pending, treat it as delivered. A method can commit and still return an error.
         if self.is_pending() { call::result(&status) } else { Ok(()) }
     }

@@ -13,7 +13,11 @@ use prost::Message;
 use tonic::Status;
 
 use crate::{
-    delivery::{attempt, call::Call, cron::Cron},
+    delivery::{
+        attempt,
+        call::{Call, CallOptions},
+        cron::Cron,
+    },
     host::deliveries::DeliverySelector,
 };
 
@@ -69,18 +73,20 @@ enum Recurrence {
     Cron(String),
 }
 
-impl From<Call> for Reminder {
-    fn from(call: Call) -> Self {
-        Self { call, due: None, recurrence: None }
+impl<Req, Res, const METHOD: u32> From<Call<Req, Res, METHOD>> for Reminder {
+    fn from(call: Call<Req, Res, METHOD>) -> Self {
+        Self { call: call.untyped(), due: None, recurrence: None }
     }
 }
 
 impl Call {
     /// Returns the call for an [`EXPIRY`] reminder.
     pub(crate) fn expiry(key: &Key) -> Self {
-        Self { method: String::new(), key: Some(key.clone()), request: Bytes::new(), trace: String::new() }
+        Self::from_parts(String::new(), Some(key.clone()), Bytes::new(), String::new())
     }
+}
 
+impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     /// Converts this call into a reminder that fires once after `delay`.
     ///
     /// The delay is measured from the time the method that schedules the reminder returns.
@@ -121,7 +127,12 @@ impl Reminder {
     }
 
     pub(crate) fn into_saved(self, name: &str, entity: &Key) -> Result<SavedReminder, Status> {
-        let Call { method, key, request, trace } = self.call;
+        let Call { method, key, request, trace, options, .. } = self.call;
+        if options != CallOptions::default() {
+            return Err(Status::internal(format!(
+                "invalid reminder `{name}`: `reply_to`, `within`, `delay` and `unordered` only apply to one-way calls"
+            )));
+        }
         if key.as_ref() != Some(entity) {
             return Err(Status::internal(format!(
                 "invalid reminder `{name}`: the request key must match the entity's key ({entity:?})"

@@ -19,6 +19,10 @@ pub(crate) enum AdminError {
     ModuleNotFound { name: String, known: Vec<String> },
     #[error("shard `{name}` not found (available shards: {known})")]
     ShardNotFound { name: String, known: String },
+    #[error("method `{name}` not found; {}", method_hint(.similar))]
+    MethodNotFound { name: String, similar: Vec<String> },
+    #[error("method name `{name}` is ambiguous; specify `{}`", .matches.join("` or `"))]
+    AmbiguousMethod { name: String, matches: Vec<String> },
     #[error("this operation applies to a whole module; specify `{}` instead of shard `{}`", .0.module(), .0)]
     NotForShard(ModuleName),
     #[error("cannot split `{module}`: {problem}")]
@@ -104,6 +108,14 @@ impl AdminError {
     }
 }
 
+fn method_hint(similar: &[String]) -> String {
+    if similar.is_empty() {
+        "expected SERVICE/METHOD, as listed by `outpost delivery list`".to_owned()
+    } else {
+        format!("did you mean `{}`?", similar.join("` or `"))
+    }
+}
+
 /// The reason a move request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
@@ -180,10 +192,12 @@ impl From<AdminError> for Status {
         let code = match &error {
             AdminError::ModuleNotFound { .. }
             | AdminError::ShardNotFound { .. }
+            | AdminError::MethodNotFound { .. }
             | AdminError::NodeNotFound { .. }
             | AdminError::PrefixNotDeleted(_)
             | AdminError::VersionNotFound { .. } => Code::NotFound,
             AdminError::NotForShard(_)
+            | AdminError::AmbiguousMethod { .. }
             | AdminError::TooLong { .. }
             | AdminError::UnknownFormat(_)
             | AdminError::InvalidClusterId(_)

@@ -11,7 +11,7 @@ use outpost_proto::{
     id::{ModuleName, NodeId, RaftId, Timestamp},
 };
 
-use super::{causes, external, summary};
+use super::{causes, external, pauses, summary};
 use crate::{
     consensus::{Forecast, Leadership, view},
     machine::probes::{self, SafetyRule},
@@ -96,6 +96,7 @@ pub(crate) fn cluster(
         problems: faults,
         crashed,
         notes: orphans(state, now).collect(),
+        paused_methods: pauses::list(state),
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use outpost_proto::admin::v1::SupervisedModule;
+use outpost_placement::State;
+use outpost_proto::admin::v1::{MethodBacklog, SupervisedModule};
 use prometheus_client::registry::Unit;
 
 use super::page::{Labels, MetricDescriptor, MetricsEncoder};
@@ -58,7 +59,7 @@ pub(super) fn write(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule])
     }
     let descriptor = MetricDescriptor(
         "deliveries_pending",
-        "Number of events, one-way calls, reminders and jobs that are due but undelivered, including dead letters.",
+        "Number of events, one-way calls, reminders and jobs that are undelivered, including delayed calls and dead letters.",
     );
     page.gauge(descriptor, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.waiting)))?;
     let descriptor = MetricDescriptor(
@@ -72,6 +73,7 @@ pub(super) fn write(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule])
     );
     let lags = backlogs.iter().map(|(labels, backlog)| (*labels, backlog.lag_ms.unwrap_or_default() as f64 / 1000.0));
     page.gauge_in(Unit::Seconds, descriptor, lags)?;
+    write_methods(page, modules)?;
     let descriptor = MetricDescriptor(
         "module_problem_failures",
         "Total number of failures that caused or prolonged a module problem, by kind.",
@@ -86,6 +88,43 @@ pub(super) fn write(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule])
     page.gauge_in(Unit::Seconds, descriptor, ages)?;
 
     write_tasks_and_stalls(page, modules)
+}
+
+fn write_methods(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule]) -> fmt::Result {
+    let mut methods = Vec::new();
+    for module in modules {
+        // A method can receive both calls and replies from one module, but must not produce duplicate series.
+        let parts = module.backlogs.iter().flat_map(|backlog| backlog.methods.iter().cloned()).collect();
+        methods.extend(MethodBacklog::merged(parts).into_iter().map(|calls| (&*module.name, calls)));
+    }
+    let mut samples = Vec::new();
+    for (module, calls) in &methods {
+        for (state, count) in [
+            ("waiting", calls.waiting()),
+            ("running", calls.running),
+            ("throttled", calls.throttled),
+            ("dead-letter", calls.dead_letters),
+        ] {
+            samples.push((
+                [("module", *module), ("method", calls.method.trim_start_matches('/')), ("state", state)],
+                count,
+            ));
+        }
+    }
+    let descriptor = MetricDescriptor(
+        "deliveries_calls",
+        "Number of unfinished events, one-way calls, replies and enqueued calls, by receiving method and state.",
+    );
+    page.gauge(descriptor, samples)
+}
+
+pub(super) fn write_pauses(page: &mut MetricsEncoder<'_>, state: &State) -> fmt::Result {
+    let descriptor = MetricDescriptor(
+        "deliveries_paused",
+        "Methods whose deliveries an operator has paused. The value is always 1.",
+    );
+    let methods = state.paused_methods.keys().map(|method| ([("method", method.trim_start_matches('/'))], 1_u64));
+    page.gauge(descriptor, methods)
 }
 
 fn write_tasks_and_stalls(page: &mut MetricsEncoder<'_>, modules: &[SupervisedModule]) -> fmt::Result {

@@ -1,4 +1,4 @@
-//! Encodes a batch as arguments to the `outpost_commit_4` SQL function, using one array per column.
+//! Encodes a batch as arguments to the `outpost_commit_5` SQL function, using one array per column.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -11,15 +11,15 @@ use tokio_postgres::{
 use crate::store::{
     batch::{CommitResult, EntityChange, IndexEdit, RowEdit, SkipReason, WriteBatch},
     engine::sql_time,
-    entry::{EntryId, OutboxEntry},
+    entry::{EntryId, OutboxEntry, OutboxReport},
 };
 
-/// Number of parameters that `outpost_commit_4` takes.
-const PARAMETERS: usize = 59;
+/// Number of parameters that `outpost_commit_5` takes.
+const PARAMETERS: usize = 61;
 
 static COMMIT: LazyLock<String> = LazyLock::new(|| {
     let parameters: Vec<String> = (1..=PARAMETERS).map(|number| format!("${number}")).collect();
-    format!("SELECT * FROM outpost_commit_4({})", parameters.join(", "))
+    format!("SELECT * FROM outpost_commit_5({})", parameters.join(", "))
 });
 
 /// The function arguments, in positional order.
@@ -49,10 +49,7 @@ impl<'a> CommitArguments<'a> {
 struct OutboxEdit<'a> {
     fencing_token: usize,
     change: Option<usize>,
-    id: &'a EntryId,
-    attempts: Option<Vec<u8>>,
-    /// Value for the `due_ms` column; see [`OutboxReport::due_column`](crate::store::entry::OutboxReport::due_column).
-    due: i64,
+    report: &'a OutboxReport,
 }
 
 /// Converts a zero-based index to a one-based SQL array index.
@@ -105,13 +102,18 @@ fn add_changes<'a>(arguments: &mut CommitArguments<'a>, WriteBatch { fencing_tok
     let changes: Vec<&'a EntityChange> = changes.iter().map(|(_, change)| &**change).collect();
     arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
-    arguments.column(Type::INT8_ARRAY, &changes, |it| Some(it.row.as_ref()?.version));
+    arguments.column(Type::INT8_ARRAY, &changes, version_column);
     arguments.column(Type::TEXT_ARRAY, &changes, |it| Some(String::from_utf8_lossy(&it.row.as_ref()?.state)));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.row.as_ref()?.reminders));
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.reminder_count);
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.due.map(sql_time));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.response.as_ref()?.call[..]));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.response.as_ref()?.response.as_ref());
+}
+
+/// Returns `None` if the change deletes its entity. A version without a state leaves the entity unchanged.
+fn version_column(change: &&EntityChange) -> Option<i64> {
+    if change.keeps_row { Some(0) } else { Some(change.row.as_ref()?.version) }
 }
 
 fn add_sent<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
@@ -122,7 +124,7 @@ fn add_sent<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     arguments.column(Type::INT8_ARRAY, &sent, |(change, _)| sql_index(*change));
     arguments.ids(&sent, |(_, entry)| &entry.id);
     arguments.column(Type::INT8_ARRAY, &sent, |(_, entry)| sql_time(entry.sent_at));
-    arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.request[..]);
+    arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| Vec::from(entry.request_column()));
     arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.trace);
     arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.id.method);
     arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.key);
@@ -131,27 +133,22 @@ fn add_sent<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
 fn add_edits<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
     let mut edits = Vec::new();
     for (index, (fencing_token, change)) in batch.changes.iter().enumerate() {
-        if let Some(id) = &change.taken {
-            edits.push(OutboxEdit { fencing_token: *fencing_token, change: Some(index), id, attempts: None, due: 0 });
+        if let Some(report) = &change.taken {
+            edits.push(OutboxEdit { fencing_token: *fencing_token, change: Some(index), report });
         }
     }
     for (fencing_token, reports) in &batch.reports {
         for report in reports.iter() {
-            let attempts = report.attempts_column();
-            edits.push(OutboxEdit {
-                fencing_token: *fencing_token,
-                change: None,
-                id: &report.id,
-                attempts,
-                due: report.due_column(),
-            });
+            edits.push(OutboxEdit { fencing_token: *fencing_token, change: None, report });
         }
     }
     arguments.column(Type::INT8_ARRAY, &edits, |edit| sql_index(edit.fencing_token));
     arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.change.map(sql_index));
-    arguments.ids(&edits, |edit| edit.id);
-    arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts.clone());
-    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.due);
+    arguments.ids(&edits, |edit| &edit.report.id);
+    arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.report.attempts_column());
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.report.due_column());
+    arguments.column(Type::TEXT_ARRAY, &edits, |edit| &edit.report.id.reply_to);
+    arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.report.reply_suffix());
 }
 
 /// A change along with its SQL array index and its module.

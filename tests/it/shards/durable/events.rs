@@ -1,6 +1,7 @@
 //! INV-13: events and one-way calls.
 
 mod own_tables;
+mod pauses;
 mod processes;
 
 use std::sync::Mutex;

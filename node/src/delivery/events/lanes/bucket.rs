@@ -1,4 +1,4 @@
-//! Tracks a bucket of outbox entries that have the same receiving module and key hash. This module performs no I/O.
+//! Tracks a bucket of outbox entries that have the same lane and key hash. This module performs no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,12 +6,14 @@ use std::{
     time::Duration,
 };
 
-use outpost_proto::id::Timestamp;
+use outpost_proto::{delivery::Attempts, id::Timestamp};
 
-use super::ShardTime;
 use crate::{
     delivery::attempts,
-    store::{entry::OutboxEntry, outbox::EntryPage},
+    store::{
+        entry::{EntryId, OutboxEntry},
+        outbox_pages::EntryPage,
+    },
 };
 
 /// Maximum size of an inbox, in bytes. This is kept small because every bucket update iterates over the whole inbox.
@@ -23,7 +25,44 @@ const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The receiver's commit for the last attempt may still be in flight, and will delete the entry if it succeeds.
 const RECHECK_DELAY: Duration = Duration::from_secs(30);
 
+/// A monotonic time within one instance of a shard.
+pub(in crate::delivery::events) type ShardTime = Duration;
 type OutboxStreamId = Vec<u8>;
+
+/// The number of dead letters for each method path.
+#[derive(Debug, Default)]
+pub(super) struct DeadLetters(BTreeMap<String, u64>);
+
+impl DeadLetters {
+    pub(super) fn add(&mut self, method: &str, count: u64) {
+        if count > 0 {
+            *self.0.entry(method.to_owned()).or_default() += count;
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().map(|(method, count)| (method.as_str(), *count))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Returns the time until an entry with the given history has to be attempted, or expires.
+pub(in crate::delivery::events) fn time_to_attempt(
+    entry: &OutboxEntry,
+    history: &Attempts,
+    time: Timestamp,
+) -> Duration {
+    let start = entry.not_before.map_or(Duration::ZERO, |start| start.saturating_duration_since(time));
+    attempts::time_to_retry(history, time).max(start).min(time_to_expiry(entry, time))
+}
+
+/// Returns the time until an entry expires, or [`Duration::MAX`] if it has no deadline.
+pub(in crate::delivery::events) fn time_to_expiry(entry: &OutboxEntry, time: Timestamp) -> Duration {
+    entry.id.deadline().map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(time))
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Bucket {
@@ -41,7 +80,7 @@ pub(super) struct Bucket {
     recheck: Option<ShardTime>,
     /// Send time of the oldest entry that is waiting for the next scan.
     oldest_stored: Option<Timestamp>,
-    pub(super) dead_letters: u64,
+    pub(super) dead_letters: DeadLetters,
     /// Whether the most recent batch failed and is waiting to be retried.
     pub(super) has_failed: bool,
     /// Sequence numbers of the entries whose commit is still in flight.
@@ -55,7 +94,7 @@ struct BucketScan {
     after: OutboxStreamId,
     /// Time at which to read the next page, or `None` while a read is in flight.
     next_page: Option<ShardTime>,
-    dead_letters: u64,
+    dead_letters: DeadLetters,
     /// Value of [`Bucket::oldest_stored`] when the scan started.
     oldest: Option<Timestamp>,
 }
@@ -89,7 +128,7 @@ pub(super) fn min_option<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> 
 impl Bucket {
     /// Returns `true` if the store may contain entries that are neither buffered nor in flight.
     fn is_behind(&self) -> bool {
-        self.next_scan.is_some() || self.scan.is_some() || self.dead_letters > 0 || !self.unfinished.is_empty()
+        self.next_scan.is_some() || self.scan.is_some() || !self.dead_letters.is_empty() || !self.unfinished.is_empty()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -118,7 +157,7 @@ impl Bucket {
 
     /// Returns the send time of the oldest entry that is not blocked by a dead letter.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
-        let in_memory = self.inbox.iter().map(|entry| entry.sent_at).chain(self.running.values().copied());
+        let in_memory = self.inbox.iter().map(|entry| entry.due_at()).chain(self.running.values().copied());
         in_memory.chain(self.oldest_stored).chain(self.scan.as_ref().and_then(|scan| scan.oldest)).min()
     }
 
@@ -129,25 +168,35 @@ impl Bucket {
 
     /// Discards the buffered entries and schedules a rescan, in case the stored entries have been modified.
     pub(super) fn invalidate(&mut self, now: ShardTime) {
+        self.dead_letters = DeadLetters::default();
+        self.reload(now);
+    }
+
+    /// Reads the buffered entries from the store again, without losing the bucket's place in its lane.
+    pub(super) fn reload(&mut self, now: ShardTime) {
+        let due = self.due().map_or(now, |due| due.min(now));
         self.inbox = Vec::new();
         // Clearing the inbox drops batches that haven't started yet, so stop waiting for them to complete.
         self.unfinished.clear();
-        self.dead_letters = 0;
-        self.scan_at(now, None);
+        self.scan_at(due, None);
     }
 
     /// Adds an entry whose commit has finished, buffering it in memory if possible.
-    pub(super) fn add(&mut self, entry: Arc<OutboxEntry>, can_buffer: bool, now: ShardTime) {
+    pub(super) fn add(&mut self, entry: &Arc<OutboxEntry>, can_buffer: bool, now: ShardTime, time: Timestamp) {
         self.unsaved.retain(|number| *number != entry.id.number);
+        let delay = time_to_attempt(entry, &Attempts::default(), time);
+        if !delay.is_zero() {
+            return self.scan_at(now + delay, Some(entry.due_at()));
+        }
         // If the bucket is behind, the store may hold earlier entries of this stream that the new one must not
         // overtake.
         if can_buffer && !self.is_behind() && self.bytes() < MAX_INBOX_BYTES {
             if self.inbox.is_empty() {
                 self.since = now;
             }
-            self.inbox.push(entry);
+            self.inbox.push(Arc::clone(entry));
         } else {
-            self.defer_to_store(&entry, now);
+            self.defer_to_store(entry, now);
         }
     }
 
@@ -156,7 +205,7 @@ impl Bucket {
         if self.running.contains_key(&entry.id.stream) {
             self.unfinished.insert(entry.id.stream.clone());
         } else {
-            self.scan_at(now, Some(entry.sent_at));
+            self.scan_at(now, Some(entry.due_at()));
         }
     }
 
@@ -164,20 +213,22 @@ impl Bucket {
     pub(super) fn begin_batch(&mut self, now: ShardTime) -> Option<Vec<Arc<OutboxEntry>>> {
         let first = Arc::clone(self.first_ready()?);
         let entries = self.inbox.extract_if(.., |entry| entry.id.stream == first.id.stream).collect();
-        self.running.insert(first.id.stream.clone(), first.sent_at);
+        self.running.insert(first.id.stream.clone(), first.due_at());
         if self.first_ready().is_none() {
             self.since = now;
         }
         Some(entries)
     }
 
-    pub(super) fn end_batch(&mut self, stream: &[u8], status: StreamStatus, now: ShardTime) {
+    /// Completes a batch. `last` is the entry that `status` applies to.
+    pub(super) fn end_batch(&mut self, last: &EntryId, status: StreamStatus, now: ShardTime) {
+        let stream = &last.stream;
         let oldest = self.running.remove(stream);
         let is_unfinished = self.unfinished.remove(stream);
         self.has_failed = matches!(status, StreamStatus::Retry(_));
         if status != StreamStatus::Drained {
             // Later entries must not overtake the blocked one. A scan will reload them.
-            self.inbox.retain(|entry| entry.id.stream != stream);
+            self.inbox.retain(|entry| entry.id.stream != *stream);
         }
         match status {
             StreamStatus::Drained if is_unfinished => self.scan_at(now, oldest),
@@ -185,7 +236,7 @@ impl Bucket {
             StreamStatus::Retry(delay) => self.scan_at(now + delay, oldest),
             StreamStatus::DeadLetter => {
                 // A scan in progress may or may not see this dead letter. The next scan will correct the count.
-                self.dead_letters += 1;
+                self.dead_letters.add(&last.method, 1);
                 self.recheck = Some(now + RECHECK_DELAY);
                 self.scan_at(now, None);
             }
@@ -228,14 +279,17 @@ impl Bucket {
         for stream in entries.chunk_by(|one, other| one.id.stream == other.id.stream) {
             // Streams are delivered in order, so the first entry determines whether the whole stream can proceed.
             let first = &stream[0];
-            let delay = attempts::time_to_retry(&first.attempts(), time);
+            let history = first.attempts();
+            let delay = time_to_attempt(first, &history, time);
             if cursor.running.contains(&first.id.stream) {
                 // A batch was in flight during the read and may have delivered these entries already.
                 self.defer_to_store(first, now);
             } else if first.is_dead_letter {
-                scan.dead_letters += 1;
+                scan.dead_letters.add(&first.id.method, 1);
             } else if !delay.is_zero() {
-                self.scan_at(now + delay, Some(first.sent_at));
+                // Like a delayed call, a deferred one doesn't lag until it is due.
+                let due_at = if attempts::is_deferred(&history) { time.saturating_add(delay) } else { first.due_at() };
+                self.scan_at(now + delay, Some(due_at));
             } else {
                 self.inbox.extend_from_slice(stream);
                 if truncated_stream.as_ref() == Some(&first.id.stream) {
@@ -249,7 +303,7 @@ impl Bucket {
         }
         self.dead_letters = scan.dead_letters;
         match self.recheck {
-            Some(at) if at > now && self.dead_letters > 0 => self.scan_at(at, None),
+            Some(at) if at > now && !self.dead_letters.is_empty() => self.scan_at(at, None),
             _ => self.recheck = None,
         }
     }

@@ -1,9 +1,8 @@
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use proptest::prelude::*;
 
 use super::*;
-use crate::store::entry::EntryId;
 
 const NOW: ShardTime = ShardTime::ZERO;
 const PAGE_SIZE: usize = 3;
@@ -11,6 +10,8 @@ const PAGE_SIZE: usize = 3;
 /// Test harness that pairs [`Lanes`] with an in-memory store.
 struct TestOutbox {
     lanes: Lanes,
+    /// The lane that new entries are sent to.
+    lane: String,
     now: ShardTime,
     stored: BTreeMap<(u16, Vec<u8>, i64), OutboxEntry>,
     /// Work in progress. Reads also hold the page as it was when they started.
@@ -22,12 +23,19 @@ struct TestOutbox {
 impl TestOutbox {
     fn new(concurrency: usize, buffer_bytes: usize) -> Self {
         let lanes = Lanes::new(concurrency, buffer_bytes);
-        Self { lanes, now: NOW, stored: BTreeMap::new(), running: VecDeque::new(), delivered: Vec::new() }
+        Self {
+            lanes,
+            lane: "mail".to_owned(),
+            now: NOW,
+            stored: BTreeMap::new(),
+            running: VecDeque::new(),
+            delivered: Vec::new(),
+        }
     }
 
     fn stage(&mut self, hash: u16, stream: u8) -> Arc<OutboxEntry> {
-        let number = self.lanes.begin_save("mail", hash);
-        let receiver = "mail".to_owned();
+        let receiver = self.lane.clone();
+        let number = self.lanes.begin_save(&receiver, hash);
         let id = EntryId { receiver, hash: hash.into(), stream: vec![stream], number, ..EntryId::default() };
         let entry = OutboxEntry { id, ..OutboxEntry::default() };
         self.stored.insert((hash, vec![stream], number), entry.clone());
@@ -36,7 +44,7 @@ impl TestOutbox {
 
     fn send(&mut self, hash: u16, stream: u8) {
         let entry = self.stage(hash, stream);
-        self.lanes.finish_save(entry, true, NOW);
+        self.lanes.finish_save(&entry, true, NOW, Timestamp::MIN);
     }
 
     fn begin(&mut self) -> bool {
@@ -45,7 +53,7 @@ impl TestOutbox {
         if let LaneWork::Read(cursor) = &work {
             let later = self.stored.values().filter(|it| it.id.hash() == permit.hash && it.id.stream > cursor.after);
             let entries: Vec<OutboxEntry> = later.take(PAGE_SIZE).cloned().collect();
-            page = Some(EntryPage { is_truncated: entries.len() == PAGE_SIZE, entries });
+            page = Some(EntryPage { is_truncated: entries.len() == PAGE_SIZE, entries, has_replies: false });
         }
         self.running.push_back((permit, work, page));
         true
@@ -69,7 +77,7 @@ impl TestOutbox {
             assert!(self.stored.remove(&row_key).is_some(), "entry {row_key:?} was delivered twice");
             self.delivered.push((entry.id.stream[0], entry.id.number));
         }
-        self.lanes.finish_batch(&permit, &entries[0].id.stream, 0, status, NOW);
+        self.lanes.finish_batch(&permit, &entries, 0, status, NOW);
     }
 
     /// Runs all work to completion, except for the first `hanging` items.
@@ -119,8 +127,8 @@ fn stuck_lane_respects_its_memory_limit() {
     }
     while outbox.begin() {}
     assert_eq!(outbox.running.len(), 2);
-    assert!(outbox.lanes.lanes["mail"].bytes < 2 * 4096);
-    assert_eq!(outbox.lanes.waiting("mail"), 10_000);
+    assert!(outbox.lanes.receivers["mail"].bytes < 2 * 4096);
+    assert_eq!(outbox.lanes.pending("mail"), 10_000);
 }
 
 #[test]
@@ -132,7 +140,7 @@ fn failing_buckets_use_at_most_half_of_a_lane() {
         let healthy = outbox.running.iter().position(|(permit, ..)| !permit.has_failed).unwrap();
         outbox.end(healthy, StreamStatus::Retry(NOW));
     }
-    assert_eq!(outbox.lanes.lanes["mail"].failing.running, 2);
+    assert_eq!(outbox.running.iter().filter(|(permit, ..)| permit.has_failed).count(), 2);
 }
 
 #[test]
@@ -142,9 +150,64 @@ fn entry_is_not_delivered_while_its_save_is_in_progress() {
     let unsaved = outbox.stage(7, 0);
     outbox.drain(0);
     assert_eq!(outbox.delivered, [(0, 0)]);
-    outbox.lanes.finish_save(unsaved, false, NOW);
+    outbox.lanes.finish_save(&unsaved, false, NOW, Timestamp::MIN);
     outbox.drain(0);
     assert_eq!(outbox.delivered, [(0, 0), (0, 1)]);
+}
+
+#[test]
+fn dedicated_lane_starts_one_batch_per_admission() {
+    let mut outbox = TestOutbox::new(4, 1 << 20);
+    outbox.lane = "mail/a.Mail/Send#0".to_owned();
+    for hash in 0..3 {
+        outbox.send(hash, 0);
+    }
+    assert!(outbox.begin() && !outbox.begin());
+    outbox.lanes.throttled(&outbox.running[0].0, Duration::from_secs(9));
+    assert_eq!(outbox.lanes.describe(NOW, Timestamp::MIN)[0].next_attempt_ms, Some(9000));
+    outbox.lanes.admitted(&mut outbox.running[0].0);
+    assert!(outbox.begin() && !outbox.begin());
+}
+
+#[test]
+fn hanging_keys_leave_room_for_another_key() {
+    let mut outbox = TestOutbox::new(16, 1 << 20);
+    for key in 0..20 {
+        outbox.lane = format!("mail/a.Mail/Send#{key}");
+        for hash in 0..100 {
+            outbox.send(key * 100 + hash, 0);
+        }
+        let before = outbox.running.len();
+        while outbox.begin() {
+            outbox.lanes.admitted(&mut outbox.running.back_mut().unwrap().0);
+        }
+        assert!(outbox.running.len() > before, "key {key} should have started a call");
+    }
+    assert!(outbox.running.len() <= 4 * 16);
+}
+
+#[test]
+fn throttled_keys_are_parked_and_leave_room_for_the_shared_lane() {
+    let mut outbox = TestOutbox::new(4, 1 << 20);
+    for key in 0..20 {
+        outbox.lane = format!("mail/a.Mail/Send#{key}");
+        outbox.send(key, 0);
+    }
+    while outbox.begin() {}
+    assert_eq!(outbox.running.len(), 16);
+    outbox.lane = "mail".to_owned();
+    outbox.send(20, 0);
+    assert!(outbox.begin() && !outbox.begin());
+
+    for _ in 0..5 {
+        outbox.lanes.throttled(&outbox.running[0].0, Duration::from_secs(9));
+        outbox.end(0, StreamStatus::Retry(NOW));
+    }
+    while outbox.begin() {}
+    assert_eq!(outbox.running.len(), 16, "the four keys that were waiting should have started");
+    assert_eq!(outbox.lanes.next(), None);
+    outbox.end(0, StreamStatus::Drained);
+    assert_eq!(outbox.lanes.next(), Some(Duration::from_secs(9)));
 }
 
 proptest! {
@@ -160,12 +223,12 @@ proptest! {
                 4..=7 => drop(outbox.begin()),
                 8..=9 => outbox.end(usize::from(choice % 3), StreamStatus::Drained),
                 10 => outbox.end(usize::from(choice % 3), StreamStatus::Retry(NOW)),
-                _ => outbox.lanes.apply_summary(&[], NOW),
+                _ => outbox.lanes.apply_summary(&[], NOW, Timestamp::MIN),
             }
         }
         outbox.drain(0);
         prop_assert!(outbox.stored.is_empty(), "entries were never delivered: {:?}", outbox.stored.keys());
-        prop_assert!(outbox.lanes.lanes.values().all(|lane| lane.buckets.is_empty()));
+        prop_assert!(outbox.lanes.is_empty());
         for stream in 0..6 {
             prop_assert!(outbox.delivered.iter().filter(|(it, _)| *it == stream).is_sorted());
         }

@@ -1,4 +1,4 @@
-//! Runs the `inventory` application on three nodes, and injects faults.
+//! Runs an application on three nodes, and injects faults.
 
 use std::{
     sync::{
@@ -14,28 +14,21 @@ use outpost_tests::processes::{Fleet, START, module, node, ready_nodes, seen};
 use rand::seq::IndexedRandom as _;
 use tonic::{Status, transport::Channel};
 
-pub(super) const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 /// Time after which a move is assumed to have been aborted.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Version {
-    Current,
-    /// The version that doesn't declare the `tag` index.
-    Previous,
-}
-
 /// A connection to each node.
 #[derive(Debug)]
-pub(super) struct Connections {
+pub(crate) struct Connections {
     channels: Vec<Channel>,
     stopped: Arc<AtomicUsize>,
 }
 
 impl Connections {
     /// Returns the channel to a random node. Like a load balancer, this avoids a node that is known to be down.
-    pub(super) fn any(&self) -> Channel {
+    pub(crate) fn any(&self) -> Channel {
         loop {
             let index = rand::random_range(0..NODES);
             if index != self.stopped.load(SeqCst) {
@@ -46,63 +39,84 @@ impl Connections {
 }
 
 /// Awaits a call with a timeout.
-pub(super) async fn call<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, Status> {
+pub(crate) async fn call<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, Status> {
     let result = tokio::time::timeout(CALL_TIMEOUT, call).await;
     Ok(result.map_err(|_| Status::deadline_exceeded("the client timed out"))??.into_inner())
 }
 
 #[derive(Debug)]
-pub(super) struct InventoryCluster {
+pub(crate) struct FaultyCluster {
     fleet: Fleet,
+    /// Names of the application's sharded modules.
+    modules: &'static [&'static str],
+    /// The module whose shards the faults are aimed at.
+    target: &'static str,
     /// Index of the node that is down, or [`NODES`] if all nodes are running.
     stopped: Arc<AtomicUsize>,
     /// Generation of the last process that was stopped.
     stopped_generation: u64,
 }
 
-impl InventoryCluster {
-    pub(super) async fn start(url: &str) -> Self {
+impl FaultyCluster {
+    /// Starts the application that `TEST_APP={app}` selects. Faults are initially aimed at the first of its `modules`.
+    pub(crate) async fn start(url: &str, app: &str, modules: &'static [&'static str]) -> Self {
         // Without rebalancing, shards stay where the test puts them.
         let settings = [&format!("store.url={url}"), "cluster.lease_duration=3s", "cluster.max_rebalance_moves=0"];
         let fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), NODES, &settings);
-        let mut cluster = Self { fleet, stopped: Arc::new(AtomicUsize::new(NODES)), stopped_generation: 0 };
+        let stopped = Arc::new(AtomicUsize::new(NODES));
+        let mut cluster = Self { fleet, modules, target: modules[0], stopped, stopped_generation: 0 };
         for index in 0..NODES {
-            cluster.install(index, Version::Current);
+            cluster.install(index, app);
         }
         cluster.fleet.start_all().await;
         cluster
     }
 
-    pub(super) fn connect(&self) -> Connections {
+    pub(crate) fn connect(&self) -> Connections {
         let channels = self.fleet.nodes().iter().map(|node| node.channel()).collect();
         Connections { channels, stopped: Arc::clone(&self.stopped) }
     }
 
-    fn install(&mut self, index: usize, version: Version) {
-        let app = match version {
-            Version::Current => "TEST_APP=inventory",
-            Version::Previous => "TEST_APP=previous-inventory",
-        };
-        self.fleet.node_mut(index).wrapper = ["env", app].map(str::to_owned).into();
+    pub(crate) fn fleet(&self) -> &Fleet {
+        &self.fleet
+    }
+
+    /// Aims the following faults at the shards of `module`.
+    pub(crate) fn target(&mut self, module: &'static str) {
+        self.target = module;
+    }
+
+    fn install(&mut self, index: usize, app: &str) {
+        self.fleet.node_mut(index).wrapper = vec!["env".to_owned(), format!("TEST_APP={app}")];
+    }
+
+    /// Returns the shards of the target module.
+    fn shards<'a>(&self, view: &'a Cluster) -> &'a [ClusterModule] {
+        shards_of(view, self.target)
+    }
+
+    fn are_all_served(&self, view: &Cluster) -> bool {
+        let mut modules = self.modules.iter().map(|name| shards_of(view, name));
+        modules.all(|shards| !shards.is_empty() && shards.iter().all(is_served))
     }
 
     /// Waits until all nodes are ready and all shards are served, and returns that view.
     async fn settled(&self, at: usize) -> Cluster {
-        let is_settled = |view: &Cluster| ready_nodes(view).len() == NODES && are_all_served(view);
+        let is_settled = |view: &Cluster| ready_nodes(view).len() == NODES && self.are_all_served(view);
         self.fleet.until(at, "every shard to be served", START, is_settled).await
     }
 
     async fn random_shard(&self) -> ClusterModule {
-        shards(&self.settled(0).await).choose(&mut rand::rng()).unwrap().clone()
+        self.shards(&self.settled(0).await).choose(&mut rand::rng()).unwrap().clone()
     }
 
     /// Moves a random shard to another node, and waits until it is served there.
-    pub(super) async fn move_shard(&self) {
+    pub(crate) async fn move_shard(&self) {
         self.move_shard_to(|owner| (owner + rand::random_range(1..NODES)) % NODES).await;
     }
 
     /// Moves a random shard to the node that `choose` returns for its owner, and waits until it is served there.
-    pub(super) async fn move_shard_to(&self, choose: impl Fn(usize) -> usize) {
+    pub(crate) async fn move_shard_to(&self, choose: impl Fn(usize) -> usize) {
         // A move can be rejected or aborted, for example if a node hasn't noticed a restart yet.
         until("a shard to move", async || {
             let shard = self.random_shard().await;
@@ -110,7 +124,7 @@ impl InventoryCluster {
             self.fleet.start_move(0, &shard.name, target).await.map_err(|status| status.to_string())?;
             let target = &self.fleet.node(target).name;
             let has_moved = |view: &Cluster| {
-                shards(view).iter().any(|it| it.name == shard.name && is_served(it) && it.hosts[0].node == *target)
+                self.shards(view).iter().any(|it| it.name == shard.name && is_served(it) && it.hosts[0].node == *target)
             };
             seen(self.fleet.node(0).admin, MOVE_TIMEOUT, has_moved).await
         })
@@ -118,34 +132,51 @@ impl InventoryCluster {
     }
 
     /// Splits a random shard, and waits until its halves are served.
-    pub(super) async fn split_shard(&self) {
-        let before = shards(&self.settled(0).await).len();
+    pub(crate) async fn split_shard(&self) {
+        let before = self.shards(&self.settled(0).await).len();
         until("a shard to split", async || {
             let request = SplitRequest { module: self.random_shard().await.name, ..SplitRequest::default() };
             self.fleet.admin(0).split(request).await.map_err(|status| status.to_string())
         })
         .await;
-        self.fleet.until(0, "the split", START, |view| shards(view).len() > before && are_all_served(view)).await;
+        self.fleet
+            .until(0, "the split", START, |view| self.shards(view).len() > before && self.are_all_served(view))
+            .await;
     }
 
     /// Sends SIGKILL to the owner of a random shard.
-    pub(super) async fn kill_owner(&mut self) {
+    pub(crate) async fn kill_owner(&mut self) {
         let index = self.fleet.index(&self.random_shard().await.hosts[0].node);
         self.note_generation(index).await;
         self.fleet.kill(index).await;
         self.stopped.store(index, SeqCst);
     }
 
+    /// Suspends the owner of a random shard until its shards have failed over, and then lets it resume its work.
+    pub(crate) async fn pause_owner(&self) {
+        let index = self.fleet.index(&self.random_shard().await.hosts[0].node);
+        self.fleet.freeze(index);
+        self.stopped.store(index, SeqCst);
+        self.failed_over().await;
+        self.fleet.thaw(index);
+        // The node that was paused comes last, because its view is out of date at first.
+        for offset in 1..=NODES {
+            self.settled((index + offset) % NODES).await;
+        }
+        self.stopped.store(NODES, SeqCst);
+    }
+
     /// Waits until the other nodes have taken over the shards of the node that is down.
-    pub(super) async fn failed_over(&self) {
+    pub(crate) async fn failed_over(&self) {
         let index = self.stopped.load(SeqCst);
         let name = &self.fleet.node(index).name;
-        let has_failed_over = |view: &Cluster| shards(view).iter().all(|it| is_served(it) && it.hosts[0].node != *name);
+        let has_failed_over =
+            |view: &Cluster| self.shards(view).iter().all(|it| is_served(it) && it.hosts[0].node != *name);
         self.fleet.until((index + 1) % NODES, "the failover", START, has_failed_over).await;
     }
 
     /// Starts the node that is down, and waits until all nodes see it as ready.
-    pub(super) async fn restart(&mut self) {
+    pub(crate) async fn restart(&mut self) {
         let index = self.stopped.load(SeqCst);
         self.fleet.start(index);
         let name = &self.fleet.node(index).name;
@@ -157,13 +188,13 @@ impl InventoryCluster {
         self.stopped.store(NODES, SeqCst);
     }
 
-    /// Shuts a node down gracefully, and restarts it with another version.
-    pub(super) async fn deploy(&mut self, index: usize, version: Version) {
+    /// Shuts a node down gracefully, and restarts it with another version of the application.
+    pub(crate) async fn deploy(&mut self, index: usize, app: &str) {
         self.note_generation(index).await;
         self.stopped.store(index, SeqCst);
         self.fleet.terminate(index);
         assert!(self.fleet.ended(index, START).await.success(), "the node should shut down cleanly");
-        self.install(index, version);
+        self.install(index, app);
         self.restart().await;
     }
 
@@ -173,15 +204,11 @@ impl InventoryCluster {
     }
 }
 
-fn shards(view: &Cluster) -> &[ClusterModule] {
-    module(view, "inventory").map_or(&[], |module| &module.shards)
+fn shards_of<'a>(view: &'a Cluster, name: &str) -> &'a [ClusterModule] {
+    module(view, name).map_or(&[], |module| &module.shards)
 }
 
 /// Returns `true` if a shard accepts calls. A shard counts as impaired while one of the indexes is incomplete.
 fn is_served(shard: &ClusterModule) -> bool {
     matches!(&*shard.state, "serving" | "impaired") && shard.active_move.is_none() && !shard.hosts.is_empty()
-}
-
-fn are_all_served(view: &Cluster) -> bool {
-    !shards(view).is_empty() && shards(view).iter().all(is_served)
 }

@@ -1,0 +1,75 @@
+//! Spaces out calls according to a rate. This module performs no I/O.
+//!
+//! This is the generic cell rate algorithm from ITU-T I.371, which behaves like a token bucket.
+
+use std::time::Duration;
+
+use crate::module::Rate;
+
+/// Maximum delay of the first call after a start.
+const MAX_FIRST_DELAY: Duration = Duration::from_secs(1);
+
+/// The state of one rate limit. Times are measured from an arbitrary, fixed point.
+#[derive(Debug)]
+pub(super) struct Pacer {
+    interval: Duration,
+    /// How far a call can be ahead of its even spacing.
+    tolerance: Duration,
+    /// Time at which the next call would start if calls were spaced evenly.
+    next: Duration,
+}
+
+impl Pacer {
+    /// Creates a pacer that assumes that a previous owner used up the burst at the time `started`.
+    pub(super) fn new(rate: Rate, started: Duration) -> Self {
+        let interval = rate.interval();
+        let tolerance = interval.saturating_mul(rate.burst_size() - 1);
+        let next = (started + interval.min(MAX_FIRST_DELAY)).saturating_add(tolerance);
+        Self { interval, tolerance, next }
+    }
+
+    /// Returns the time until the next call may start.
+    pub(super) fn delay(&self, now: Duration) -> Duration {
+        self.next.saturating_sub(self.tolerance).saturating_sub(now)
+    }
+
+    pub(super) fn record_call(&mut self, now: Duration) {
+        self.next = self.next.max(now).saturating_add(self.interval);
+    }
+
+    /// Returns `true` if the whole burst is available, so that earlier calls no longer matter.
+    pub(super) fn is_idle(&self, now: Duration) -> bool {
+        self.next <= now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Starts calls as early as possible, each time `lateness` after they were allowed, and returns their times in ms.
+    fn saturate(pacer: &mut Pacer, mut now: Duration, lateness: Duration, calls: usize) -> Vec<u128> {
+        let mut times = Vec::new();
+        for _ in 0..calls {
+            if !pacer.delay(now).is_zero() {
+                now += pacer.delay(now) + lateness;
+            }
+            pacer.record_call(now);
+            times.push(now.as_millis());
+        }
+        times
+    }
+
+    #[test]
+    fn burst_is_only_available_after_an_idle_period() {
+        let mut pacer = Pacer::new(Rate::per_second(10).burst(3), Duration::ZERO);
+        assert_eq!(saturate(&mut pacer, Duration::ZERO, Duration::ZERO, 3), [100, 200, 300]);
+        assert_eq!(saturate(&mut pacer, Duration::from_secs(5), Duration::ZERO, 5), [5000, 5000, 5000, 5100, 5200]);
+    }
+
+    #[test]
+    fn late_timers_do_not_lower_the_rate() {
+        let mut pacer = Pacer::new(Rate::per_second(100), Duration::ZERO);
+        assert_eq!(saturate(&mut pacer, Duration::ZERO, Duration::from_millis(3), 1000)[999], 10_003);
+    }
+}

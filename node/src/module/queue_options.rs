@@ -1,0 +1,160 @@
+//! The delivery settings of a method, as declared with [`Queue`](crate::Queue).
+
+use std::{sync::Arc, time::Duration};
+
+use outpost_proto::shard::Key;
+
+/// Name of the built-in module that stores enqueued calls and enforces limits.
+pub(crate) const QUEUES_MODULE: &str = "outpost-queues";
+
+/// The default burst is the number of calls that a rate allows in this time.
+const DEFAULT_BURST_TIME: Duration = Duration::from_millis(100);
+
+/// A limit on how often a method is called, for use with [`Queue::rate`](crate::Queue::rate).
+///
+/// Calls are spread evenly over time. After an idle period, up to [`burst`](Rate::burst) calls can start at once. No
+/// interval therefore contains more calls than the rate allows plus one burst.
+///
+/// The state of a rate limit is kept in memory. When the `outpost-queues` module starts or moves, it assumes that the
+/// burst has just been used. For rates below one call per second, it lets the next call start after a second.
+///
+/// # Examples
+///
+/// ```
+/// use outpost::Rate;
+///
+/// let smooth = Rate::per_second(100);
+/// let bursty = Rate::per_hour(5_000).burst(50);
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub struct Rate {
+    calls: u32,
+    period: Duration,
+    burst: Option<u32>,
+}
+
+impl Rate {
+    /// Allows `calls` calls in each `period`.
+    pub const fn new(calls: u32, period: Duration) -> Self {
+        Self { calls, period, burst: None }
+    }
+
+    /// Allows `calls` calls per second.
+    pub const fn per_second(calls: u32) -> Self {
+        Self::new(calls, Duration::from_secs(1))
+    }
+
+    /// Allows `calls` calls per minute.
+    pub const fn per_minute(calls: u32) -> Self {
+        Self::new(calls, Duration::from_secs(60))
+    }
+
+    /// Allows `calls` calls per hour.
+    pub const fn per_hour(calls: u32) -> Self {
+        Self::new(calls, Duration::from_secs(3600))
+    }
+
+    /// Sets the number of calls that can start at once after an idle period.
+    ///
+    /// Defaults to the number of calls that the rate allows in 100 ms, rounded up.
+    pub const fn burst(self, calls: u32) -> Self {
+        Self { burst: Some(calls), ..self }
+    }
+
+    /// Returns the time between two calls.
+    pub(crate) fn interval(self) -> Duration {
+        (self.period / self.calls).max(Duration::from_nanos(1))
+    }
+
+    pub(crate) fn burst_size(self) -> u32 {
+        self.burst.unwrap_or_else(|| DEFAULT_BURST_TIME.as_nanos().div_ceil(self.interval().as_nanos()) as u32)
+    }
+
+    fn is_valid(self) -> bool {
+        self.calls > 0 && !self.period.is_zero() && self.burst != Some(0)
+    }
+}
+
+/// The limits for all calls to a method, or for the calls with one key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct CallLimits {
+    pub(crate) concurrency: Option<u32>,
+    pub(crate) rate: Option<Rate>,
+}
+
+/// Extracts the key from an encoded request, or returns `None` if that fails.
+pub(crate) type QueueKeyFn = Arc<dyn Fn(&[u8]) -> Option<Key> + Send + Sync>;
+
+#[derive(Clone, Default)]
+pub(crate) struct QueueOptions {
+    pub(crate) method: String,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) max_attempts: Option<u32>,
+    /// The first and the longest delay between two attempts.
+    pub(crate) backoff: Option<(Duration, Duration)>,
+    pub(crate) limits: CallLimits,
+    pub(crate) key: Option<QueueKeyFn>,
+    pub(crate) key_limits: CallLimits,
+    pub(crate) is_unordered: bool,
+}
+
+debug_fields!(QueueOptions { method });
+
+impl QueueOptions {
+    /// Returns `true` if each attempt needs a permit from the built-in module.
+    pub(crate) fn has_limits(&self) -> bool {
+        self.limits != CallLimits::default() || self.key_limits != CallLimits::default()
+    }
+
+    /// Returns the key of an encoded request. Requests without one share the empty key.
+    pub(crate) fn key_of(&self, request: &[u8]) -> Key {
+        self.key.as_ref().and_then(|key| key(request)).unwrap_or_else(|| Key::new(""))
+    }
+
+    pub(crate) fn limits_concurrency(&self) -> bool {
+        self.limits.concurrency.is_some() || self.key_limits.concurrency.is_some()
+    }
+
+    fn problem(&self) -> Option<&'static str> {
+        for CallLimits { concurrency, rate } in [self.limits, self.key_limits] {
+            if concurrency == Some(0) {
+                return Some("a concurrency limit must be at least 1");
+            }
+            if rate.is_some_and(|rate| !rate.is_valid()) {
+                return Some("the calls, period and burst of a rate must be greater than zero");
+            }
+        }
+        if self.key.is_none() && self.key_limits != CallLimits::default() {
+            Some("a per-key limit requires a key; add `.key(|request| ...)`")
+        } else if self.timeout.is_some_and(|timeout| timeout.is_zero()) {
+            Some("the timeout must be greater than zero")
+        } else if self.max_attempts == Some(0) {
+            Some("`max_attempts` must be at least 1")
+        } else if self.backoff.is_some_and(|(first, max)| first.is_zero() || first > max) {
+            Some("the first backoff delay must be greater than zero, and must not exceed the maximum")
+        } else {
+            None
+        }
+    }
+}
+
+/// Validates the queues of a module that provides `services`.
+pub(super) fn errors(queues: &[Arc<QueueOptions>], services: &[String]) -> Vec<(&'static str, String)> {
+    let mut errors = Vec::new();
+    for (index, queue) in queues.iter().enumerate() {
+        let method = &queue.method;
+        let service = method.split('/').nth(1).unwrap_or_default();
+        let problem = if !services.iter().any(|own| own == service) {
+            Some("the method belongs to another module; declare the queue there")
+        } else if queues[..index].iter().any(|earlier| earlier.method == *method) {
+            Some("the method has two queues; merge them into one")
+        } else {
+            queue.problem()
+        };
+        if let Some(problem) = problem {
+            errors.push(("queue", format!("`{method}`: {problem}")));
+        }
+    }
+    errors
+}

@@ -1,0 +1,1 @@
+-- Replies only need a new function in PostgreSQL.

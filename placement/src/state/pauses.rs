@@ -1,0 +1,119 @@
+//! Tracks the methods whose deliveries an operator has paused.
+
+use outpost_proto::id::{ModuleName, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::{EventDraft, Proposal, Rejection, State};
+
+/// Maximum number of paused methods. The limit keeps the state small, since it is replicated to every node.
+const MAX_PAUSED_METHODS: usize = 256;
+
+/// The record of a paused method.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// Module that implemented the method when it was paused.
+    pub module: ModuleName,
+    pub author: String,
+    pub reason: String,
+    pub since: Timestamp,
+}
+
+impl State {
+    /// Pauses a method. If the method is already paused, the original record is kept.
+    pub(super) fn pause_method(
+        &mut self,
+        proposal: &Proposal,
+        module: &ModuleName,
+        method: &str,
+        reason: &str,
+    ) -> Result<EventDraft, Rejection> {
+        if !self.paused_methods.contains_key(method) {
+            if self.paused_methods.len() >= MAX_PAUSED_METHODS {
+                let problem = format!(
+                    "cannot pause more than {MAX_PAUSED_METHODS} methods; run `outpost delivery resume` for another \
+                     method first"
+                );
+                return Err(Rejection::InvalidChange { module: module.clone(), problem });
+            }
+            let pause = Pause {
+                module: module.clone(),
+                author: proposal.author.clone(),
+                reason: reason.to_owned(),
+                since: proposal.at,
+            };
+            self.paused_methods.insert(method.to_owned(), pause);
+        }
+        let text = format!("paused deliveries to {}", method.trim_start_matches('/'));
+        Ok(EventDraft::new("deliveries-paused", text).about(module).because(reason))
+    }
+
+    /// Resumes a method. This also succeeds if the method is not paused, because two operators may race to resume it.
+    pub(super) fn resume_method(&mut self, module: &ModuleName, method: &str, reason: &str) -> EventDraft {
+        self.paused_methods.remove(method);
+        let text = format!("resumed deliveries to {}", method.trim_start_matches('/'));
+        EventDraft::new("deliveries-resumed", text).about(module).because(reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, scheduler::world::module};
+
+    const SEND: &str = "/shop.v1.Mail/Send";
+
+    fn pause(author: &str, method: &str) -> Proposal {
+        let command =
+            Command::PauseMethod { module: module("mail"), method: method.to_owned(), reason: "outage".to_owned() };
+        Proposal::new(Timestamp(7), author.to_owned(), command)
+    }
+
+    fn resume(method: &str) -> Proposal {
+        let command =
+            Command::ResumeMethod { module: module("mail"), method: method.to_owned(), reason: String::new() };
+        Proposal::new(Timestamp(8), "ada".to_owned(), command)
+    }
+
+    #[test]
+    fn pause_keeps_its_first_author_until_it_is_resumed() {
+        let mut state = State::default();
+        state.apply(1, &pause("ada", SEND)).unwrap();
+        state.apply(2, &pause("bob", SEND)).unwrap();
+        let expected = Pause {
+            module: module("mail"),
+            author: "ada".to_owned(),
+            reason: "outage".to_owned(),
+            since: Timestamp(7),
+        };
+        assert_eq!(state.paused_methods[SEND], expected);
+        assert_eq!(state.events[0].text, "paused deliveries to shop.v1.Mail/Send: outage");
+
+        state.apply(3, &resume(SEND)).unwrap();
+        state.apply(4, &resume(SEND)).unwrap();
+        assert!(state.paused_methods.is_empty());
+    }
+
+    #[test]
+    fn number_of_paused_methods_is_limited() {
+        let mut state = State::default();
+        for number in 0..MAX_PAUSED_METHODS {
+            state.apply(1, &pause("ada", &format!("{SEND}{number}"))).unwrap();
+        }
+        assert!(state.apply(2, &pause("ada", SEND)).is_err());
+        assert!(state.apply(3, &pause("ada", &format!("{SEND}0"))).is_ok(), "a repeated pause needs no new slot");
+        state.apply(4, &resume(&format!("{SEND}0"))).unwrap();
+        assert!(state.apply(5, &pause("ada", SEND)).is_ok());
+    }
+
+    #[test]
+    fn snapshots_are_readable_with_and_without_pauses() {
+        let mut state = State::default();
+        let snapshot = serde_json::to_string(&state).unwrap();
+        assert!(!snapshot.contains("paused_methods"), "{snapshot}");
+        assert_eq!(serde_json::from_str::<State>(&snapshot).unwrap(), state);
+
+        state.apply(1, &pause("ada", SEND)).unwrap();
+        let snapshot = serde_json::to_string(&state).unwrap();
+        assert_eq!(serde_json::from_str::<State>(&snapshot).unwrap(), state);
+    }
+}

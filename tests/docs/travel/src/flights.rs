@@ -1,0 +1,33 @@
+use std::collections::BTreeSet;
+
+use outpost::{BoxError, Entities, Entity, KeyedService};
+use tonic::Status;
+
+use crate::v1::flights_server::{FlightsServer, KeyedFlights};
+use crate::v1::{Fare, Seat};
+
+/// The trips that have a seat on a flight.
+type Seats = BTreeSet<String>;
+
+pub struct Flights;
+
+impl KeyedFlights for Flights {
+    type State = Seats;
+
+    async fn reserve(&self, seats: &mut Entity<Seats>, seat: Seat) -> Result<Fare, Status> {
+        if seats.len() >= 2 {
+            return Err(Status::failed_precondition("the flight is full"));
+        }
+        seats.insert(seat.trip);
+        Ok(Fare { cents: 19_900 })
+    }
+
+    async fn release(&self, seats: &mut Entity<Seats>, seat: Seat) -> Result<(), Status> {
+        seats.remove(&seat.trip);
+        Ok(())
+    }
+}
+
+pub async fn new(flights: Entities<Seats>) -> Result<FlightsServer<KeyedService<Flights, Seats>>, BoxError> {
+    Ok(FlightsServer::new(flights.serve(Flights)))
+}

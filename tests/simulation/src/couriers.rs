@@ -1,0 +1,133 @@
+//! Modules that send calls with replies and enqueue jobs.
+//!
+//! - `courier` is durable. Some of its entities send calls whose deadlines race the work, and the others receive them.
+//! - `depot` is stateless. It receives calls too, and enqueues jobs for itself that have a concurrency limit.
+//!
+//! [`reply_checks`] checks the results.
+
+use std::time::Duration;
+
+use outpost::{BoxError, Entities, Entity, JobQueue, Module, Outbox, Outcome, Queue, Reply, Shards};
+use tokio::time::sleep;
+use tonic::{Request, Response, Status};
+
+use crate::{
+    reply_checks::{self, COURIER, Ending, JOB_CONCURRENCY, Logbook, RunningJob},
+    v1::{
+        DepotHandle, Parcel,
+        courier_server::{CourierCall, CourierServer, KeyedCourier},
+        depot_server::{Depot, DepotCall, DepotServer},
+    },
+};
+
+/// Returns the two modules, unless their checks are disabled.
+pub(crate) fn modules() -> Vec<Module> {
+    if !reply_checks::is_enabled() {
+        return Vec::new();
+    }
+    let courier = async |logbooks: Entities<Logbook>, outbox: Outbox, _: DepotHandle| {
+        let logbooks = logbooks.idle_timeout(Duration::from_millis(80));
+        Ok::<_, BoxError>(CourierServer::new(logbooks.serve(Couriers { outbox })))
+    };
+    let depot = async |jobs: JobQueue| Ok::<_, BoxError>(DepotServer::new(DepotService { jobs }));
+    let limit = Queue::new(DepotCall::run_job).concurrency(JOB_CONCURRENCY);
+    vec![
+        Module::new(COURIER, courier).public_methods(["Dispatch"]).durable().sharded(Shards::new(2)),
+        Module::new("depot", depot).public_methods(["Submit"]).stateless().queue(limit),
+    ]
+}
+
+/// Occasionally returns an error that must be retried.
+fn fail_occasionally() -> Result<(), Status> {
+    if rand::random_ratio(1, 20) { Err(Status::internal("a planned failure")) } else { Ok(()) }
+}
+
+impl Parcel {
+    fn check_refusal(&self) -> Result<(), Status> {
+        if self.is_refused { Err(Status::failed_precondition("a planned refusal")) } else { Ok(()) }
+    }
+
+    async fn work(&self) {
+        sleep(Duration::from_millis(self.work_ms.into())).await;
+    }
+}
+
+struct Couriers {
+    outbox: Outbox,
+}
+
+fn ending(reply: &Reply<Parcel, ()>) -> Ending {
+    match reply.outcome {
+        Outcome::Done(()) => Ending::Done,
+        Outcome::Failed(_) => Ending::Failed,
+        Outcome::Unknown(_) => Ending::Unknown,
+    }
+}
+
+// Each method changes its entity before it can fail, so that an error has something to roll back.
+impl KeyedCourier for Couriers {
+    type State = Logbook;
+
+    async fn dispatch(&self, sender: &mut Entity<Logbook>, parcel: Parcel) -> Result<(), Status> {
+        sender.sent.push(parcel.id);
+        let mut call = match parcel.receiver {
+            Some(key) => CourierCall::receive(&Parcel { key, ..parcel }).reply_to(CourierCall::received).untyped(),
+            None => DepotCall::store(&parcel).reply_to(CourierCall::stored).untyped(),
+        };
+        if let Some(deadline_ms) = parcel.deadline_ms {
+            call = call.within(Duration::from_millis(deadline_ms.into()));
+        }
+        self.outbox.send(sender, call)
+    }
+
+    async fn receive(&self, receiver: &mut Entity<Logbook>, parcel: Parcel) -> Result<(), Status> {
+        receiver.received.push(parcel.id);
+        parcel.work().await;
+        parcel.check_refusal()?;
+        fail_occasionally()?;
+        reply_checks::ran(parcel.id);
+        Ok(())
+    }
+
+    async fn received(&self, sender: &mut Entity<Logbook>, reply: Reply<Parcel, ()>) -> Result<(), Status> {
+        sender.courier_replies.push((reply.request.id, ending(&reply)));
+        fail_occasionally()
+    }
+
+    async fn stored(&self, sender: &mut Entity<Logbook>, reply: Reply<Parcel, ()>) -> Result<(), Status> {
+        sender.depot_replies.push((reply.request.id, ending(&reply)));
+        fail_occasionally()
+    }
+}
+
+struct DepotService {
+    jobs: JobQueue,
+}
+
+#[tonic::async_trait]
+impl Depot for DepotService {
+    async fn store(&self, request: Request<Parcel>) -> Result<Response<()>, Status> {
+        let parcel = request.into_inner();
+        parcel.check_refusal()?;
+        // The effect comes first, so that a call that times out or fails has still taken effect.
+        reply_checks::ran(parcel.id);
+        parcel.work().await;
+        fail_occasionally().map(Response::new)
+    }
+
+    async fn submit(&self, request: Request<Parcel>) -> Result<Response<()>, Status> {
+        let parcel = request.into_inner();
+        self.jobs.enqueue(DepotCall::run_job(&parcel)).await?;
+        reply_checks::enqueued(parcel.id);
+        Ok(Response::new(()))
+    }
+
+    async fn run_job(&self, request: Request<Parcel>) -> Result<Response<()>, Status> {
+        let parcel = request.into_inner();
+        let _running = RunningJob::start();
+        parcel.work().await;
+        fail_occasionally()?;
+        reply_checks::ran(parcel.id);
+        Ok(Response::new(()))
+    }
+}
