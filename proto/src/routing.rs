@@ -39,7 +39,7 @@ pub fn reply_to(method: &MethodDescriptor) -> Option<String> {
 
 /// Returns the method that a `reply_to` option refers to, if it exists.
 ///
-/// As with protobuf type names, the name is looked up in the method's package first, and then in each enclosing package.
+/// The lookup follows protobuf scoping: it searches the package of the method first, then each enclosing package.
 /// A name with a leading dot is fully qualified.
 #[must_use]
 pub fn reply_target(method: &MethodDescriptor) -> Option<MethodDescriptor> {

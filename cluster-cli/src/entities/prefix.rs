@@ -100,7 +100,7 @@ async fn poll_until_done(admin: &Admin, request: &DeletionsRequest, last: &mut S
                 Some(deletion) if !deletion.pending_modules.is_empty() => {
                     format!("{}% done, waiting for {}", deletion.percent, list(&deletion.pending_modules))
                 }
-                // A deletion that is no longer listed has been released, which is only possible once it has finished.
+                // The node lists a deletion until it is released, and only a finished deletion can be released.
                 _ => return Ok(()),
             },
             Err(CliError::Server(response)) if response.code() == Code::Unavailable => response.to_string(),

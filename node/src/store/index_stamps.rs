@@ -35,7 +35,7 @@ pub(crate) struct DeclaredIndex {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IndexStamp {
     pub(crate) name: String,
-    /// The type of the index, or empty if the index is no longer declared and its entries are being removed.
+    /// The type of the index. Empty if the application has removed the index and its entries are being deleted.
     pub(crate) definition: String,
     pub(crate) range: HashRange,
     /// Whether every entity in the range has its entries.

@@ -210,7 +210,7 @@ impl DataBrowser for ModelBrowser {
 
     async fn measure(&self, request: &MeasureRequest) -> Result<MeasureResponse, Status> {
         let key = request.key.as_deref().map(checked_key).transpose()?;
-        // The name of a collection is not checked, so that the rows of one that is no longer declared can be found.
+        // Accept any collection name, so that an operator can still read the rows of a removed collection.
         if key.is_none() {
             self.index(&request.name)?;
         }

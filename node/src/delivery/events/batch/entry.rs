@@ -296,8 +296,7 @@ impl Deliverable for EntryDelivery<'_> {
     async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
         let (activated, activated_at) = *self.batch.dispatcher.activated.lock();
         let is_on_probation = self.entry.sent_at < activated_at && activated.elapsed() < PROBATION;
-        // Skip the write if an earlier try already made it, or if there is no reason to suspect this entry of causing a
-        // crash.
+        // Skip the write if an earlier attempt already made it, or if this entry is not a crash suspect.
         if self.is_marked || (running.crashes == 0 && !is_on_probation) {
             return Ok(());
         }
