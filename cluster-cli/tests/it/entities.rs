@@ -28,16 +28,15 @@ async fn export_and_import_round_trip_with_validation() {
 
     std::fs::write(&path, &exported).unwrap();
     assert_eq!(target.run(&["entity", "import", "payment", file]).await.ok(), "imported 3 entities into payment\n");
-    let key = exported.split('"').nth(3).unwrap();
-    let refund = format!(r#"{{"chargeId": "{key}"}}"#);
-    target.run(&["call", "--internal", "Payment/Refund", &refund]).await.ok();
+    let refund = target.run(&["call", "--internal", "Payment/Refund", r#"{"idempotencyKey": "a"}"#]).await.ok();
+    assert!(refund.contains("EUR"), "the refund should find the imported charge: {refund}");
+    let key = refund.split('"').find(|part| part.starts_with("CHARGE-")).unwrap();
     assert!(target.run(&["entity", "import", "payment", file]).await.ok().contains("skipped 3 that already existed"));
     assert!(target.run(&["entity", "get", "payment", key]).await.ok().contains(r#""refunded":true"#));
 
     target.run(&["entity", "delete", "payment", key]).await.ok();
     assert_eq!(target.run(&["entity", "get", "payment", key]).await.code, Some(1));
-    let gone = target.run(&["call", "--internal", "Payment/Refund", &refund]).await;
-    let expected = format!("charge `{key}` not found");
-    assert!(gone.err.contains(&expected), "the entity should also be evicted from memory: {gone:?}");
+    // This would be rejected if the refunded charge were still in memory.
+    target.run(&["call", "--internal", "Payment/Charge", &CHARGE.replace("KEY", "a")]).await.ok();
     assert!(target.run(&["entity", "list", "cart"]).await.err.contains("has no stored entities"));
 }
