@@ -12,8 +12,8 @@ const DEFAULT_BURST_TIME: Duration = Duration::from_millis(100);
 
 /// A limit on how often a method is called, for use with [`Queue::rate`](crate::Queue::rate).
 ///
-/// Calls are spread evenly over time. After an idle period, up to [`burst`](Rate::burst) calls can start at once. No
-/// interval therefore contains more calls than the rate allows plus one burst.
+/// Calls are spread evenly over time. After an idle period, up to [`burst`](Rate::burst) calls can start within 50 ms.
+/// No interval therefore contains more calls than the rate allows plus one burst.
 ///
 /// The state of a rate limit is kept in memory. When the `outpost-queues` module starts or moves, it assumes that the
 /// burst has just been used. For rates below one call per second, it lets the next call start after a second.
@@ -55,7 +55,7 @@ impl Rate {
         Self::new(calls, Duration::from_secs(3600))
     }
 
-    /// Sets the number of calls that can start at once after an idle period.
+    /// Sets the number of calls that can start in quick succession after an idle period.
     ///
     /// Defaults to the number of calls that the rate allows in 100 ms, rounded up.
     pub const fn burst(self, calls: u32) -> Self {
