@@ -7,7 +7,7 @@ mod audit;
 mod workload;
 
 use futures_util::future::join_all;
-use outpost_proto::admin::v1::DeliveriesRequest;
+use outpost_proto::admin::v1::EntitiesRequest;
 use outpost_testkit::until;
 use outpost_tests::{postgres::Postgres, sagas::journal};
 
@@ -59,10 +59,10 @@ async fn roll_out(cluster: &mut FaultyCluster, workload: &Workload, app: &str, s
 /// Waits until the outbox is empty, after which a duplicate reply can no longer arrive.
 async fn outbox_drained(cluster: &FaultyCluster) {
     until("the outbox to drain", async || {
-        let request = DeliveriesRequest { module: "orders".to_owned(), limit: 5, ..DeliveriesRequest::default() };
-        let response = cluster.fleet().admin(0).deliveries(request).await.map_err(|status| status.to_string())?;
-        let pending = response.into_inner();
-        if pending.total == 0 && pending.problems.is_empty() { Ok(()) } else { Err(format!("{pending:?}")) }
+        let request = EntitiesRequest { module: "orders".to_owned(), limit: 1, count: true, ..Default::default() };
+        let response = cluster.fleet().admin(0).entities(request).await.map_err(|status| status.to_string())?;
+        let pending = response.get_ref().pending_calls;
+        if pending == 0 { Ok(()) } else { Err(format!("{pending} calls are pending")) }
     })
     .await;
 }

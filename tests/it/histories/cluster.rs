@@ -1,6 +1,7 @@
 //! Runs an application on three nodes, and injects faults.
 
 use std::{
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::SeqCst},
@@ -12,6 +13,7 @@ use outpost_proto::admin::v1::{Cluster, ClusterModule, SplitRequest};
 use outpost_testkit::until;
 use outpost_tests::processes::{Fleet, START, module, node, ready_nodes, seen};
 use rand::seq::IndexedRandom as _;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tonic::{Status, transport::Channel};
 
 pub(crate) const NODES: usize = 3;
@@ -47,6 +49,8 @@ pub(crate) async fn call<T>(call: impl Future<Output = Result<tonic::Response<T>
 #[derive(Debug)]
 pub(crate) struct FaultyCluster {
     fleet: Fleet,
+    /// Path of the store, if it is a SQLite database.
+    sqlite_path: Option<PathBuf>,
     /// Names of the application's sharded modules.
     modules: &'static [&'static str],
     /// The module whose shards the faults are aimed at.
@@ -64,7 +68,8 @@ impl FaultyCluster {
         let settings = [&format!("store.url={url}"), "cluster.lease_duration=3s", "cluster.max_rebalance_moves=0"];
         let fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), NODES, &settings);
         let stopped = Arc::new(AtomicUsize::new(NODES));
-        let mut cluster = Self { fleet, modules, target: modules[0], stopped, stopped_generation: 0 };
+        let sqlite_path = url.strip_prefix("sqlite:").map(PathBuf::from);
+        let mut cluster = Self { fleet, sqlite_path, modules, target: modules[0], stopped, stopped_generation: 0 };
         for index in 0..NODES {
             cluster.install(index, app);
         }
@@ -155,7 +160,12 @@ impl FaultyCluster {
     /// Suspends the owner of a random shard until its shards have failed over, and then lets it resume its work.
     pub(crate) async fn pause_owner(&self) {
         let index = self.fleet.index(&self.random_shard().await.hosts[0].node);
+        // A node that is suspended in the middle of a SQLite transaction locks out all others until it resumes, which
+        // rules out a failover. Holding the write lock ensures that it isn't in one.
+        let lock = self.lock_sqlite().await;
         self.fleet.freeze(index);
+        wait_until_suspended(self.fleet.node(index).pid()).await;
+        drop(lock);
         self.stopped.store(index, SeqCst);
         self.failed_over().await;
         self.fleet.thaw(index);
@@ -164,6 +174,17 @@ impl FaultyCluster {
             self.settled((index + offset) % NODES).await;
         }
         self.stopped.store(NODES, SeqCst);
+    }
+
+    /// Takes the store's write lock if it is a SQLite database. Dropping the connection releases the lock.
+    async fn lock_sqlite(&self) -> Option<rusqlite::Connection> {
+        let path = self.sqlite_path.clone()?;
+        let locked = tokio::task::spawn_blocking(move || {
+            let connection = rusqlite::Connection::open(path)?;
+            connection.busy_timeout(START)?;
+            connection.execute_batch("BEGIN IMMEDIATE").map(|()| connection)
+        });
+        Some(locked.await.unwrap().expect("failed to lock the store"))
     }
 
     /// Waits until the other nodes have taken over the shards of the node that is down.
@@ -202,6 +223,15 @@ impl FaultyCluster {
         let view = self.settled(index).await;
         self.stopped_generation = node(&view, &self.fleet.node(index).name).unwrap().generation;
     }
+}
+
+/// Waits until all threads of a child process have stopped. On a busy machine, they keep running for a while after
+/// SIGSTOP has been sent.
+async fn wait_until_suspended(pid: u32) {
+    let pid = Pid::from_raw(pid.cast_signed()).unwrap();
+    let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    let status = tokio::task::spawn_blocking(move || waitid(WaitId::Pid(pid), options)).await.unwrap().unwrap();
+    assert!(status.is_some_and(|status| status.stopped()), "the node should be suspended, but it has exited");
 }
 
 fn shards_of<'a>(view: &'a Cluster, name: &str) -> &'a [ClusterModule] {
