@@ -19,7 +19,10 @@ pub(crate) async fn run(command: &DeliveryCommand, out: &mut Output) -> Result<(
         DeliveryCommand::List(args) => list::run(args, out).await,
         DeliveryCommand::Pause(args) => pause::run(args, true, out).await,
         DeliveryCommand::Resume(args) => pause::run(args, false, out).await,
-        DeliveryCommand::Retry(selection) => modify::apply(selection, Action::Retry, out).await,
+        DeliveryCommand::Retry(retry) => {
+            let action = if retry.pending { Action::RetryPending } else { Action::Retry };
+            modify::apply(&retry.selection, action, out).await
+        }
         DeliveryCommand::Discard(discard) => {
             let action = if discard.pending { Action::DiscardPending } else { Action::Discard };
             modify::apply(&discard.selection, action, out).await

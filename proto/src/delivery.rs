@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::v1::{Backlog, Delivery, MethodBacklog};
+use crate::admin::v1::{Backlog, Delivery, MethodBacklog, change_deliveries_request::Action};
 
 /// The kind of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +75,20 @@ impl Attempts {
     #[must_use]
     pub fn describe(&self, delivery: Delivery) -> Delivery {
         Delivery { attempts: self.count, is_dead_letter: self.is_dead_letter, error: self.error.clone(), ..delivery }
+    }
+}
+
+impl Action {
+    /// Returns `true` if the action retries deliveries, and `false` if it discards them.
+    #[must_use]
+    pub fn is_retry(self) -> bool {
+        matches!(self, Self::Retry | Self::RetryPending)
+    }
+
+    /// Returns `true` if the action is not limited to dead letters.
+    #[must_use]
+    pub fn includes_pending(self) -> bool {
+        matches!(self, Self::RetryPending | Self::DiscardPending)
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) enum DeliveryCommand {
     ///
     /// Exits with code 1 if nothing matches or some shards are unreachable.
     #[command(after_help = with_codes(RETRY_EXAMPLES))]
-    Retry(SelectionArgs),
+    Retry(RetryArgs),
     /// Delete dead letters.
     ///
     /// Calls queued behind a discarded dead letter resume, and so does the schedule of a job or periodic reminder.
@@ -119,8 +119,19 @@ pub(crate) struct PauseArgs {
 const RETRY_EXAMPLES: &str = "\
 Examples:
   outpost delivery retry --name Mail/OnSold --reason 'the provider is back'
-  outpost delivery retry auctions  # Retry all of the module's dead letters
+  outpost delivery retry --name Mail/OnSold --pending  # Don't wait for the backoff
+  outpost delivery retry auctions                      # Retry all of the module's dead letters
   outpost delivery retry wallets --kind reminder --key ada";
+
+#[derive(Debug, Args)]
+pub(crate) struct RetryArgs {
+    #[command(flatten)]
+    pub(crate) selection: SelectionArgs,
+    /// Also retry deliveries that are waiting for their backoff or for a `retry_after` delay. Pauses and limits still
+    /// apply.
+    #[arg(long)]
+    pub(crate) pending: bool,
+}
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("scope").args(["module", "name"]).required(true).multiple(true)))]

@@ -25,7 +25,7 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     if args.change.output == DataOutput::Json {
         out.print_json(&json!(changed)).await?;
     } else if changed.count > 0 {
-        let verb = if action == Action::Retry { "retrying" } else { "discarded" };
+        let verb = if action.is_retry() { "retrying" } else { "discarded" };
         let noun = if changed.count == 1 { "delivery" } else { "deliveries" };
         out.print(&format!("{verb} {} {noun}", changed.count)).await?;
     }
@@ -33,8 +33,12 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     if changed.count > 0 {
         return Ok(());
     }
-    let what = if action == Action::DiscardPending { "deliveries" } else { "dead letters" };
-    Err(CliError::Failed(match &args.module {
+    let what = match action {
+        Action::Retry | Action::Discard => "dead letters",
+        Action::RetryPending => "failed deliveries",
+        Action::DiscardPending => "deliveries",
+    };
+    let mut message = match &args.module {
         Some(module) => format!(
             "no matching {what} found for `{module}`; to select calls by their receiver, omit the module and use \
              --name SERVICE/METHOD (see `outpost delivery list`)"
@@ -43,7 +47,11 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
             "no matching {what} found for `{}`; run `outpost delivery list` to see which methods have {what}",
             args.filter.name.as_deref().unwrap_or_default()
         ),
-    }))
+    };
+    if action == Action::Retry {
+        message += "; to retry deliveries that are waiting for their next attempt, add --pending";
+    }
+    Err(CliError::Failed(message))
 }
 
 pub(super) async fn run_job(args: &RunArgs, out: &mut Output) -> Result<(), CliError> {

@@ -29,6 +29,12 @@ impl DeliverySelection {
             name: args.name.clone().unwrap_or_default(),
         };
         let Some(module) = module else { return Self::in_cluster(admin, filter).await };
+        // Module and shard names are lowercase.
+        if module.contains('/') && module.contains(char::is_uppercase) {
+            return Err(CliError::InvalidInput(format!(
+                "`{module}` is not a module; to select the calls to a method, use `--name {module}`"
+            )));
+        }
         let module = names::module(&admin.cluster().await?, module)?.name.clone();
         let program = admin.describe().await?;
         let mut modules = vec![module.clone()];

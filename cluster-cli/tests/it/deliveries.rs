@@ -211,7 +211,8 @@ async fn enqueued_calls_are_listed_retried_and_discarded_by_method() {
         assert!(listed.contains("`outpost delivery retry --name auctions.v1.Auction/Bid`"), "{listed}");
         assert!(!listed.contains("outpost-queues"), "{listed}");
     }
-    cli.run(&["delivery", "retry", "--name", "Auction/Open"]).await.failed(1);
+    assert!(cli.run(&["delivery", "retry", "--name", "Auction/Open"]).await.failed(1).contains("add --pending"));
+    assert!(cli.run(&["delivery", "retry", "Auction/Bid"]).await.failed(2).contains("use `--name Auction/Bid`"));
     cli.run(&["delivery", "retry", "--name", "nightly"]).await.failed(2);
 
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 600}"#]).await.ok();
@@ -241,7 +242,7 @@ async fn export_fails_until_the_pending_call_is_delivered() {
     );
 
     is_down.store(false, Ordering::SeqCst);
-    assert_eq!(cli.run(&["delivery", "retry", "auctions"]).await.ok(), "retrying 1 delivery\n");
+    assert_eq!(cli.run(&["delivery", "retry", "auctions", "--pending"]).await.ok(), "retrying 1 delivery\n");
     let exported = async { while cli.run(&export).await.code != Some(0) {} };
     tokio::time::timeout(crate::tool::TIMEOUT, exported).await.unwrap();
     assert!(path.exists());

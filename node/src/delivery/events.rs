@@ -359,6 +359,7 @@ impl SupervisedSource for Dispatcher {
         };
         let changed = match action {
             Action::Retry => database.retry_dead_letters(&filter).await,
+            Action::RetryPending => database.retry_failed_entries(&filter).await,
             Action::Discard => database.discard_dead_letters(&filter).await,
             Action::DiscardPending => self.discard(&filter).await,
         };

@@ -362,7 +362,7 @@ impl SupervisedSource for CronJob {
         if !is_failing || !selection.matches(None, self.name, record.attempts.is_dead_letter) {
             return Ok(0);
         }
-        let is_requested = action == Action::Retry;
+        let is_requested = action.is_retry();
         let done_until = self.engine.now();
         let next = JobRecord { attempts: Attempts::default(), is_requested, done_until, ..record };
         let text = if is_requested { "will be retried" } else { "will resume at its next occurrence" };

@@ -192,7 +192,7 @@ impl Reminders {
                 }
                 count += 1;
                 reminder.attempts = None;
-                action == Action::Retry || self.skip_firing(reminder, now)
+                action.is_retry() || self.skip_firing(reminder, now)
             });
             count
         });

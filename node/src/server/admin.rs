@@ -910,6 +910,7 @@ impl Admin for AdminService {
         let module = self.module_for(&operator, &self.state(), &request.module)?;
         let (kind, what) = match request.action() {
             Action::Retry => ("deliveries-retried", "retry dead letters"),
+            Action::RetryPending => ("deliveries-retried", "retry all failed deliveries"),
             Action::Discard => ("deliveries-discarded", "discard dead letters"),
             Action::DiscardPending => ("deliveries-discarded", "discard all pending deliveries"),
         };

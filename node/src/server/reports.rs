@@ -15,7 +15,7 @@ use outpost_proto::{
     admin::v1::{
         BusyKey, BusyShard, ChangeDeliveriesRequest, ChangeDeliveriesResponse, DeliveriesRequest, DeliveriesResponse,
         MethodTraffic, NodeTraffic, PutEntitiesRequest, SupervisedNode, TopRequest, TopResponse, TrafficResponse,
-        TreeResponse, change_deliveries_request::Action,
+        TreeResponse,
     },
     cluster::v1::{
         NodeChangeDeliveriesRequest, NodeDeliveriesRequest, NodePutRequest, NodePutResponse, NodeTopRequest,
@@ -348,7 +348,7 @@ pub(super) async fn change_deliveries(
 
 async fn local_change(node_info: &NodeInfo, request: &ChangeDeliveriesRequest) -> ChangeDeliveriesResponse {
     let action = request.action();
-    let selection = DeliverySelector::new(request.filter.as_ref(), action != Action::DiscardPending);
+    let selection = DeliverySelector::new(request.filter.as_ref(), !action.includes_pending());
     let mut pending = Vec::new();
     for shard in node_info.module(&request.module).into_iter().flat_map(|module| module.whole.leaves()) {
         let sources = shard.usage().deliveries.all();

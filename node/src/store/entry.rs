@@ -24,6 +24,8 @@ pub(super) const DEADLINE_STREAM_LEN: usize = 16;
 ///
 /// For other entries, the column holds the earliest time of the next attempt, or 0 before the first attempt.
 pub(super) const DEAD_LETTER: i64 = -1;
+/// Sentinel value in the `due_ms` column that overrides the retry time in an entry's history.
+pub(super) const RETRY_NOW: i64 = 1;
 
 /// Uniquely identifies an outbox entry. The ID is sent to the receiver along with the call, encoded as protobuf.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -1,14 +1,16 @@
 //! Queries on the outbox table, used for delivery and by operator commands.
 
 use outpost_proto::{
+    delivery::Attempts,
     id::Timestamp,
     shard::{AsKey as _, HashRange, Key},
 };
+use prost::Message as _;
 
 use super::{
     database::{LimitedDelete, StoreDatabase, limited_delete},
     engine::{Columns, StoreError, StoreValue},
-    entry::{DEAD_LETTER, DEADLINE_STREAM_LEN, EntryId, OutboxEntry, REPLY_LANE},
+    entry::{DEAD_LETTER, DEADLINE_STREAM_LEN, EntryId, OutboxEntry, REPLY_LANE, RETRY_NOW},
     envelope::REPLY_TO_KEY,
 };
 
@@ -104,7 +106,7 @@ fn read_bucket(row: &mut Columns) -> BucketSummary {
 }
 
 pub(super) fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
-    let entry = OutboxEntry {
+    let mut entry = OutboxEntry {
         id: EntryId {
             module: module.to_owned(),
             hash: row.number() as u32,
@@ -119,9 +121,13 @@ pub(super) fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
         sent_at: row.time(),
         trace: row.text(),
         attempts: row.bytes(),
-        is_dead_letter: row.number() == DEAD_LETTER,
         ..OutboxEntry::default()
     };
+    match row.number() {
+        DEAD_LETTER => entry.is_dead_letter = true,
+        RETRY_NOW => entry.attempts = Attempts { delay_ms: 0, retry_ms: 0, ..entry.attempts() }.encode_to_vec(),
+        _ => {}
+    }
     entry.with_request_column(row.bytes().into())
 }
 
@@ -248,6 +254,17 @@ impl StoreDatabase {
             selected_and_failed!()
         );
         self.update(RETRY, filter.values()).await
+    }
+
+    /// Retries the matching dead letters, and makes the entries that are waiting for a retry due immediately. Returns
+    /// the number of affected entries.
+    ///
+    /// Waiting entries keep their history, which determines whether a reply can rule out that the call took effect.
+    pub(crate) async fn retry_failed_entries(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
+        const RETRY: &str =
+            concat!("UPDATE outpost_outbox SET due_ms = $6 WHERE due_ms > 0 AND ", selected_and_failed!());
+        let waiting = self.update(RETRY, [filter.values(), vec![RETRY_NOW.into()]].concat()).await?;
+        Ok(waiting + self.retry_dead_letters(filter).await?)
     }
 
     /// Deletes matching dead letters and returns the number of deleted entries.

@@ -133,8 +133,8 @@ impl DeliveryBatch {
             DeliveryOutcome::Delivered => self.delivered(entry, &history, result),
             DeliveryOutcome::Postponed(attempts, reason) => {
                 // A pause must not replace the error that made the operator pause the method.
-                let is_paused = dispatcher.engine.context.is_paused(&entry.id.method);
-                if !is_paused {
+                let paused_method = dispatcher.paused_method(entry);
+                if paused_method.is_none() {
                     self.record_error(entry, &reason);
                 }
                 if self.is_expired(entry) {
@@ -144,8 +144,8 @@ impl DeliveryBatch {
                 if is_marked {
                     self.report(entry, &attempts);
                 }
-                if is_paused {
-                    self.paused_method = Some(entry.id.method.clone());
+                if let Some(method) = paused_method {
+                    self.paused_method = Some(method.to_owned());
                     return StreamStatus::Retry(PAUSED_DELAY.min(time_to_expiry(entry, dispatcher.engine.now())));
                 }
                 StreamStatus::Retry(POSTPONE_BACKOFF.delay(1))
@@ -245,7 +245,7 @@ async fn attempt(dispatcher: &Dispatcher, delivery: &mut EntryDelivery<'_>, hist
         let DeliveryOutcome::Postponed(attempts, _) = &outcome else { break };
         delivery.postponed();
         if failures == tries
-            || engine.context.is_paused(&delivery.entry.id.method)
+            || dispatcher.paused_method(delivery.entry).is_some()
             || delivery.batch.is_expired(delivery.entry)
             || dispatcher.lanes.lock().is_crowded(&delivery.batch.permit)
             || timeout(POSTPONE_BACKOFF.delay(failures), engine.context.draining()).await.is_ok()

@@ -75,6 +75,11 @@ impl Dispatcher {
         self.rows.report(reports, Duration::ZERO).await
     }
 
+    /// Returns `true` if an entry is a reply whose method doesn't exist in this version.
+    pub(super) fn needs_fallback(&self, entry: &OutboxEntry) -> bool {
+        entry.reply.is_some() && self.channel.lacks_method(&entry.id.method)
+    }
+
     /// Schedules the reply to a call that has ended in the store.
     ///
     /// Pass the outcome only if it is true no matter which transaction ended the call. Otherwise, the reply is read from

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Dispatcher;
+use crate::store::entry::OutboxEntry;
 
 /// The paused methods that calls are waiting for.
 #[derive(Debug, Default)]
@@ -17,6 +18,20 @@ pub(super) struct AwaitedMethods {
 }
 
 impl Dispatcher {
+    /// Returns the paused method that holds back an entry. For a reply, this can also be its fallback method.
+    pub(super) fn paused_method<'a>(&'a self, entry: &'a OutboxEntry) -> Option<&'a str> {
+        let context = &self.engine.context;
+        let method = &entry.id.method;
+        if context.is_paused(method) {
+            return Some(method);
+        }
+        if !self.needs_fallback(entry) {
+            return None;
+        }
+        let fallback = self.routes.reply_fallback(method)?;
+        context.is_paused(fallback).then_some(fallback)
+    }
+
     /// Arranges for the outbox to be read again when `method` is resumed. Returns `false` if it has been already.
     ///
     /// The caller must hold the lock on the lanes until it has rescheduled its stream, or it could miss the resumption.

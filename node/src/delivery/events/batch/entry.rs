@@ -107,8 +107,8 @@ impl<'a> EntryDelivery<'a> {
     fn check_not_held(&self) -> Result<(), DeliveryError> {
         let dispatcher = &self.batch.dispatcher;
         let id = &self.entry.id;
-        if dispatcher.engine.context.is_paused(&id.method) {
-            return Err(DeliveryError::Postponed(format!("calls to `{}` are paused", id.method)));
+        if let Some(method) = dispatcher.paused_method(self.entry) {
+            return Err(DeliveryError::Postponed(format!("calls to `{method}` are paused")));
         }
         if !dispatcher.slow_keys.is_empty()
             && let Some(key) = self.receiver_key()
@@ -155,12 +155,12 @@ impl<'a> EntryDelivery<'a> {
 
     /// Returns the ID to send. A reply goes to the service's fallback method if its own method is missing.
     fn target(&self) -> Result<Cow<'a, EntryId>, DeliveryError> {
-        let Dispatcher { channel, routes, .. } = &*self.batch.dispatcher;
+        let dispatcher = &self.batch.dispatcher;
         let id = &self.entry.id;
-        if self.entry.reply.is_none() || !channel.lacks_method(&id.method) {
+        if !dispatcher.needs_fallback(self.entry) {
             return Ok(Cow::Borrowed(id));
         }
-        match routes.reply_fallback(&id.method) {
+        match dispatcher.routes.reply_fallback(&id.method) {
             Some(fallback) => Ok(Cow::Owned(EntryId { method: fallback.clone(), ..id.clone() })),
             None => Err(DeliveryError::Postponed(format!(
                 "{MISSING_METHOD_PREFIX} `{}`; restore the method, or add one with `(outpost.v1.reply_to) = \"*\"`",

@@ -153,7 +153,11 @@ async fn upgrade_adds_a_step_and_rollback_removes_it() {
     book(&cluster, "call-before-rollback").await;
 
     cluster.upgrade(old::app).await;
+    cluster.pause("Trip/UnknownStep").await;
     cluster.resume("Trip/Insured").await;
+    cluster.wait_idle().await;
+    assert_eq!(history(&cluster, "reply-before-rollback").await, ["Reserve done"]);
+    cluster.resume("Trip/UnknownStep").await;
     cluster.advance(50 * MINUTE).await;
     assert_eq!(history(&cluster, "reply-before-rollback").await, ["Reserve done", "fallback: Insure done"]);
     assert_eq!(history(&cluster, "call-before-rollback").await, ["Reserve done"]);

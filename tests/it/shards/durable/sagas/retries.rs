@@ -4,6 +4,8 @@ use outpost::ConfigSources;
 
 use super::*;
 
+on_both_engines!(operator_can_skip_the_wait_for_a_retry);
+
 #[tokio::test]
 async fn provider_is_down_for_a_day_then_throttles_then_succeeds() {
     let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::charge).backoff(MINUTE, HOUR)));
@@ -86,6 +88,30 @@ async fn retry_after_costs_no_attempt_for_a_day() {
     // The attempt after 25 hours was the first that counted.
     steps.cluster.advance(5 * HOUR).await;
     assert_eq!([steps.rig.count("endless") as u64, steps.backlog("provider").await.dead_letters], [7, 1]);
+}
+
+async fn operator_can_skip_the_wait_for_a_retry(engine: Engine) {
+    let program = Program::with_provider(|it| {
+        it.queue(Queue::new(ProviderCall::charge).backoff(DAY, DAY))
+            .queue(Queue::new(ProviderCall::mail).max_attempts(1))
+    });
+    let steps = Steps::start(engine.nodes(1), program).await;
+    steps.rig.script("backoff", [Behavior::Fail(outage()), Behavior::Fail(refusal())]);
+    steps.rig.fail("deferred", 2, too_many_requests(DAY));
+    steps.rig.fail("dead", 1, outage());
+    let calls = [
+        replied(ProviderCall::charge(&task("backoff"))).unordered(),
+        ProviderCall::charge(&task("deferred")).unordered(),
+        ProviderCall::mail(&task("dead")).unordered(),
+        ProviderCall::charge(&task("delayed")).delay(DAY),
+    ];
+    steps.send("ada", calls).await;
+    steps.cluster.wait_idle().await;
+    assert_eq!(change_deliveries(&steps.cluster, "sender", Action::RetryPending, DeliveryFilter::default()).await, 3);
+    steps.cluster.wait_idle().await;
+    // Only one wait is skipped, so the call that is deferred again waits for another day.
+    assert_eq!(["backoff", "deferred", "dead", "delayed"].map(|id| steps.rig.count(id)), [2, 2, 2, 0]);
+    assert_eq!(steps.outcomes("ada").await, ["backoff unknown: FailedPrecondition"], "the first attempt may have run");
 }
 
 #[tokio::test]
