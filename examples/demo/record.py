@@ -31,7 +31,7 @@ class Recording:
 
     def __init__(self):
         program = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/demo"
-        self.demo = pexpect.spawn(str(program), ["--rate=20"], encoding="utf-8", dimensions=(ROWS, COLUMNS))
+        self.demo = pexpect.spawn(str(program), encoding="utf-8", dimensions=(ROWS, COLUMNS))
         self.screen = pyte.Screen(COLUMNS, ROWS)
         self.stream = pyte.Stream(self.screen)
         self.frames = []

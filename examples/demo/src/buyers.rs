@@ -32,7 +32,10 @@ use crate::{
 /// Deadline for each call that a buyer makes.
 const DEADLINE: Duration = Duration::from_secs(15);
 /// Maximum number of concurrent buyers. New orders are skipped while this limit is reached.
-const MAX_BUYERS: usize = 2_000;
+///
+/// An order's saga continues even if its buyer times out. On a machine that can't keep up with the rate, this limit must
+/// therefore keep the wait well below [`DEADLINE`], or the backlog of sagas would grow without limit.
+const MAX_BUYERS: usize = 64;
 
 /// Call statistics, shared between the buyers that update them and the screen that displays them.
 #[derive(Debug, Default)]
@@ -115,7 +118,7 @@ pub(crate) struct Buyers {
 }
 
 impl Buyers {
-    /// Starts placing orders at a fixed rate, spreading the calls over the nodes in round-robin order.
+    /// Starts placing orders at up to the given rate, spreading the calls over the nodes in round-robin order.
     pub(crate) fn start(nodes: &DemoNodes, orders_per_second: u32, stats: Arc<LoadStats>) -> Self {
         let nodes = nodes.all().iter().map(|node| connect(node.ingress_addr())).collect();
         let shop = Arc::new(ShopClient { nodes, next: AtomicUsize::new(0), stats });

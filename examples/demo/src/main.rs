@@ -40,7 +40,9 @@ struct DemoArgs {
     #[arg(value_name = "STEP")]
     steps: Vec<DemoStep>,
     /// Orders per second. Each order makes two client calls and about twenty calls between modules.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    ///
+    /// If the machine can't keep up, the demo places fewer orders.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
 }
 
