@@ -6,6 +6,7 @@ use crate::{
     protocol::{Class, Protocol},
     rule::{Rule, Rules},
     splits::Splits,
+    succession::{Succession, Workload},
     voters::{self, Voting},
     world::Budget,
 };
@@ -24,6 +25,8 @@ pub enum Subject {
     Splits(Splits),
     /// The model of an entity.
     Entities(Entities),
+    /// The model of succession.
+    Succession(Succession),
 }
 
 /// The result of a check.
@@ -49,6 +52,7 @@ impl Subject {
             Self::Voters(voting) => outcome(voting),
             Self::Splits(splits) => outcome(splits),
             Self::Entities(entities) => outcome(entities),
+            Self::Succession(succession) => outcome(succession),
         }
     }
 
@@ -60,6 +64,7 @@ impl Subject {
             Self::Voters(voting) => Self::Voters(Voting { rules, ..voting }),
             Self::Splits(_) => Self::Splits(Splits(rules)),
             Self::Entities(entities) => Self::Entities(Entities { rules, ..entities }),
+            Self::Succession(succession) => Self::Succession(Succession { rules, ..succession }),
         }
     }
 }
@@ -123,13 +128,20 @@ const fn voters(name: &'static str, about: &'static str, slow: bool, budget: vot
     Configuration { name, about, slow, subject: Subject::Voters(Voting { rules: Rules::ALL, budget }) }
 }
 
-const fn shards(name: &'static str, about: &'static str, subject: Subject) -> Configuration {
+const fn small(name: &'static str, about: &'static str, subject: Subject) -> Configuration {
     Configuration { name, about, slow: false, subject }
 }
 
 const fn entity(is_durable: bool) -> Subject {
     Subject::Entities(Entities { rules: Rules::ALL, is_durable })
 }
+
+const IN_MEMORY: Succession =
+    Succession { rules: Rules::ALL, workload: Workload::InMemory, has_partitions: false, has_stopped_clocks: false };
+const DURABLE: Succession = Succession { workload: Workload::Durable, has_partitions: true, ..IN_MEMORY };
+const DURABLE_CLOCK: Succession = Succession { has_stopped_clocks: true, ..DURABLE };
+const JOB: Succession = Succession { workload: Workload::Job, ..DURABLE };
+const JOB_CLOCK: Succession = Succession { has_stopped_clocks: true, ..JOB };
 
 const fn votes(elections: u8, changes: u8, losses: u8) -> voters::Budget {
     voters::Budget { elections, changes, losses, stops: 0, timed_request: false }
@@ -170,9 +182,14 @@ pub const ALL: &[Configuration] = &[
     voters("voters-stop", "a node restarts, a change, a loss, three elections", false, STOP),
     voters("voters-timed", "a lease is granted; two elections, two changes", true, TIMED),
     voters("voters-timed-stop", "a lease is granted; two elections, a change, a stop", false, TIMED_STOP),
-    shards("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
-    shards("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),
-    shards("shards-durable", "like shards-entity, but every change is saved", entity(true)),
+    small("shards-split", "three attempts to split, three calls, a crash", Subject::Splits(Splits(Rules::ALL))),
+    small("shards-entity", "three calls of a key, cancellations, evictions", entity(false)),
+    small("shards-durable", "like shards-entity, but every change is saved", entity(true)),
+    small("succession-memory", "a module without the store; crashes, pauses, outages", Subject::Succession(IN_MEMORY)),
+    small("succession-durable", "a durable module; partitions as well", Subject::Succession(DURABLE)),
+    small("succession-job", "a job; partitions as well", Subject::Succession(JOB)),
+    small("succession-durable-clock", "a durable module; clocks stop as well", Subject::Succession(DURABLE_CLOCK)),
+    small("succession-job-clock", "a job; clocks stop as well", Subject::Succession(JOB_CLOCK)),
     slow("ephemeral-both", "a move, a crash, a lease expires", protocol(Class::Ephemeral, BOTH, 1)),
     slow("ephemeral-much", "a move, two leases expire, the leader changes", protocol(Class::Ephemeral, MUCH, 1)),
     slow("ephemeral-any", "any number of moves, a lease expires", protocol(Class::Ephemeral, ANY_MOVES_LEASE, 1)),
@@ -199,6 +216,20 @@ impl Rule {
             }
             Self::EntityStaysWhileUsed | Self::SaveBeforeEviction => entity(false),
             Self::LoadWaitsForSave => entity(true),
+            Self::WaitForMajority
+            | Self::HeartbeatNeedsMajority
+            | Self::ResumeAfterHeartbeat
+            | Self::CloseBeforeRelease
+            | Self::ReplacedClusterStops => Subject::Succession(IN_MEMORY),
+            Self::WaitForHeartbeat
+            | Self::SwapIfUnchanged
+            | Self::HeartbeatInEra
+            | Self::StoreLeaseFromSending
+            | Self::StoreNeedsHeartbeat => Subject::Succession(DURABLE),
+            Self::CopyOnlyAdvances => Subject::Succession(JOB),
+            // Unlike the leases, these two rules must also work while clocks are stopped.
+            Self::EpochHasEra => Subject::Succession(DURABLE_CLOCK),
+            Self::CopyBeforeJob => Subject::Succession(JOB_CLOCK),
             _ if self.is_of_voters() => self.missed_by_voters(),
             _ => self.missed_by_part(),
         };

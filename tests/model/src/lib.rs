@@ -34,7 +34,8 @@
 //!
 //! The protocol requires a single log, and leaders that stop granting leases once they are replaced. Both properties
 //! depend on the voters, which are modeled separately in [`voters`]. Shards follow the same protocol as modules, and
-//! [`splits`] and [`entities`] cover their additional behavior. All models use the same checker.
+//! [`splits`] and [`entities`] cover their additional behavior. [`succession`] checks the design for replacing a cluster
+//! that has lost its majority. All models use the same checker.
 //!
 //! # Why not stateright?
 //!
@@ -57,5 +58,6 @@ pub mod real;
 pub mod rule;
 pub mod splits;
 pub mod step;
+pub mod succession;
 pub mod voters;
 pub mod world;

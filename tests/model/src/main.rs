@@ -14,7 +14,7 @@ use outpost_model::{
     rule::{Rule, Rules},
 };
 
-/// Runs a bounded model check of moves, failovers and voter changes.
+/// Runs a bounded model check of moves, failovers, voter changes and succession.
 #[derive(Debug, Parser)]
 #[command(name = "outpost-model")]
 struct Args {
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
 fn list() {
     println!("Configurations:");
     for Configuration { name, about, slow, .. } in ALL {
-        println!("  {name:<18} {about}{}", if *slow { " (slow)" } else { "" });
+        println!("  {name:<24} {about}{}", if *slow { " (slow)" } else { "" });
     }
     println!("\nRules:");
     for rule in Rule::all() {

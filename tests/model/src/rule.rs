@@ -91,6 +91,34 @@ pub enum Rule {
     /// A load waits for the save of a cancelled call.
     LoadWaitsForSave,
 
+    // Succession.
+    /// A node only founds a successor once the heartbeat has stood still for a lease, unless the record was released.
+    WaitForHeartbeat,
+    /// A node restarts its wait whenever it hears from a cluster that has a majority.
+    WaitForMajority,
+    /// A swap fails if the record has changed since the node began to wait.
+    SwapIfUnchanged,
+    /// The store rejects a heartbeat from an earlier era, or after a release.
+    HeartbeatInEra,
+    /// A leader only sends heartbeats while it has a majority.
+    HeartbeatNeedsMajority,
+    /// A store lease is measured from sending the heartbeat rather than from the arrival of the response.
+    StoreLeaseFromSending,
+    /// Durable modules and jobs need a store lease in addition to their node's lease.
+    StoreNeedsHeartbeat,
+    /// A cluster that has been without a majority for a whole lease needs a store lease before it resumes.
+    ResumeAfterHeartbeat,
+    /// A cluster stops serving for good before it releases the record.
+    CloseBeforeRelease,
+    /// A cluster stops when it learns that it has a successor.
+    ReplacedClusterStops,
+    /// Every epoch of a successor is higher than every epoch of earlier eras, including those that were never copied.
+    EpochHasEra,
+    /// A job only runs once the copy in the store says that it has started.
+    CopyBeforeJob,
+    /// A heartbeat never replaces the copy with an older one.
+    CopyOnlyAdvances,
+
     // The voters.
     /// Only confirmations received after a lease request count toward granting it.
     ConfirmAfterAsking,

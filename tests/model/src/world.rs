@@ -378,6 +378,10 @@ pub enum Broken {
     LeaseCountedTooEarly,
     /// A later leader is missing a committed entry.
     CommittedEntryLost,
+    /// INV-12: A cluster wrote to the store after its successor had raised the fence.
+    WriteOfReplacedCluster,
+    /// A successor ran a job without knowing that it had already started.
+    JobTwice,
 }
 
 impl std::fmt::Display for Broken {
@@ -398,6 +402,8 @@ impl std::fmt::Display for Broken {
             Self::LeaseOfReplacedLeader => "a leader grants a lease that was requested after it was replaced",
             Self::LeaseCountedTooEarly => "a leader measures leases from a time before a granted request",
             Self::CommittedEntryLost => "a later leader is missing a committed entry",
+            Self::WriteOfReplacedCluster => "INV-12: the store accepts a write from a replaced cluster",
+            Self::JobTwice => "a successor runs a job that has already started",
         })
     }
 }
