@@ -9,7 +9,7 @@
 //!
 //! A whole cluster is a single process in this model, because [`protocol`](crate::protocol) and
 //! [`voters`](crate::voters) cover what happens inside one. There are two such processes. Each of them restarts as a
-//! waiting node after it has stopped, so there is no limit on the number of eras.
+//! waiting node after it has stopped, so the number of eras is unbounded.
 //!
 //! Unlike the other models, this one has clocks: leases and waits are countdowns that a step decrements. Any request or
 //! response can be delayed for any number of ticks, which also covers paused processes and outages of the store.
