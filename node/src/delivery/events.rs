@@ -217,7 +217,8 @@ impl Dispatcher {
         if self.trusted_revision.swap(revision, Relaxed) != revision {
             self.lanes.lock().distrust_history();
         }
-        let buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range()).await?;
+        let below = self.lanes.lock().summary_limit();
+        let buckets = self.rows.node.database.scan_buckets(self.module(), self.engine.context.range(), below).await?;
         self.update(|lanes, now| lanes.apply_summary(&buckets, now, self.engine.now()));
         if !buckets.is_empty() {
             self.deadlines.add(Timestamp::MIN);

@@ -132,14 +132,21 @@ pub(super) fn read_entry(module: &str, mut row: Columns) -> OutboxEntry {
 }
 
 impl StoreDatabase {
-    /// Summarizes the entries in the given hash range. A bucket can have several summaries, which add up.
+    /// Summarizes the entries in the given hash range whose sequence numbers are less than `below`. A bucket can have
+    /// several summaries, which add up.
     ///
     /// The total time depends on the size of the backlog, but each query reads a limited number of entries.
-    pub(crate) async fn scan_buckets(&self, module: &str, range: HashRange) -> Result<Vec<BucketSummary>, StoreError> {
+    pub(crate) async fn scan_buckets(
+        &self,
+        module: &str,
+        range: HashRange,
+        below: i64,
+    ) -> Result<Vec<BucketSummary>, StoreError> {
         // Each row ends with the stream and number of the last entry in the chunk, where the next query resumes.
         const READ: &str = "WITH chunk AS MATERIALIZED ( \
                  SELECT hash, receiver, stream, number, method, at_ms, due_ms FROM outpost_outbox \
                  WHERE module = $1 AND (hash, receiver, stream, number) > ($2, $3, $4, $5) AND hash <= $6 \
+                     AND number < $8 \
                  ORDER BY hash, receiver, stream, number LIMIT $7 \
              ), final AS MATERIALIZED ( \
                  SELECT stream, number FROM chunk ORDER BY hash DESC, receiver DESC, stream DESC, number DESC LIMIT 1 \
@@ -159,6 +166,7 @@ impl StoreDatabase {
                 number.into(),
                 i64::from(range.last()).into(),
                 SUMMARY_CHUNK.cast_signed().into(),
+                below.into(),
             ];
             let mut entries = 0;
             for mut row in self.query(READ, values).await? {

@@ -53,6 +53,8 @@ pub(super) struct Lanes {
     halfway_number: i64,
     /// Entries with a lower sequence number may have had attempts that the store doesn't know about.
     first_trusted_number: i64,
+    /// The first sequence number of the current activation, until the entries that precede it have been counted.
+    uncounted_below: Option<i64>,
     /// The streams that have a deadline and a batch in flight.
     running_deadlines: BTreeSet<Vec<u8>>,
 }
@@ -71,6 +73,7 @@ impl Lanes {
             next_number: 0,
             halfway_number: i64::MAX,
             first_trusted_number: 0,
+            uncounted_below: None,
             running_deadlines: BTreeSet::new(),
         }
     }
@@ -92,6 +95,22 @@ impl Lanes {
         self.next_number = self.next_number.max(numbers.start);
         self.halfway_number = numbers.start.midpoint(numbers.end);
         self.distrust_history();
+        self.reset_counts();
+        self.uncounted_below = Some(self.next_number);
+    }
+
+    fn reset_counts(&mut self) {
+        for receiver in self.receivers.values_mut() {
+            receiver.reset_counts();
+        }
+    }
+
+    /// Returns the exclusive upper limit on the sequence numbers that the next summary should cover.
+    ///
+    /// The first summary after an activation races with new commits. It leaves out their entries, which
+    /// [`Lanes::finish_save`] counts, because it could otherwise miss an entry or count it a second time.
+    pub(super) fn summary_limit(&self) -> i64 {
+        self.uncounted_below.unwrap_or(i64::MAX)
     }
 
     /// Returns `true` if the shard should be activated again to get more sequence numbers.
@@ -167,8 +186,8 @@ impl Lanes {
     /// Resets the lanes from a summary of the shard's stored entries and schedules a scan of every bucket.
     pub(super) fn apply_summary(&mut self, buckets: &[BucketSummary], now: ShardTime, time: Timestamp) {
         self.invalidate(now);
-        for receiver in self.receivers.values_mut() {
-            receiver.reset_counts();
+        if self.uncounted_below.take().is_none() {
+            self.reset_counts();
         }
         for BucketSummary { hash, receiver: lane, method, entries, oldest, dead_letters } in buckets {
             let receiver = self.receiver(lane);

@@ -234,3 +234,31 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn entry_that_is_saved_during_the_first_scan_is_counted_once() {
+    for is_saved_first in [true, false] {
+        let mut outbox = TestOutbox::new(4, 1000);
+        outbox.stage(1, 1);
+        outbox.lanes = Lanes::new(4, 1000);
+        outbox.lanes.use_numbers(100..200);
+        let entry = outbox.stage(1, 1);
+        let below = outbox.lanes.summary_limit();
+        let summary = BucketSummary {
+            hash: 1,
+            receiver: outbox.lane.clone(),
+            method: String::new(),
+            entries: outbox.stored.values().filter(|stored| stored.id.number < below).count() as u64,
+            oldest: Timestamp::MIN,
+            dead_letters: 0,
+        };
+        if is_saved_first {
+            outbox.lanes.finish_save(&entry, true, NOW, Timestamp::MIN);
+        }
+        outbox.lanes.apply_summary(&[summary], NOW, Timestamp::MIN);
+        if !is_saved_first {
+            outbox.lanes.finish_save(&entry, true, NOW, Timestamp::MIN);
+        }
+        assert_eq!(outbox.lanes.pending("mail"), 2);
+    }
+}
