@@ -15,6 +15,7 @@ pub(crate) mod moving;
 pub(crate) mod new;
 pub(crate) mod node;
 pub(crate) mod placement;
+pub(crate) mod secret;
 pub(crate) mod status;
 pub(crate) mod token;
 
@@ -23,8 +24,8 @@ use clap::{Parser, Subcommand};
 use self::{
     ca::CaCommand, call::CallArgs, cluster::ClusterCommand, context::ContextCommand, dashboard::DashboardArgs,
     delivery::DeliveryCommand, dev::DevArgs, entity::EntityCommand, keyring::KeyringCommand, module::ModuleCommand,
-    moving::MoveArgs, new::NewArgs, node::NodeCommand, placement::PlacementCommand, status::StatusArgs,
-    token::TokenCommand,
+    moving::MoveArgs, new::NewArgs, node::NodeCommand, placement::PlacementCommand, secret::SecretCommand,
+    status::StatusArgs, token::TokenCommand,
 };
 use crate::exit;
 
@@ -32,8 +33,7 @@ const EXAMPLES: &str = "\
 Examples:
   outpost new shop && cd shop        # Create a project
   outpost dev --watch                # Run it on three local nodes
-  outpost move checkout --to node-2  # Move a module while it serves requests
-  outpost node drain --help          # Show help and examples for a command";
+  outpost move checkout --to node-2  # Move a module while it serves requests";
 
 /// Develop, inspect and operate Outpost clusters.
 #[derive(Debug, Parser)]
@@ -96,6 +96,9 @@ pub(crate) enum Command {
     /// View cluster logs, manage voters and the store, and check upgrades.
     #[command(subcommand, after_help = cluster::EXAMPLES)]
     Cluster(ClusterCommand),
+    /// Generate the secret that nodes and operators derive their credentials from.
+    #[command(subcommand, after_help = secret::EXAMPLES)]
+    Secret(SecretCommand),
     /// Issue and revoke node and operator certificates.
     ///
     /// Use this if you don't already have a certificate authority.
@@ -166,9 +169,19 @@ mod tests {
 
     #[test]
     fn group_without_subcommand_prints_its_help() {
-        for group in
-            ["module", "node", "placement", "delivery", "entity", "cluster", "ca", "keyring", "token", "context"]
-        {
+        for group in [
+            "module",
+            "node",
+            "placement",
+            "delivery",
+            "entity",
+            "cluster",
+            "secret",
+            "ca",
+            "keyring",
+            "token",
+            "context",
+        ] {
             let error = Cli::try_parse_from(["outpost", group]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, "{group}");
             assert!(error.to_string().contains(&format!("Usage: outpost {group} <COMMAND>")), "{error}");

@@ -11,6 +11,7 @@ use std::{
 use hyper_util::rt::TokioIo;
 use outpost_identity::{
     mutual::{self, Credentials, CredentialsPart},
+    secret::ClusterSecret,
     token::Token,
 };
 use tokio::net::TcpStream;
@@ -34,6 +35,7 @@ use crate::{
     args::{call::TlsArgs, common::NodeArgs},
     context::{ConnectionSecurity, Contexts, CredentialFiles},
     error::{CliError, unreachable::Unreachable},
+    secret,
     status::cause,
     token,
     tunnel::{KubernetesTarget, Tunnel},
@@ -87,6 +89,7 @@ impl AdminTls {
     fn of(security: &ConnectionSecurity) -> Result<Option<Self>, CliError> {
         match security {
             ConnectionSecurity::Plain => Ok(None),
+            ConnectionSecurity::Secret(path) => Self::derived_from(&secret::read(path)?).map(Some),
             ConnectionSecurity::Certificate(files) => {
                 let Credentials { client, identity, .. } = credentials(files)?;
                 Ok(Some(Self { config: client, expected_peer: ExpectedPeer::SameClusterAs(identity) }))
@@ -99,6 +102,12 @@ impl AdminTls {
                 Ok(Some(Self { config, expected_peer: ExpectedPeer::InCluster(name.clone()) }))
             }
         }
+    }
+
+    fn derived_from(secret: &ClusterSecret) -> Result<Self, CliError> {
+        let issued = secret.issue(secret::operator(), unix_time());
+        let Credentials { client, identity, .. } = issued.map_err(|error| CliError::InvalidInput(error.to_string()))?;
+        Ok(Self { config: client, expected_peer: ExpectedPeer::SameClusterAs(identity) })
     }
 
     /// Verifies that the peer is a node of the expected cluster.
@@ -157,10 +166,11 @@ impl AdminTarget {
             _ => Contexts::load()?,
         };
         let context = contexts.choose(args.context.as_deref())?;
-        let security = context.map_or(ConnectionSecurity::Plain, |context| {
-            context.security().expect("`choose` rejects incomplete contexts")
-        });
-        let tls = AdminTls::of(&security)?;
+        let tls = match (&args.secret_file, context) {
+            (Some(path), _) => AdminTls::of(&ConnectionSecurity::Secret(path.clone()))?,
+            (None, Some(context)) => AdminTls::of(&context.security().expect("`choose` rejects incomplete contexts"))?,
+            (None, None) => secret::from_environment()?.as_ref().map(AdminTls::derived_from).transpose()?,
+        };
         let token = args.token_file.as_ref().or(context.and_then(|context| context.token_file.as_ref()));
         let token = token.map(|path| token::read(path)).transpose()?;
         let node = context.and_then(|context| context.node.as_ref());
@@ -224,7 +234,7 @@ impl AdminTarget {
             let remedy = match cause.contains("certificate") {
                 true => {
                     "check that this is the right cluster and that its node certificates are valid; `outpost context \
-                     list -o json` shows the CA file for each context"
+                     list -o json` shows the CA file or secret file for each context"
                         .to_owned()
                 }
                 false if cause.contains("TLS") => "if the node does not use TLS, pass --context none".to_owned(),
@@ -246,14 +256,17 @@ impl AdminTarget {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "certificate validity uses wall-clock time")]
+fn unix_time() -> Duration {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+}
+
 fn credentials(files: &CredentialFiles) -> Result<Credentials, CliError> {
     let read = |path: &PathBuf| fs::read(path).map_err(|error| CliError::File { path: path.clone(), error });
     let certificate = read(&files.certificate)?;
     let key = read(&files.key)?;
     let authorities = read(&files.ca)?;
-    #[expect(clippy::disallowed_methods, reason = "certificate validity uses wall-clock time")]
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Credentials::from_pem(&certificate, &key, &authorities, now).map_err(|bad| {
+    Credentials::from_pem(&certificate, &key, &authorities, unix_time()).map_err(|bad| {
         let path = match bad.part {
             CredentialsPart::Certificate => &files.certificate,
             CredentialsPart::Key => &files.key,
@@ -366,7 +379,7 @@ fn remedy(address: &Address, from: &AddressSource) -> String {
         }
         AddressSource::Node => {
             "check that the application is running and that --node matches its `admin.listen` address; if the node \
-             uses TLS, configure credentials with `outpost context set`"
+             uses TLS, pass --secret-file or configure credentials with `outpost context set`"
                 .to_owned()
         }
         AddressSource::Address => format!("check that --address points to a gRPC server, {scheme}"),

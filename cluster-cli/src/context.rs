@@ -61,6 +61,8 @@ pub(crate) struct Context {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kubernetes: Option<KubernetesTarget>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    secret_file: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     certificate: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<PathBuf>,
@@ -90,6 +92,8 @@ pub(crate) struct CredentialFiles {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ConnectionSecurity {
     Plain,
+    /// TLS with a client certificate that is derived from the cluster secret in this file.
+    Secret(PathBuf),
     /// TLS with a client certificate.
     Certificate(CredentialFiles),
     /// TLS without a client certificate, for use with a token.
@@ -243,7 +247,8 @@ impl Context {
         });
         let node = args.node.as_ref().map(ToString::to_string);
         let cluster = args.cluster.clone();
-        Self { node, kubernetes, certificate, key, ca, cluster, token_file, ingress: None, dir: None }
+        let secret_file = args.secret_file.as_deref().map(absolute);
+        Self { node, kubernetes, secret_file, certificate, key, ca, cluster, token_file, ingress: None, dir: None }
     }
 
     /// Creates the context for an `outpost dev` cluster.
@@ -251,6 +256,7 @@ impl Context {
         Self {
             node: Some(admin.to_string()),
             kubernetes: None,
+            secret_file: None,
             certificate: files.as_ref().map(|files| files.certificate.clone()),
             key: files.as_ref().map(|files| files.key.clone()),
             ca: files.map(|files| files.ca),
@@ -268,9 +274,9 @@ impl Context {
 
     /// Returns the connection's security mode, or `None` if the credentials are incomplete.
     pub(crate) fn security(&self) -> Option<ConnectionSecurity> {
-        let Self { certificate, key, ca, cluster, .. } = self.clone();
+        let Self { secret_file, certificate, key, ca, cluster, .. } = self.clone();
         match (certificate, key, ca, cluster) {
-            (None, None, None, None) => Some(ConnectionSecurity::Plain),
+            (None, None, None, None) => Some(secret_file.map_or(ConnectionSecurity::Plain, ConnectionSecurity::Secret)),
             (Some(certificate), Some(key), Some(ca), None) => {
                 Some(ConnectionSecurity::Certificate(CredentialFiles { certificate, key, ca }))
             }
@@ -344,6 +350,7 @@ mod tests {
         Context {
             node: Some(node.to_owned()),
             kubernetes: None,
+            secret_file: None,
             certificate: None,
             key: None,
             ca: None,

@@ -67,6 +67,7 @@ mod new;
 mod output;
 mod reflect;
 mod screen;
+mod secret;
 mod status;
 mod text;
 mod token;
@@ -152,6 +153,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
             ClusterCommand::CheckCompat(args) => compat::run(&args, out).await,
             ClusterCommand::AdoptStore(args) => modify::adopt::store(&args, out).await,
         },
+        Command::Secret(command) => secret::run(&command, out).await,
         Command::Ca(command) => ca::run(&command, out).await,
         Command::Keyring(command) => keyring::run(&command, out).await,
         Command::Token(command) => token::run(&command, out).await,

@@ -9,7 +9,7 @@ pub(crate) mod drain;
 pub(crate) mod follow;
 pub(crate) mod movement;
 
-use outpost_proto::admin::v1::{Cluster, ClusterModule, MoveStatus};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, ClusterNode, MoveStatus};
 use outpost_proto::external::TARGET;
 
 use self::{drain::remaining, movement::phase};
@@ -203,6 +203,11 @@ fn describe_mismatch(cluster: &Cluster, target: &PlacementTarget) -> Option<Stri
     }
 }
 
+/// Returns `true` if the node can become a voter, which takes either a data directory or a diskless cluster.
+fn can_vote(cluster: &Cluster, node: &ClusterNode) -> bool {
+    node.persistent || cluster.era > 0
+}
+
 fn voters(cluster: &Cluster, count: u32) -> WaitProgress {
     let voting = cluster.voters.len();
     if cluster.desired_voters != count {
@@ -211,7 +216,7 @@ fn voters(cluster: &Cluster, count: u32) -> WaitProgress {
     if count == 0 || usize::try_from(count) == Ok(voting) {
         return WaitProgress::Done;
     }
-    let eligible = cluster.nodes.iter().filter(|node| node.state == "ready" && node.persistent).count();
+    let eligible = cluster.nodes.iter().filter(|node| node.state == "ready" && can_vote(cluster, node)).count();
     let ready = cluster.nodes.iter().filter(|node| node.state == "ready").count();
     match usize::try_from(count) {
         Ok(count) if eligible < count && eligible == ready => WaitProgress::Failed(format!(
@@ -252,7 +257,7 @@ pub(crate) fn problem_suffix(module: &ClusterModule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ClusterNode, ModuleHost, Voter};
+    use outpost_proto::admin::v1::{ModuleHost, Voter};
 
     use super::*;
 

@@ -24,7 +24,7 @@ use outpost_proto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
-    config::{ConfigSources, Configuration, Settings, default_file},
+    config::{ConfigSources, Configuration, Settings, default_file, platform},
     module::{Program, StartError},
     node::{Node, app::App, cluster::NodeFailure},
     observe::export::OtelEnv,
@@ -201,13 +201,15 @@ impl GlobalFlags {
     }
 }
 
-/// Returns the `OUTPOST_*` and `OTEL_*` environment variables, sorted by name.
+/// Returns the environment variables that affect a node, sorted by name.
 ///
 /// Values that are not valid UTF-8 are converted lossily.
 fn environment() -> Vec<(String, String)> {
     let mut variables: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
-        .filter(|(name, _)| name.starts_with("OUTPOST_") || name.starts_with("OTEL_"))
+        .filter(|(name, _)| {
+            name.starts_with("OUTPOST_") || name.starts_with("OTEL_") || platform::VARIABLES.contains(&&**name)
+        })
         .collect();
     variables.sort();
     variables
@@ -348,11 +350,16 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     };
     let name = app.name.clone();
     let settings = loaded.settings.clone();
+    let is_behind_proxy = loaded.origin("ingress.allow_plaintext").ends_with(" PORT");
     let node = tokio::select! {
         node = Node::start(app, program, loaded) => match node {
             Err(error @ StartError::LogLost { epoch, .. }) => {
                 tracing::error!(%error, "placement log was lost; restarting to join the current cluster");
-                return Ok(reexec(epoch));
+                return Ok(reexec(Some(epoch)));
+            }
+            Err(StartError::Evicted(reason)) => {
+                tracing::warn!(reason, "restarting to join the current cluster");
+                return Ok(reexec(None));
             }
             node => node?,
         },
@@ -364,16 +371,21 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     tokio::select! {
         _ = signals.recv() => {}
         failure = node.failed() => {
+            if let NodeFailure::Evicted(reason) = failure {
+                tracing::warn!(reason, "restarting to join the current cluster");
+                return Ok(reexec(None));
+            }
             tracing::error!(%failure, "node failed; shutting down");
             if let NodeFailure::LogLost { epoch, .. } = failure {
                 tokio::select! {
-                    _ = node.stop() => return Ok(reexec(epoch)),
+                    _ = node.stop() => return Ok(reexec(Some(epoch))),
                     code = signals.recv() => return Ok(signal_exit_code(code)),
                 }
             }
             let code = ExitCode::from(match failure {
                 NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => exit::SUPERSEDED,
-                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) | NodeFailure::Log(_) | NodeFailure::LogLost { .. } => exit::DISCONNECTED,
+                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) | NodeFailure::Log(_) => exit::DISCONNECTED,
+                NodeFailure::LogLost { .. } | NodeFailure::Evicted(_) => exit::DISCONNECTED,
                 NodeFailure::Modules => exit::FAILED,
                 NodeFailure::Stuck(_) => exit::STUCK,
             });
@@ -387,7 +399,7 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
             }
             return Ok(code);
         }
-        () = warn_about_plaintext(&settings) => {}
+        () = warn_about_plaintext(&settings, is_behind_proxy) => {}
     }
     tracing::info!("stopping gracefully; send the signal again to exit immediately");
     let info = node.info();
@@ -447,26 +459,34 @@ fn signal_exit_code(signal: SignalKind) -> ExitCode {
     ExitCode::from(exit::SIGNAL + u8::try_from(signal.as_raw_value()).unwrap_or_default())
 }
 
-/// Re-executes the program so that it joins the current cluster, with epochs starting above `epoch`.
+/// Re-executes the program so that it joins the current cluster, with epochs starting above `epoch` if it is given.
 ///
 /// This function only returns if `exec` fails.
-fn reexec(epoch: u64) -> ExitCode {
+fn reexec(epoch: Option<u64>) -> ExitCode {
     if let Ok(program) = std::env::current_exe() {
         let mut program = std::process::Command::new(program);
-        program.args(std::env::args_os().skip(1)).env(EPOCH_OFFSET, epoch.to_string());
+        program.args(std::env::args_os().skip(1)).envs(epoch.map(|epoch| (EPOCH_OFFSET, epoch.to_string())));
         let error = std::os::unix::process::CommandExt::exec(&mut program);
         tracing::error!(%error, "failed to re-execute the program");
     }
-    tracing::error!(epoch, "automatic restart failed; restart the node with `cluster.epoch_offset` set to this epoch");
+    match epoch {
+        Some(epoch) => {
+            tracing::error!(
+                epoch,
+                "automatic restart failed; restart the node with `cluster.epoch_offset` set to this epoch"
+            );
+        }
+        None => tracing::error!("automatic restart failed; restart the node"),
+    }
     ExitCode::from(exit::DISCONNECTED)
 }
 
 /// Logs a warning every minute for each non-loopback listener that is not encrypted. Never returns.
-async fn warn_about_plaintext(settings: &Settings) {
-    let Settings { ingress, cluster, trust, .. } = settings;
-    let ingress_open = ingress.tls.is_none() && !ingress.listen.is_loopback();
-    let cluster_open = !cluster.listen.is_loopback() && !trust.is_set();
-    let gossip_open = !cluster.listen.is_loopback() && !trust.requires_encrypted_gossip();
+async fn warn_about_plaintext(settings: &Settings, is_behind_proxy: bool) {
+    let Settings { ingress, cluster, .. } = settings;
+    let ingress_open = ingress.tls.is_none() && !ingress.listen.is_loopback() && !is_behind_proxy;
+    let cluster_open = !cluster.listen.is_loopback() && !settings.has_mutual_tls();
+    let gossip_open = !cluster.listen.is_loopback() && !settings.requires_encrypted_gossip();
     let mut minutes = tokio::time::interval(Duration::from_secs(60));
     loop {
         minutes.tick().await;
@@ -489,7 +509,7 @@ async fn warn_about_plaintext(settings: &Settings) {
             tracing::warn!(
                 listen = %cluster.listen,
                 "cluster listener is exposed without TLS, so anyone on the network can read and modify calls and \
-                 placement; configure certificates under `[trust]`"
+                 placement; set `cluster.secret`, or configure certificates under `[trust]`"
             );
         }
     }

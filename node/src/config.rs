@@ -15,12 +15,14 @@
 mod check;
 mod external_and_pool;
 mod layers;
+pub(crate) mod platform;
 mod secret;
 pub(crate) mod seed;
 mod units;
 
 use std::{any::Any, collections::BTreeMap, fmt, path::PathBuf};
 
+use outpost_identity::secret::ClusterSecret;
 use outpost_json::UnknownNames;
 use outpost_placement::Override;
 use outpost_proto::id::NodeId;
@@ -34,6 +36,9 @@ pub use secret::Secret;
 pub(crate) use seed::{KubernetesService, Seed};
 pub(crate) use units::ListenAddr;
 pub use units::{ByteSize, HumanDuration};
+
+/// Default port of the cluster listener.
+const CLUSTER_PORT: u16 = 7002;
 
 /// All node settings. The keys and their defaults are documented in `docs/configuration.md`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -75,7 +80,7 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeSettings {
-    /// Name of the node. Must be unique within the cluster and stable across restarts.
+    /// Name of the node. Must be unique within the cluster, and stable across restarts unless the node is diskless.
     pub(crate) name: NodeId,
     /// Directory that holds the node's identity and the placement log. If unset, both are lost when the process exits.
     pub(crate) data_dir: Option<PathBuf>,
@@ -100,6 +105,9 @@ pub(crate) struct NodeSettings {
 pub(crate) struct ClusterSettings {
     /// Name of the cluster. A node only joins a cluster with the same name. Defaults to the application name if empty.
     pub(crate) name: String,
+    /// Random string from which nodes and the CLI derive their certificates and gossip keys. During a rotation, this is a
+    /// comma-separated list.
+    pub(crate) secret: Secret,
     /// Address to listen on for other nodes, over both TCP and UDP.
     pub(crate) listen: ListenAddr,
     /// Address to advertise to other nodes as `HOST:PORT`, if it differs from `listen`.
@@ -184,6 +192,15 @@ impl ClusterSettings {
     pub(crate) fn has_seeds(&self) -> bool {
         !self.seeds.is_empty() || self.seeds_file.is_some()
     }
+
+    /// Returns the parsed secret, or `None` if it is not set. Validation rejects an invalid one.
+    pub(crate) fn secret(&self) -> Option<ClusterSecret> {
+        ClusterSecret::parse(self.secret.expose()).ok()
+    }
+
+    fn has_secret(&self) -> bool {
+        !self.secret.expose().is_empty()
+    }
 }
 
 /// Settings for stall detection and overload protection.
@@ -250,18 +267,6 @@ pub(crate) enum PlaintextGossip {
     Accept,
     /// Send unencrypted gossip and accept both kinds. This is the first step of enabling encryption.
     Send,
-}
-
-impl TrustSettings {
-    /// Returns `true` if gossip is encrypted and unencrypted gossip is rejected.
-    pub(crate) fn requires_encrypted_gossip(&self) -> bool {
-        self.gossip_keys.is_some() && self.plaintext_gossip == PlaintextGossip::Reject
-    }
-
-    /// Returns `true` if mutual TLS is configured for nodes and operators.
-    pub(crate) fn is_set(&self) -> bool {
-        self.certificate.is_some() && self.key.is_some() && self.ca.is_some()
-    }
 }
 
 /// Settings for the client-facing listener.
@@ -579,7 +584,8 @@ impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
             name: String::new(),
-            listen: ListenAddr::loopback(7002),
+            secret: Secret::default(),
+            listen: ListenAddr::loopback(CLUSTER_PORT),
             advertise: None,
             allow_plaintext: false,
             seeds: Vec::new(),
@@ -785,7 +791,10 @@ impl Configuration {
     ) -> Result<Self, Vec<ConfigError>> {
         let names: Vec<&str> = modules.iter().map(|(name, _)| *name).collect();
         let all_names: Vec<&str> = modules.iter().chain(resources).map(|(name, _)| *name).collect();
-        let (mut tree, layers) = Layers::merge(sources, &all_names)?;
+        let (mut tree, mut layers) = Layers::merge(sources, &all_names)?;
+        for (key, value, origin) in platform::defaults(&tree, &sources.environment) {
+            layers.set(&mut tree, key, &value, origin).map_err(|error| vec![error])?;
+        }
         let mut errors = Vec::new();
         let mut effective = Table::new();
 
@@ -1012,6 +1021,26 @@ fn key_of(path: &str) -> String {
 }
 
 impl Settings {
+    /// Returns `true` if the node keeps nothing on disk, and uses the store to find and replace its cluster.
+    pub(crate) fn is_diskless(&self) -> bool {
+        self.cluster.has_secret() && !self.store.url.expose().is_empty() && self.node.data_dir.is_none()
+    }
+
+    /// Returns `true` if nodes and operators use mutual TLS.
+    pub(crate) fn has_mutual_tls(&self) -> bool {
+        let TrustSettings { certificate, key, ca, .. } = &self.trust;
+        self.cluster.has_secret() || (certificate.is_some() && key.is_some() && ca.is_some())
+    }
+
+    fn has_gossip_keys(&self) -> bool {
+        self.cluster.has_secret() || self.trust.gossip_keys.is_some()
+    }
+
+    /// Returns `true` if gossip is encrypted and unencrypted gossip is rejected.
+    pub(crate) fn requires_encrypted_gossip(&self) -> bool {
+        self.has_gossip_keys() && self.trust.plaintext_gossip == PlaintextGossip::Reject
+    }
+
     /// Returns the settings for the cluster and admin listeners, derived from the ingress settings.
     ///
     /// These listeners take their certificates from `trust` instead. Per-client limits are lifted separately, in

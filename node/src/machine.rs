@@ -15,6 +15,7 @@ pub(crate) mod probes;
 #[cfg(outpost_simulation)]
 #[doc(hidden)]
 pub(crate) mod simulated;
+mod store_lease;
 mod switch;
 pub(crate) mod thread_slot;
 mod threads;
@@ -24,6 +25,7 @@ pub(crate) use clock::CoarseInstant;
 pub(crate) use cluster_clock::{ClockVerdict, ClusterClock};
 pub(crate) use lease_end::LeaseExpiry;
 pub(crate) use net::{TcpListener, TcpSocket, TcpStream, UdpTransport};
+pub(crate) use store_lease::StoreLease;
 pub use switch::NetworkSwitch;
 pub(crate) use switch::SwitchedTransport;
 pub(crate) use threads::{Runtimes, Threads};

@@ -194,6 +194,8 @@ pub(crate) enum LeaseHealth {
     Missing,
     /// The node has recently lost its lease several times.
     Unstable,
+    /// The node is diskless, and its heartbeats don't reach the store.
+    NoHeartbeat,
     #[default]
     #[serde(other)] // serde requires this variant to be last
     Held,

@@ -17,6 +17,7 @@ mod start;
 mod store;
 mod stuck;
 pub(crate) mod subscribers;
+mod succession;
 pub mod testing;
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
@@ -171,9 +172,9 @@ impl Node {
 
     /// Waits for a failure that prevents the node from remaining in the cluster.
     ///
-    /// This happens if another process takes over the node's name, if a module is stuck, or if a core component
-    /// (gossip, the placement log or the module driver) terminates. When this method returns, the caller should stop
-    /// the node and exit the process.
+    /// This happens if another process takes over the node's name, if a diskless node's cluster is replaced, if a module
+    /// is stuck, or if a core component (gossip, the placement log or the module driver) terminates. When this method
+    /// returns, the caller should stop the node and exit the process.
     ///
     /// # Cancel safety
     /// This method is cancel safe.

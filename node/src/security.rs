@@ -7,6 +7,8 @@
 //! policies ──▶ files ─▶ OperatorAdmission, CallPolicy: authorize requests
 //! ```
 //!
+//! If `cluster.secret` is set, it takes the place of any certificate or keyring file that is not configured.
+//!
 //! Each node certificate contains the node's identity (see `outpost_identity::Identity`). The connecting side checks
 //! that it reached the node it intended to, and the accepting side checks that the peer belongs to the same cluster.
 //!

@@ -23,6 +23,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod checkpoints;
+pub(crate) mod cluster_record;
 mod collections;
 mod committer;
 pub(crate) mod condition;

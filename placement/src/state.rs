@@ -34,6 +34,7 @@ mod pauses;
 mod programs;
 mod split;
 mod store;
+mod succession;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -81,6 +82,15 @@ pub struct State {
     pub index: u64,
     /// Cluster ID, or an empty string until the first entry has been applied.
     pub cluster: String,
+    /// Position of a diskless cluster in its line of successors, starting at 1. Always 0 for a cluster with disks.
+    #[serde(default)]
+    pub era: u64,
+    /// ID of the cluster in era 1, if this cluster is one of its successors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_cluster: Option<String>,
+    /// Whether the last node of a diskless cluster has left. No node can join after that.
+    #[serde(default)]
+    pub is_closed: bool,
     pub nodes: CopyOnWrite<BTreeMap<NodeId, Node>>,
     /// Module interfaces used by the cluster's current nodes, keyed by digest.
     pub interfaces: CopyOnWrite<BTreeMap<String, KnownInterface>>,
@@ -90,6 +100,9 @@ pub struct State {
     pub assignments: BTreeMap<ModuleName, Assignment>,
     #[serde(default, skip_serializing_if = "ShardMap::is_empty")]
     pub shards: ShardMap,
+    /// Index of the last entry that created shards.
+    #[serde(default)]
+    pub last_split: u64,
     /// Retained spec versions, oldest first. Never empty once a spec has been set.
     pub specs: CopyOnWrite<VecDeque<SpecVersion>>,
     /// Highest epoch used by a previous cluster. All new epochs are greater than this.
@@ -142,12 +155,12 @@ pub struct Node {
     pub generation: u64,
     /// Unique ID of the node's data directory, as 128 random bits in hexadecimal.
     pub marker: String,
-    /// Generation of the first process that used this data directory.
+    /// Generation from which on every earlier process of the node is known to have stopped.
     pub marker_since: u64,
     pub raft_id: RaftId,
     /// Random ID of the node's most recent start. Empty if the node has no data directory.
     pub start: String,
-    /// Whether the node's Raft log survives restarts, which is required for it to vote in a multi-node cluster.
+    /// Whether the node's Raft log survives restarts. Unless the cluster is diskless, only such nodes vote alongside others.
     pub persistent: bool,
     /// Highest epoch from a previous cluster that the node is aware of.
     pub epochs_above: Epoch,
@@ -439,6 +452,8 @@ pub enum Command {
 pub enum Rejection {
     #[error("the cluster has already been created")]
     AlreadyCreated,
+    #[error("the cluster has shut down")]
+    Closed,
     #[error("node `{0}` is not a member of this cluster")]
     UnknownNode(NodeId),
     #[error("node `{node}` has restarted: generation {seen} was superseded by generation {known}")]
@@ -556,16 +571,20 @@ impl State {
         }
         for EventDraft { kind, module, node, text } in events {
             let event = Event { index, at: *at, kind: kind.into_owned(), module, node, author: author.clone(), text };
-            self.events.push_back(Arc::new(event));
-            if self.events.len() > MAX_EVENTS {
-                // Once notices fill half of the buffer, evict them first so that a crash-looping module can't push out
-                // all other events.
-                let crowded = self.events.iter().filter(|event| event.is_notice()).count() > MAX_EVENTS / 2;
-                let oldest = self.events.iter().position(|event| !crowded || event.is_notice());
-                self.events.remove(oldest.unwrap_or_default());
-            }
+            self.push_event(event);
         }
         Ok(index)
+    }
+
+    fn push_event(&mut self, event: Event) {
+        self.events.push_back(Arc::new(event));
+        if self.events.len() > MAX_EVENTS {
+            // Once notices fill half of the buffer, evict them first so that a crash-looping module can't push out all
+            // other events.
+            let crowded = self.events.iter().filter(|event| event.is_notice()).count() > MAX_EVENTS / 2;
+            let oldest = self.events.iter().position(|event| !crowded || event.is_notice());
+            self.events.remove(oldest.unwrap_or_default());
+        }
     }
 
     /// Checks that a module's assignment is at the expected version.

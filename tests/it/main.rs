@@ -9,6 +9,7 @@ mod checkpoints;
 mod cluster;
 mod codegen;
 mod delivery;
+mod diskless;
 mod dns;
 mod examples;
 mod external;

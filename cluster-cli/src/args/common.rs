@@ -19,6 +19,10 @@ pub(crate) struct NodeArgs {
     /// machine in plaintext.
     #[arg(long, env = "OUTPOST_TOKEN_FILE", value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
+    /// Authenticate with the cluster secret in this file. Without a context, the secret is also read from
+    /// OUTPOST_CLUSTER__SECRET.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) secret_file: Option<PathBuf>,
 }
 
 /// Arguments of every command that modifies the cluster.

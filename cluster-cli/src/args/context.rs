@@ -55,6 +55,7 @@ Examples:
 
 const SET_EXAMPLES: &str = "\
 Examples:
+  outpost context set shop --kubernetes deployment/shop --secret-file shop.secret
   outpost context set prod --node 10.0.0.5:7001 --certificate alice.pem --key alice.key --ca ca.pem
   outpost context set stage --kubernetes statefulset/shop --namespace shop \\
       --certificate alice.pem --key alice.key --ca ca.pem
@@ -76,6 +77,9 @@ pub(crate) struct ContextSetArgs {
     /// kubectl context to use. Defaults to the current one.
     #[arg(long, value_name = "NAME", requires = "kubernetes", conflicts_with = "node")]
     pub(crate) kube_context: Option<String>,
+    /// File that contains the cluster secret (`cluster.secret`). It is read each time the secret is needed.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["certificate", "ca"])]
+    pub(crate) secret_file: Option<PathBuf>,
     /// Operator certificate (PEM).
     #[arg(long, value_name = "FILE", requires_all = ["key", "ca"])]
     pub(crate) certificate: Option<PathBuf>,

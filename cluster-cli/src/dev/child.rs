@@ -66,6 +66,8 @@ impl Child {
         for name in ["OUTPOST_NODE", "OUTPOST_CONTEXT", "OUTPOST_CONTEXTS", "OUTPOST_TOKEN_FILE"] {
             command.env_remove(name);
         }
+        // A local cluster has its own credentials, even if the shell is set up to operate a real one.
+        command.env_remove("OUTPOST_CLUSTER__SECRET");
         if program.colors {
             command.env("CLICOLOR_FORCE", "1");
         }

@@ -100,16 +100,20 @@ fn status(module: &ClusterModule, node: &str, has_instance: bool) -> Option<Stri
 
 fn remains_voter(cluster: &Cluster, node: &str) -> bool {
     let votes = |name: &str| cluster.voters.iter().any(|voter| voter.node == name);
-    let eligible =
-        cluster.nodes.iter().filter(|it| it.name != node && it.state == "ready" && it.persistent && !it.drained);
+    let eligible = cluster
+        .nodes
+        .iter()
+        .filter(|it| it.name != node && it.state == "ready" && super::can_vote(cluster, it) && !it.drained);
     let (others, spares): (Vec<_>, Vec<_>) = eligible.partition(|it| votes(&it.name));
     votes(node) && cluster.leader != node && spares.is_empty() && others.len() > cluster.voters.len() / 2
 }
 
 fn vote(cluster: &Cluster, node: &str) -> Option<String> {
     let voter = cluster.voters.iter().find(|voter| voter.node == node)?;
-    let eligible =
-        cluster.nodes.iter().filter(|it| it.name != node && it.state == "ready" && it.persistent && !it.drained);
+    let eligible = cluster
+        .nodes
+        .iter()
+        .filter(|it| it.name != node && it.state == "ready" && super::can_vote(cluster, it) && !it.drained);
     Some(match (cluster.leader.is_empty(), cluster.voters.len(), eligible.count()) {
         (true, ..) => "voters cannot be changed while the cluster has no leader".to_owned(),
         (_, _, 0) => "no replacement is available; a voter must be ready, not drained, and have a data_dir".to_owned(),

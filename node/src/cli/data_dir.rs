@@ -1,7 +1,8 @@
 //! Picks a default data directory for nodes that have durable modules.
 //!
 //! A database is bound to one cluster ID, and that ID is stored in the data directory. Without a data directory, every
-//! restart would create a new cluster, which the database's fence would then reject.
+//! restart would create a new cluster, which the database's fence would then reject. Diskless nodes don't have
+//! this problem, because they keep the ID in the database.
 
 use std::path::Path;
 
@@ -19,7 +20,7 @@ const DEFAULT_DIR: &str = ".outpost-data";
 /// use" error.
 pub(super) fn choose(app: &App, settings: &mut Settings) {
     let is_durable = app.modules.iter().any(|module| module.class() == StateClass::Durable);
-    if !is_durable || settings.node.data_dir.is_some() {
+    if !is_durable || settings.node.data_dir.is_some() || settings.is_diskless() {
         return;
     }
     let cluster = &settings.cluster;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
+use outpost_identity::secret::ClusterSecret;
 use tracing_subscriber::filter::LevelFilter;
 use url::Url;
 
@@ -28,6 +29,7 @@ impl Settings {
         check_cluster(&self.cluster, &mut errors);
         self.check_listeners(&mut errors);
         check_trust(&self.trust, &mut errors);
+        self.check_secret(&mut errors);
         check_auth(&self.auth, &mut errors);
         check_ingress(&self.ingress, &mut errors);
         self.check_output(&mut errors);
@@ -98,9 +100,9 @@ impl Settings {
     }
 
     fn check_listeners(&self, errors: &mut ValidationErrors) {
-        let Self { cluster, trust, ingress, admin, metrics, .. } = self;
+        let Self { cluster, ingress, admin, metrics, .. } = self;
         let open = !cluster.listen.is_loopback();
-        if open && !cluster.allow_plaintext && trust.is_set() && !trust.requires_encrypted_gossip() {
+        if open && !cluster.allow_plaintext && self.has_mutual_tls() && !self.requires_encrypted_gossip() {
             errors.add(
                 "cluster.listen",
                 "unencrypted gossip on a non-loopback address can be read and forged by anyone on the network; set \
@@ -108,12 +110,12 @@ impl Settings {
                  `cluster.allow_plaintext = true`",
             );
         }
-        if open && !cluster.allow_plaintext && !trust.is_set() {
+        if open && !cluster.allow_plaintext && !self.has_mutual_tls() {
             errors.add(
                 "cluster.listen",
                 "a non-loopback address without TLS lets anyone on the network read and modify calls and placement; \
-                 set `trust.certificate`, `trust.key` and `trust.ca`, or accept the risk with `cluster.allow_plaintext \
-                 = true`",
+                 set `cluster.secret`, or `trust.certificate`, `trust.key` and `trust.ca`, or accept the risk with \
+                 `cluster.allow_plaintext = true`",
             );
         }
         if let Some(advertise) = &cluster.advertise {
@@ -140,11 +142,11 @@ impl Settings {
                  true`",
             );
         }
-        if !admin.listen.is_loopback() && !trust.is_set() {
+        if !admin.listen.is_loopback() && !self.has_mutual_tls() {
             errors.add(
                 "admin.listen",
                 "must be a loopback address, such as \"127.0.0.1:7001\", because the admin API is unauthenticated \
-                 unless `trust.certificate` is set",
+                 unless `trust.certificate` or `cluster.secret` is set",
             );
         }
         let open = metrics.listen.is_some_and(|listen| !listen.is_loopback());
@@ -153,6 +155,24 @@ impl Settings {
                 "metrics.listen",
                 "a non-loopback address lets anyone on the network read the names and load of modules and nodes; \
                  accept the risk with `metrics.allow_plaintext = true`",
+            );
+        }
+    }
+
+    fn check_secret(&self, errors: &mut ValidationErrors) {
+        if self.cluster.has_secret()
+            && let Err(error) = ClusterSecret::parse(self.cluster.secret.expose())
+        {
+            errors.add("cluster.secret", &error.to_string());
+        }
+        if self.trust.plaintext_gossip != PlaintextGossip::Reject && !self.has_gossip_keys() {
+            errors.add("trust.plaintext_gossip", "requires `trust.gossip_keys` or `cluster.secret` to be set");
+        }
+        if self.is_diskless() && !self.cluster.initial_voters.is_empty() {
+            errors.add(
+                "cluster.initial_voters",
+                "a node that has `cluster.secret` and `store.url` creates its cluster through the store; remove this \
+                 setting, or set `node.data_dir` to keep the placement log on disk",
             );
         }
     }
@@ -233,9 +253,6 @@ fn check_trust(trust: &TrustSettings, errors: &mut ValidationErrors) {
     }
     if trust.crl.is_some() && trust.ca.is_none() {
         errors.add("trust.crl", "requires `trust.ca` to be set");
-    }
-    if trust.plaintext_gossip != PlaintextGossip::Reject && trust.gossip_keys.is_none() {
-        errors.add("trust.plaintext_gossip", "requires `trust.gossip_keys` to be set");
     }
 }
 

@@ -34,7 +34,7 @@ const RESERVED_VARIABLES: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", 
 pub struct ConfigSources {
     /// Path to a TOML configuration file.
     pub file: Option<PathBuf>,
-    /// Environment variables as `(name, value)` pairs. Names that do not start with `OUTPOST_` or `OTEL_` are ignored.
+    /// Environment variables as `(name, value)` pairs. Only `OUTPOST_*`, `OTEL_*`, `DATABASE_URL` and `PORT` are used.
     pub environment: Vec<(String, String)>,
     /// Command-line overrides as `(flag, key, value)`, where `flag` is the spelling to use in error messages, such as
     /// `--listen`.
@@ -163,7 +163,7 @@ impl Layers {
         }
     }
 
-    fn set(&mut self, tree: &mut Table, key: &str, text: &str, origin: Origin) -> Result<(), ConfigError> {
+    pub(super) fn set(&mut self, tree: &mut Table, key: &str, text: &str, origin: Origin) -> Result<(), ConfigError> {
         let mut at = tree;
         let mut parts: Vec<&str> = key.split('.').collect();
         if parts.contains(&"") {

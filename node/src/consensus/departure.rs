@@ -54,6 +54,16 @@ impl Departure {
 
     /// Returns `true` if exiting now would leave the remaining nodes without a quorum or without a leader.
     fn is_needed(&self, state: &State, members: &Members, leadership: &Leadership) -> bool {
+        let is_voter = leadership.voters.values().any(|voter| *voter == self.me);
+        if state.is_diskless() {
+            // A diskless voter never returns. Each of the other nodes will either replace it, or needs its vote in order
+            // to leave as well.
+            let is_running =
+                |member: &Arc<Member>| (member.alive || member.is_new) && member.lifecycle != Lifecycle::Leaving;
+            let mut others = state.incarnations().filter(|process| process.node != self.me);
+            let has_others = others.any(|process| members.get(&process.node).is_some_and(is_running));
+            return has_others && (is_voter || leadership.is_reconfiguring);
+        }
         // If no node is left that could take over, waiting would only delay the shutdown.
         if !self.successors.iter().any(|successor| self.is_staying(successor, state, members)) {
             return false;
@@ -67,7 +77,6 @@ impl Departure {
                 remaining += 1;
             }
         }
-        let is_voter = voters.values().any(|voter| *voter == self.me);
         let is_leader = leadership.leader.as_ref().is_some_and(|(_, leader)| *leader == self.me);
         leadership.is_reconfiguring || (is_voter && (is_leader || remaining <= voters.len() / 2))
     }

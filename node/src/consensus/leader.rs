@@ -79,6 +79,7 @@ impl PlacementPlanner {
                 let members = Arc::clone(&members.borrow_and_update());
                 if !self.is_waiting_for_initial_nodes(&state, started) {
                     self.remove_departed_node(&state).await;
+                    self.remove_crashed_node(&state).await;
                     self.release_store(&state).await;
                     self.resolve_failovers(&state, &mut unresolved).await;
                     self.step(&state, &members, &mut moves, &mut unresolved).await;
@@ -104,6 +105,10 @@ impl PlacementPlanner {
 
     /// Removes at most one node that left more than `forget_after` ago and is no longer referenced.
     async fn remove_departed_node(&self, state: &State) {
+        // The first node of a successor has yet to check its compatibility with the departed nodes.
+        if state.incarnations().next().is_none() {
+            return;
+        }
         let now = self.log.clock().now().0;
         let after = self.forget_after.max(LEAVE_RETRY_WINDOW).as_millis();
         // Cordoned nodes are retained, because a cordon lasts until an operator lifts it.
@@ -120,6 +125,25 @@ impl PlacementPlanner {
             if let Err(error) = self.log.propose_own(command).await {
                 tracing::debug!(node = %name, %error, "failed to remove departed node");
             }
+        }
+    }
+
+    /// Removes at most one diskless node that has crashed and whose modules have failed over.
+    ///
+    /// Such a node never returns under the same identity. If it was only cut off, it restarts as a new member.
+    async fn remove_crashed_node(&self, state: &State) {
+        if !state.is_diskless() {
+            return;
+        }
+        self.log.leases().forget(Instant::now(), |process| state.nodes.contains_key(&process.node));
+        let crashed = state.incarnations().find(|process| {
+            self.log.leases().is_abandoned(Instant::now(), process)
+                && !state.assignments.values().any(|assignment| assignment.names(&process.node))
+        });
+        if let Some(process) = crashed
+            && let Err(error) = self.log.propose_own(Command::RemoveNode(process.node.clone())).await
+        {
+            tracing::debug!(node = %process.node, %error, "failed to remove crashed node");
         }
     }
 

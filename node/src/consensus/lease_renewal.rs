@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use super::log::{Log, leadership::Leadership, requests::LeaseResponse};
+use super::log::{Log, leadership::Leadership, requests::LeaseResponse, timing::Timing};
 use crate::machine::{CoarseInstant, LeaseExpiry};
 
 /// Interval between warnings while this node has no lease.
@@ -51,7 +51,7 @@ pub(crate) async fn keep(
 ) -> u64 {
     // The usable part of the lease spans five renewal intervals, so a few failed renewals do not interrupt service.
     let interval = lease / 8;
-    let usable = lease * 5 / 8;
+    let usable = Timing::usable(lease);
     let mut state = log.state();
     let mut leadership = log.leadership();
     let mut until: Option<Instant> = None;

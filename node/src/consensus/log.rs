@@ -18,7 +18,7 @@
 //! connect to, and the receiving node verifies that it is the intended recipient.
 //!
 //! **Invariant:** a cluster is created only once. A node that has seeds and is not an initial voter never creates a
-//! cluster, no matter how long it has to wait.
+//! cluster, no matter how long it has to wait. Diskless nodes decide this through the store, before they open the log.
 
 pub(crate) mod autopilot;
 mod bootstrap;
@@ -32,6 +32,7 @@ mod lost_log;
 mod machine;
 mod network;
 mod peers;
+pub(crate) mod probe;
 mod raft_service;
 mod recent;
 pub(crate) mod requests;
@@ -63,14 +64,14 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     task::JoinSet,
-    time::Instant,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use wire::{consensus_server::ConsensusServer, placement_server::PlacementServer};
 
 use crate::{
-    machine::{ClusterClock, disk},
+    machine::{ClusterClock, StoreLease, disk},
     membership::{Members, NodeIdentity},
     security::{DatagramStats, NodeTls},
     util::{Opaque, first_value},
@@ -89,9 +90,35 @@ use store::{LogOwner, LogStoreError, RaftLogStore};
 use timing::Timing;
 use types::LogWrite;
 
+/// The way in which a log gets its cluster.
+#[derive(Debug)]
+pub(crate) enum Bootstrap {
+    /// Resume the cluster in the data directory, or join or create one through the seeds.
+    Discover,
+    /// Join a diskless cluster, whose state in the store has reached the log index `copied`.
+    Join { cluster: String, copied: u64 },
+    /// Start a diskless cluster from this state, with this node as its only voter.
+    Found(Arc<State>),
+}
+
+impl Bootstrap {
+    /// Returns the ID of a diskless cluster along with a store lease for it.
+    fn diskless(&self) -> Option<(String, Arc<StoreLease>)> {
+        let (cluster, copied) = match self {
+            Self::Discover => return None,
+            Self::Join { cluster, copied } => (cluster, *copied),
+            Self::Found(state) => (&state.cluster, state.index),
+        };
+        let store_lease = StoreLease::default();
+        store_lease.record_copy(copied);
+        Some((cluster.clone(), Arc::new(store_lease)))
+    }
+}
+
 /// Options for [`Log::open`].
 #[derive(Debug)]
 pub(crate) struct LogOptions {
+    pub(crate) bootstrap: Bootstrap,
     pub(crate) identity: NodeIdentity,
     pub(crate) node: NodeId,
     /// Name of the cluster. A node only joins a cluster with a matching name.
@@ -176,6 +203,8 @@ impl Log {
         // with the lowest name creates the cluster.
         options.initial_voters.sort();
         let LogOptions { identity, data_dir, timing, .. } = options;
+        let (diskless_cluster, store_lease) = options.bootstrap.diskless().unzip();
+        let is_founder = matches!(options.bootstrap, Bootstrap::Found(_));
 
         let owner = LogOwner { raft_id: identity.raft_id, marker: identity.marker.clone() };
         let states = watch::Sender::new(Arc::new(State::default()));
@@ -183,15 +212,19 @@ impl Log {
         let opening = {
             let states = states.clone();
             let recent = recent.clone();
+            let node = options.node.clone();
             disk::blocking(move || -> Result<_, LogStoreError> {
                 let store = RaftLogStore::open(data_dir.as_deref(), &owner)?;
+                if let Bootstrap::Found(state) = options.bootstrap {
+                    machine::save_initial_snapshot(&store, state, owner.raft_id, &node)?;
+                }
                 let bound = store.cluster()?;
                 let machine = PlacementStateMachine::load(store.clone(), states, recent)?;
                 Ok((store, bound, machine))
             })
         };
         let (store, bound, machine) = opening.await.map_err(|error| LogError::Raft(error.to_string()))??;
-        let cluster = watch::Sender::new(bound.clone().unwrap_or_default());
+        let cluster = watch::Sender::new(diskless_cluster.or(bound.clone()).unwrap_or_default());
 
         let peers = Arc::new(PeerConnections::new(options.members, timing.election_min, options.trust));
         let me = identity.raft_id;
@@ -203,6 +236,10 @@ impl Log {
         let config = timing.raft_config(&options.cluster_name).map_err(|error| LogError::Raft(error.to_string()))?;
         let raft = Raft::new(me, config, network, store.clone(), machine).await;
         let raft = raft.map_err(|error| LogError::Raft(error.to_string()))?;
+        if is_founder {
+            // There is no other voter, so don't wait for the election timeout.
+            raft.trigger().elect(false).await.map_err(|error| LogError::Raft(error.to_string()))?;
+        }
 
         let shared = Arc::new(SharedState {
             leases: Mutex::new(LeaseTable::new(timing.lease)),
@@ -216,6 +253,8 @@ impl Log {
             lost: watch::Sender::default(),
             maybe_lost: AtomicBool::new(false),
             confirmed: AsyncMutex::new(None),
+            last_grant: watch::Sender::new(None),
+            store_lease,
             stop: CancellationToken::new(),
             ended: watch::Sender::new(None),
             identity,
@@ -237,16 +276,8 @@ impl Log {
             recent,
             states,
         });
-        let tasks = [
-            election::run(shared.clone()).boxed(),
-            bootstrap::run(shared.clone()).boxed(),
-            follow::run(shared.clone()).boxed(),
-            autopilot::run(shared.clone()).boxed(),
-            lost_log::run(shared.clone()).boxed(),
-            clocks::run(shared.clone()).boxed(),
-        ];
-        let tasks: JoinSet<()> = tasks.into_iter().map(|task| until(shared.stop.clone(), task)).collect();
-        Ok(Self { inner: Opaque::new(Inner { shared, tasks: AsyncMutex::new(tasks), changed: Default::default() }) })
+        let tasks = AsyncMutex::new(spawn_tasks(&shared));
+        Ok(Self { inner: Opaque::new(Inner { shared, tasks, changed: Default::default() }) })
     }
 
     /// Returns the consensus and placement gRPC services, to be served on the cluster listener.
@@ -340,8 +371,14 @@ impl Log {
     /// The change may still be applied after the future is dropped.
     pub(crate) async fn propose(&self, proposal: Proposal) -> Result<ProposalResult, ProposeError> {
         let kinds = kinds(&proposal);
-        let proposed = self.inner.shared.propose(proposal).await;
+        let is_from_operator = proposal.operator_request.is_some();
+        let shared = &self.inner.shared;
+        let proposed = shared.propose(proposal).await;
         self.count(&kinds, &proposed);
+        // An operator's change should survive the loss of all nodes, but must also be possible while the store is down.
+        if let (true, Some(store_lease), Ok(Ok(index))) = (is_from_operator, &shared.store_lease, &proposed) {
+            let _ = timeout(shared.timing.election_max, store_lease.copy(*index)).await;
+        }
         proposed
     }
 
@@ -407,7 +444,22 @@ impl Log {
     /// # Cancel safety
     /// This method is cancel safe. An unused grant only delays a failover.
     pub(crate) async fn renew(&self, applied: u64) -> Result<LeaseResponse, RenewError> {
-        self.inner.shared.renew(applied).await
+        let requested_at = Instant::now();
+        let response = self.inner.shared.renew(applied).await?;
+        if matches!(response, LeaseResponse::Granted { .. }) {
+            self.inner.shared.last_grant.send_replace(Some(requested_at));
+        }
+        Ok(response)
+    }
+
+    /// Subscribes to the time at which this node requested the last lease that it was granted.
+    pub(crate) fn grants(&self) -> watch::Receiver<Option<Instant>> {
+        self.inner.shared.last_grant.subscribe()
+    }
+
+    /// Returns the node's store lease, or `None` if the cluster is not diskless.
+    pub(crate) fn store_lease(&self) -> Option<Arc<StoreLease>> {
+        self.inner.shared.store_lease.clone()
     }
 
     /// Locks the table of leases granted by this node as leader. The guard must not be held across an `.await`.
@@ -438,6 +490,21 @@ impl Log {
     pub(crate) async fn ended(&self) -> String {
         first_value(self.inner.shared.ended.subscribe()).await
     }
+}
+
+fn spawn_tasks(shared: &Arc<SharedState>) -> JoinSet<()> {
+    let mut tasks = vec![
+        election::run(shared.clone()).boxed(),
+        follow::run(shared.clone()).boxed(),
+        autopilot::run(shared.clone()).boxed(),
+        clocks::run(shared.clone()).boxed(),
+    ];
+    if shared.is_diskless() {
+        shared.bootstrap_status.send_replace("found a cluster in the store; waiting to hear from its nodes".to_owned());
+    } else {
+        tasks.extend([bootstrap::run(shared.clone()).boxed(), lost_log::run(shared.clone()).boxed()]);
+    }
+    tasks.into_iter().map(|task| until(shared.stop.clone(), task)).collect()
 }
 
 /// Returns the kind of each assignment change in `proposal`.

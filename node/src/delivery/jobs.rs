@@ -4,6 +4,9 @@
 //!
 //! **Invariant:** runs of the same job never overlap. A run is only polled while its node still holds the lease under
 //! which it started, and another host only takes over once that lease is guaranteed to have expired.
+//!
+//! **Invariant (INV-28):** in a diskless cluster, a run only starts once the store has a copy of its record, and it is
+//! only polled while the node has a store lease. A successor therefore neither repeats it unknowingly nor overlaps it.
 
 use std::{
     error::Error as _,
@@ -52,6 +55,8 @@ use crate::{
 
 /// Delay before retrying a failed Raft proposal or a postponed run.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for copying the start of a run to the store in a diskless cluster.
+const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often an idle run is woken up to check that the node still holds its lease.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -230,6 +235,13 @@ impl CronJob {
             context.tasks.supervisor().set_task_times(self.name, times);
 
             let mut wait = due.map_or(Duration::MAX, |due| due.saturating_duration_since(now));
+            if let Some(store_lease) = &self.proposer.store_lease
+                && wait.is_zero()
+                && !store_lease.is_valid()
+            {
+                store_lease.wait_until_valid().await;
+                continue;
+            }
             if state.runs_elsewhere(&record, context.module(), &self.proposer.me) {
                 wait = Duration::MAX;
             } else if record.runner.as_ref().is_some_and(|runner| *runner != self.proposer.me) {
@@ -448,7 +460,7 @@ impl Deliverable for JobRun<'_> {
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), DeliveryError> {
-        let CronJob { engine, proposer: Proposer { me, .. }, name, .. } = self.job;
+        let CronJob { engine, proposer: Proposer { me, store_lease, .. }, name, .. } = self.job;
         let term = engine.context.tasks.gate().lease().valid_term();
         self.term = term.ok_or_else(|| DeliveryError::Postponed("the node does not hold a lease".to_owned()))?;
         let now = engine.now();
@@ -462,6 +474,11 @@ impl Deliverable for JobRun<'_> {
         if !self.job.set(record, JobStep::Started, format!("started on {}", me.node)).await {
             return Err(DeliveryError::Postponed("failed to record the job start in the placement log".to_owned()));
         }
+        if let Some(store_lease) = store_lease
+            && timeout(COPY_TIMEOUT, store_lease.copy(self.job.state().index)).await.is_err()
+        {
+            return Err(DeliveryError::Postponed("failed to record the job start in the store".to_owned()));
+        }
         engine
             .context
             .tasks
@@ -471,12 +488,20 @@ impl Deliverable for JobRun<'_> {
     }
 
     async fn run(&mut self, _: &str, _: Duration) -> Result<(), DeliveryError> {
-        let CronJob { engine, name, work, .. } = self.job;
+        let CronJob { engine, name, work, proposer: Proposer { store_lease, .. }, .. } = self.job;
         let lease = engine.context.tasks.gate().lease();
         let mut run = AssertUnwindSafe(engine.context.trace(name, async { work().await }).boxed()).catch_unwind();
         // Check the lease before every poll, so that the run makes no progress once another host may have taken over.
-        let mut leased =
-            poll_fn(|cx| if lease.holds(self.term) { run.poll_unpin(cx).map(Some) } else { Poll::Ready(None) });
+        let mut leased = poll_fn(|cx| {
+            if !lease.holds(self.term) {
+                return Poll::Ready(None);
+            }
+            // The run can continue once the store is reachable, because a heartbeat proves that there is no successor.
+            if store_lease.as_ref().is_some_and(|store_lease| !store_lease.is_valid()) {
+                return Poll::Pending;
+            }
+            run.poll_unpin(cx).map(Some)
+        });
         loop {
             match timeout(LEASE_CHECK_INTERVAL, &mut leased).await {
                 Ok(Some(Ok(result))) => return result.or_else(classify_error),

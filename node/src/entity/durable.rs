@@ -163,7 +163,9 @@ impl<T: EntityState> DurableMap<T> {
         let cell = self.cell(Key::new(key)).await?;
         // Fast path: the value is cached and no update holds the lock. Otherwise, take the write lock, which loading
         // requires.
-        if let Ok(Some(entity)) = cell.entity.try_read().as_deref() {
+        if let Ok(loaded @ Some(entity)) = cell.entity.try_read().as_deref()
+            && self.0.is_loaded(loaded)
+        {
             return Ok(f(&entity.state));
         }
         let mut locked = self.0.lock(&cell).await?;

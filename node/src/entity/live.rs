@@ -74,10 +74,21 @@ impl<T: EntityState> EntityRuntime<T> {
         self.storage.as_ref()?.outage_error()
     }
 
-    /// Loads an entity from the store if it is not already in memory.
+    /// Returns `true` if a locked entity can be used without calling [`EntityRuntime::load`] first.
+    #[inline]
+    pub(super) fn is_loaded(&self, entity: &Option<Entity<T>>) -> bool {
+        entity.is_some() && self.storage.as_ref().is_none_or(|storage| storage.is_cache_valid())
+    }
+
+    /// Loads an entity from the store if it is not already in memory, and waits until it is known to be current.
     ///
     /// This method is cancel safe.
     pub(super) async fn load(&self, cell: &EntityCell<T>, entity: &mut Option<Entity<T>>) -> Result<(), CallError> {
+        if let Some(storage) = &self.storage
+            && !storage.is_cache_valid()
+        {
+            storage.wait_for_store_lease().boxed().await?;
+        }
         if entity.is_some() {
             return Ok(());
         }

@@ -38,6 +38,7 @@ use crate::{
         events::{Dispatcher, StagedEntries},
         reminders::reminder::{SavedReminders, earliest_needed},
     },
+    machine::StoreLease,
     module::Context,
     state::{format::StateFormat, json},
     store::{
@@ -80,6 +81,8 @@ pub(super) struct EntityStorage {
     pub(super) dispatcher: Option<Arc<Dispatcher>>,
     timeout: Duration,
     loads: Arc<LoadLimiter>,
+    /// The node's store lease, or `None` if the cluster is not diskless.
+    store_lease: Option<Arc<StoreLease>>,
 }
 
 impl EntityStorage {
@@ -105,11 +108,18 @@ impl EntityStorage {
             dispatcher,
             timeout,
             loads,
+            store_lease: context.ownership.proposer().and_then(|proposer| proposer.store_lease),
         }
     }
 
     /// Fences off the shard's previous owners. `has_unsaved` is set if it has entities that are not in the store yet.
     pub(super) async fn activate(&self, has_unsaved: bool) -> Result<(), BoxError> {
+        if let Some(store_lease) = &self.store_lease {
+            // A successor that doesn't know about this shard would only raise the fence of its parent.
+            let last_split = self.context.ownership.states().borrow().last_split;
+            let copied = timeout(self.timeout, store_lease.copy(last_split)).await;
+            copied.map_err(|_| "timed out saving the list of shards to the store; check that it is reachable")?;
+        }
         let claim = self.context.fence().to_claim();
         let recorded = self.context.recorded_store();
         let raised =
@@ -207,6 +217,23 @@ impl EntityStorage {
     pub(super) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, CallError> {
         let response = self.request(|| info_span!("store.recall"), self.rows.recall(key, call)).await;
         response.map_err(|error| self.load_error(key, StoreOperation::Load, &error))
+    }
+
+    /// Returns `false` if a successor cluster may have changed the entities that are in memory (INV-28).
+    #[inline]
+    pub(super) fn is_cache_valid(&self) -> bool {
+        self.store_lease.as_ref().is_none_or(|lease| lease.is_valid())
+    }
+
+    /// Waits until [`EntityStorage::is_cache_valid`] returns `true`, for up to the store timeout.
+    ///
+    /// This method is cancel safe.
+    pub(super) async fn wait_for_store_lease(&self) -> Result<(), CallError> {
+        let Some(lease) = &self.store_lease else { return Ok(()) };
+        if !self.rows.node.should_fail_fast() && timeout(self.timeout, lease.wait_until_valid()).await.is_ok() {
+            return Ok(());
+        }
+        Err(CallError::StoreUnreachable { module: self.context.module().clone() })
     }
 
     /// Returns an error if the store is unreachable, which is then the real reason why a call had to wait.

@@ -155,7 +155,7 @@ impl<T: EntityState> EntityCall<'_, T> {
     /// This method is cancel safe.
     #[inline]
     pub async fn read(&self) -> Result<RwLockReadGuard<'_, Entity<T>>, Status> {
-        let entity = match self.cell.entity.try_read().ok().filter(|entity| entity.is_some()) {
+        let entity = match self.cell.entity.try_read().ok().filter(|entity| self.entities.is_loaded(entity)) {
             Some(entity) => entity,
             None => self.wait_to_read().await.map_err(CallError::into_sourced_status)?,
         };
@@ -168,7 +168,7 @@ impl<T: EntityState> EntityCall<'_, T> {
     /// This method is cancel safe.
     #[inline]
     pub async fn write(&self, metadata: &MetadataMap) -> Result<EntityTurn<'_, T>, Status> {
-        let locked = match self.cell.entity.try_write().ok().filter(|entity| entity.is_some()) {
+        let locked = match self.cell.entity.try_write().ok().filter(|entity| self.entities.is_loaded(entity)) {
             Some(locked) => locked,
             None => self.wait_to_write().await.map_err(CallError::into_sourced_status)?,
         };
@@ -222,7 +222,7 @@ impl<T: EntityState> EntityCall<'_, T> {
     fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Option<Entity<T>>>, CallError>> {
         Box::pin(async move {
             let entity = self.wait(self.cell.entity.read()).await?;
-            if entity.is_some() {
+            if self.entities.is_loaded(&entity) {
                 return Ok(entity);
             }
             // Loading the entity requires the write lock.

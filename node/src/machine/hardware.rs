@@ -16,6 +16,11 @@ pub(crate) fn labels() -> BTreeMap<String, String> {
         .collect()
 }
 
+/// Returns the name of this machine or container.
+pub(crate) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// Returns the detected CPU features that are relevant to numeric workloads.
 fn features() -> Vec<&'static str> {
     #[allow(unused_macros, reason = "features are only detected on x86_64 and aarch64")]

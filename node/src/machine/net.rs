@@ -6,7 +6,10 @@
 #[cfg(outpost_simulation)]
 mod simulated;
 
-use std::io;
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, ToSocketAddrs as _},
+};
 
 #[cfg(not(outpost_simulation))]
 pub(crate) use chitchat::transport::UdpTransport;
@@ -23,6 +26,23 @@ pub(crate) async fn can_bind_udp(address: std::net::SocketAddr) -> bool {
     // Simulated ports are assigned explicitly and never conflict with other processes.
     #[cfg(outpost_simulation)]
     std::future::ready(address.port() > 0).await
+}
+
+/// Returns the IP address at which other machines can most likely reach this one. May block on a DNS lookup.
+///
+/// This is the source address of the default route, or else the address of `host_name`, or else the loopback address.
+pub(crate) fn own_ip(host_name: &str) -> IpAddr {
+    // Connecting a UDP socket selects a route without sending anything. These addresses are reserved for documentation.
+    for (local, remote) in [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")] {
+        if let Ok(socket) = std::net::UdpSocket::bind(local)
+            && socket.connect(remote).is_ok()
+            && let Ok(address) = socket.local_addr()
+        {
+            return address.ip();
+        }
+    }
+    let mut addresses = (host_name, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip());
+    addresses.find(|ip| !ip.is_loopback()).unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
 /// Moves a socket from the runtime that accepted it to the current runtime.

@@ -42,10 +42,7 @@ use outpost_proto::{
     shard::HashRange,
     text::with_causes,
 };
-use tokio::{
-    sync::{OnceCell, watch},
-    time::timeout,
-};
+use tokio::{sync::OnceCell, time::timeout};
 
 use crate::{BoxError, host::dedupe::Dedupe, machine::disk, state::snapshot::ErasedState};
 pub(crate) use backend::CheckpointStore;
@@ -68,8 +65,8 @@ const MAX_LISTED_FILES: usize = 100_000;
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoints {
     backend: CheckpointStore,
-    /// The cluster ID.
-    cluster: watch::Receiver<String>,
+    /// The cluster ID, or that of the first cluster in a line of successors.
+    cluster: String,
     /// Maximum size of a module's state, in bytes.
     limit: u64,
     /// Timeout for each store request and each call to a module hook.
@@ -126,19 +123,14 @@ pub(crate) struct RecoveryParams {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(
-        backend: CheckpointStore,
-        cluster: watch::Receiver<String>,
-        limit: u64,
-        timeout: Duration,
-    ) -> Self {
+    pub(crate) fn new(backend: CheckpointStore, cluster: String, limit: u64, timeout: Duration) -> Self {
         Self { backend, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
     }
 
     /// Checks that this node can write checkpoints by creating and deleting a small test file.
     pub(crate) async fn probe(&self) -> Result<(), BoxError> {
         // Module names cannot start with an underscore, so this never collides with a module's directory.
-        let dir = format!("{}/_probe", *self.cluster.borrow());
+        let dir = format!("{}/_probe", self.cluster);
         let name = format!("{:016x}", rand::random::<u64>());
         self.with_timeout(
             "writing a test checkpoint",
@@ -150,7 +142,7 @@ impl Checkpoints {
 
     /// Returns the directory that holds a module's checkpoints.
     fn of(&self, module: &ModuleName) -> String {
-        format!("{}/{}", *self.cluster.borrow(), module.as_str().replace('/', "."))
+        format!("{}/{}", self.cluster, module.as_str().replace('/', "."))
     }
 
     /// Returns a checkpoint's location for use in messages.
@@ -284,11 +276,10 @@ impl Checkpoints {
             .with_timeout("listing checkpoints", self.backend.list(None, MAX_LISTED_FILES))
             .await
             .unwrap_or_default();
-        let own = self.cluster.borrow().clone();
         let mut dirs = BTreeMap::new();
         for (dir, file) in &files {
             if let Some((cluster, module)) = dir.split_once('/')
-                && cluster != own
+                && cluster != self.cluster
                 && CheckpointName::parse(file).is_some()
             {
                 dirs.insert(module.to_owned(), cluster.to_owned());

@@ -647,7 +647,11 @@ impl ModuleDriver {
             StartError::FactoryPanicked { module: module.clone(), message }
         })?;
         let gate = Gate::closed(Arc::clone(&self.deps.lease_end), Arc::clone(&self.sealing));
-        let proposer = Proposer { me: self.deps.me.clone(), propose: Arc::downgrade(&self.propose) };
+        let proposer = Proposer {
+            me: self.deps.me.clone(),
+            propose: Arc::downgrade(&self.propose),
+            store_lease: self.deps.log.store_lease(),
+        };
         let ownership = Ownership::new(module, Some(proposer), self.deps.log.state());
         let running = FactoryRun::new(module, &runtime.supervisor, state, gate, ownership);
         let channel = Channel::of_module(Arc::clone(&runtime.declared), Arc::clone(&self.deps.table));

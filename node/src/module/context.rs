@@ -28,7 +28,11 @@ use super::{
     RestartPolicy, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::SharedValues, tasks::TaskError,
 };
 use crate::{
-    BoxError, call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, machine::ClusterClock,
+    BoxError,
+    call::channel::Channel,
+    context::trace::root,
+    host::deliveries::DeliverySources,
+    machine::{ClusterClock, StoreLease},
     supervision::Supervisor,
 };
 
@@ -405,6 +409,8 @@ pub(crate) struct Proposer {
     /// The proposal function. The reference is weak because a context can outlive its node and must not keep the log
     /// file open.
     pub(crate) propose: std::sync::Weak<ProposeFn>,
+    /// The node's store lease, or `None` if the cluster is not diskless.
+    pub(crate) store_lease: Option<Arc<StoreLease>>,
 }
 
 /// A function that proposes a command to the placement log, returning the entry's index if the command is known to have

@@ -112,6 +112,10 @@ pub enum StartError {
         /// `cluster.epoch_offset`.
         epoch: u64,
     },
+    /// The diskless cluster that the node tried to join has ended in the meantime. Another attempt will find or found its
+    /// successor.
+    #[error("{0}")]
+    Evicted(String),
     /// The store is misconfigured or unreachable.
     #[error("failed to open the store (`store.url`): {0}")]
     Store(String),

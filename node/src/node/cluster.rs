@@ -23,7 +23,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::credentials::NodeCredentials;
+use super::{
+    credentials::NodeCredentials,
+    succession::{Eviction, Succession},
+};
 use crate::{
     consensus::{
         Departure, Leadership, Log, LogLoss, ProposeError,
@@ -82,6 +85,12 @@ pub enum NodeFailure {
         /// epochs start above it.
         epoch: u64,
     },
+    /// The node is diskless, and its cluster has been lost, replaced or has removed it.
+    ///
+    /// The node must be dropped without being stopped, since its modules may already be running elsewhere. A new node
+    /// will join the current cluster or found its successor.
+    #[error("{0}")]
+    Evicted(String),
     /// The host name in `cluster.advertise` now resolves to a different address.
     #[error("the address of `cluster.advertise` changed from {before} to {now}; restart the node")]
     AddressChanged {
@@ -125,6 +134,9 @@ pub(crate) struct Cluster {
     pub(crate) log: Log,
     pub(crate) view: ClusterHandle,
     pub(crate) lease: Lease,
+    /// Access to the cluster record, or `None` if the node is not diskless.
+    succession: Option<Arc<Succession>>,
+    evicted: watch::Receiver<Option<Eviction>>,
     /// Modules that are moving off this node, waiting for their targets to fetch them.
     pub(super) offers: Arc<MoveOffers>,
     settled: watch::Receiver<Option<u64>>,
@@ -206,6 +218,7 @@ impl Cluster {
             reason = self.membership.ended() => NodeFailure::Gossip(reason),
             reason = self.log.ended() => NodeFailure::Log(reason),
             failure = self.log_lost() => failure,
+            eviction = first_value(self.evicted.clone()) => NodeFailure::Evicted(eviction.to_string()),
         };
         // Gossip and the log are expected to terminate once we have left.
         if self.ended.is_cancelled() {
@@ -235,7 +248,7 @@ impl Cluster {
             std::future::pending().await
         };
         let state = self.log.current_state();
-        let epoch = highest_epoch(&state);
+        let epoch = state.highest_epoch().0;
         let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
         let stateful: Vec<ModuleName> = mine
             .map(|(module, _)| module.clone())
@@ -454,6 +467,10 @@ impl Cluster {
                 // The first proposal may have failed for lack of a quorum, so try again now.
                 Ok(()) if announced.is_err() => announced = self.propose_leave().await,
                 Ok(()) => {}
+                Err(_) if self.succession.is_some() => tracing::error!(
+                    status = self.log.status(),
+                    "`node.stop_timeout` elapsed while this node was still a voter; the other nodes may have to restart"
+                ),
                 Err(_) => tracing::error!(
                     status = self.log.status(),
                     "`node.stop_timeout` elapsed while the cluster may still need this node for a quorum; if `outpost \
@@ -463,6 +480,9 @@ impl Cluster {
         }
         if let Err(error) = announced {
             tracing::info!(error = error.to_string(), "failed to announce shutdown; peers will detect it on their own");
+        }
+        if let Some(succession) = &self.succession {
+            succession.release_if_closed(self.log.current_state()).await;
         }
         // These steps are best effort, because the node is about to exit either way.
         let _ = timeout(LEAVE_TIMEOUT, self.membership.leave()).await;
@@ -474,24 +494,13 @@ impl Cluster {
 
     /// Records in the placement log that this node has left.
     async fn propose_leave(&self) -> Result<(), LeaveError> {
-        if self.is_alone() {
+        // The last node with a disk will return as the same member.
+        if self.is_alone() && self.succession.is_none() {
             return Ok(());
         }
         let proposed = timeout(LEAVE_TIMEOUT, self.log.propose_own(Command::Leave(self.me.clone()))).await;
         proposed.map_err(|_| LeaveError::Timeout)?.map(drop).map_err(LeaveError::Propose)
     }
-}
-
-/// Returns the highest epoch assigned to any module, including those of a previous cluster.
-fn highest_epoch(state: &State) -> u64 {
-    state
-        .assignments
-        .values()
-        .map(|assignment| assignment.epoch)
-        .chain([state.epochs_above])
-        .max()
-        .unwrap_or_default()
-        .0
 }
 
 fn is_alone(state: &State) -> bool {

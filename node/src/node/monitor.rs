@@ -26,7 +26,7 @@ use crate::{
     executor::Standby,
     host::lag::SchedulerLag,
     machine::{LeaseExpiry, Threads},
-    membership::{Membership, ModuleHealth, Symptom, is_failing},
+    membership::{LeaseHealth, Membership, ModuleHealth, Symptom, is_failing},
     module::{ACTIVATION, FACTORY},
     server::{ClusterHandle, NodeInfo, NodePhase},
     supervision::{Incident, LeaseWatch, RejectionWatch, SAMPLE_INTERVAL, Stall, StallDetector, Supervisor},
@@ -137,7 +137,9 @@ impl Monitor {
             }
             reported = all_stuck;
             if sample % PUBLISH_EVERY == 0 {
-                self.membership.set_lease(lease.sample(started.elapsed(), self.lease.valid_term()));
+                let health = lease.sample(started.elapsed(), self.lease.valid_term());
+                let is_failing = self.view.log.store_lease().is_some_and(|store_lease| store_lease.is_failing());
+                self.membership.set_lease(if is_failing { LeaseHealth::NoHeartbeat } else { health });
                 self.report_poison_calls(&mut suspects);
                 self.publish(&mut have_run, &suspects, &mut rejections, started.elapsed());
             }

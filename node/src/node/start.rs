@@ -22,7 +22,7 @@ use super::{
     Node,
     app::App,
     broadcast,
-    cluster::{Cluster, NodeAnnouncement, join::Joiner},
+    cluster::{Cluster, NodeAnnouncement, NodeFailure, join::Joiner},
     credentials::NodeCredentials,
     listeners::{NodeListeners, ReservedPort},
     load,
@@ -32,6 +32,7 @@ use super::{
     readiness::Readiness,
     store::{self, StorageBackends},
     stuck::Evacuation,
+    succession::Succession,
 };
 use crate::{
     broadcast::hub::BroadcastHub,
@@ -92,8 +93,10 @@ pub(super) async fn wire(
     // Serve probes before joining, so that a node that is waiting for its cluster is reported as alive.
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
+    // Check that the database is ours before the application's own code gets to use it.
+    let succession = startup.open_cluster_record().await?;
     let resources = startup.build_resources(resource_configs).await?;
-    let cluster = startup.join(listeners.cluster).await?;
+    let cluster = startup.join(listeners.cluster, succession).await?;
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
     startup.serve_store(&cluster);
@@ -226,6 +229,14 @@ impl<'a> Startup<'a> {
         address
     }
 
+    async fn open_cluster_record(&self) -> Result<Option<Arc<Succession>>, StartError> {
+        let Self { app, settings, storage, credentials, runtimes, .. } = self;
+        let name = cluster_name(app, settings);
+        let opened =
+            Succession::open(settings, name, storage.database.as_ref(), &credentials.for_nodes, &runtimes.workers);
+        Ok(Box::pin(opened).await?.map(Arc::new))
+    }
+
     async fn build_resources(&self, configs: ModuleValues) -> Result<Resources, StartError> {
         let limit = self.settings.node.start_timeout.get();
         let building = build_resources(self.app.providers.iter().collect(), configs, &self.own_metrics, limit);
@@ -247,7 +258,11 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    async fn join(&mut self, listener: TcpListener) -> Result<Cluster, StartError> {
+    async fn join(
+        &mut self,
+        listener: TcpListener,
+        succession: Option<Arc<Succession>>,
+    ) -> Result<Cluster, StartError> {
         let joiner = Joiner {
             application: &self.app.name,
             version: &self.app.version,
@@ -256,6 +271,7 @@ impl<'a> Startup<'a> {
             declaration: self.modules.declaration.clone(),
             store: self.runtimes.workers.around(self.storage.reach()).await,
             database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),
+            succession,
             credentials: self.credentials.clone(),
             table: Arc::clone(&self.modules.table),
             info: self.info(),
@@ -398,7 +414,10 @@ impl<'a> Startup<'a> {
             tokio::select! {
                 started = starting => started?,
                 // If another node is running on a copy of our data directory, the lease will never be granted.
-                failure = cluster.failed() => return Err(StartError::Cluster(failure.to_string())),
+                failure = cluster.failed() => return Err(match failure {
+                    NodeFailure::Evicted(reason) => StartError::Evicted(reason),
+                    failure => StartError::Cluster(failure.to_string()),
+                }),
             }
         }
         let (driver_commands, received) = mpsc::channel(4);
@@ -458,7 +477,7 @@ impl<'a> Startup<'a> {
         let max_state = settings.cluster.max_state_size.bytes();
         Checkpoints::new(
             self.storage.checkpoints.clone(),
-            cluster.log.cluster(),
+            cluster.log.current_state().lineage().to_owned(),
             max_state,
             settings.checkpoints.timeout.get(),
         )

@@ -31,6 +31,8 @@ const ERROR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The storage backends for durable state and checkpoints.
 pub(super) struct StorageBackends {
+    /// The database, or `None` if the node has no use for it or none is configured.
+    pub(super) database: Option<Arc<StoreDatabase>>,
     /// The durable store, or `None` if no module uses it or none is configured.
     pub(super) store: Option<Arc<NodeStore>>,
     /// Whether any module uses the durable store.
@@ -47,7 +49,7 @@ impl StorageBackends {
         let durable = app.modules.iter().find(|module| module.uses_store());
         let is_checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
         let object_url = &settings.checkpoints.url;
-        let is_used = durable.is_some() || is_checkpointed && object_url.is_empty();
+        let is_used = durable.is_some() || (is_checkpointed && object_url.is_empty()) || settings.is_diskless();
         let location = if is_used {
             StoreLocation::of(settings).map_err(|error| StartError::Store(error.to_string()))?
         } else {
@@ -75,11 +77,11 @@ impl StorageBackends {
             Some(database) => CheckpointStore::in_store(Arc::clone(database)),
             None => CheckpointStore::in_memory(),
         };
-        let store = match database {
-            Some(database) if durable.is_some() => Some(Arc::new(NodeStore::new(database, settings))),
+        let store = match &database {
+            Some(database) if durable.is_some() => Some(Arc::new(NodeStore::new(Arc::clone(database), settings))),
             _ => None,
         };
-        Ok(Self { store, is_needed: durable.is_some(), checkpoints })
+        Ok(Self { database, store, is_needed: durable.is_some(), checkpoints })
     }
 
     /// Connects to the store and returns its identity for the node's registration, or `None` if no module needs a
@@ -123,7 +125,7 @@ pub(super) async fn run(
     info: Arc<NodeInfo>,
     own_senders: BTreeSet<String>,
 ) {
-    let cluster = log.cluster().borrow().clone();
+    let lineage = log.current_state().lineage().to_owned();
     let recorded = log.state().borrow().store.as_ref().map(|store| store.id.clone());
     if let Err(StoreError::Rejected(problem)) = store.era_of(recorded.as_deref()) {
         tracing::error!("cannot host durable modules: {problem}");
@@ -133,7 +135,7 @@ pub(super) async fn run(
         biased;
         follow_cluster(&store, &log),
         track_senders(&store, &log, &me, &own_senders),
-        store.run(&cluster, &me, log.clock().clone()),
+        store.run(&lineage, &me, log.clock().clone()),
         announce_reach(&store, &log, &me),
         reject_copies(&store, &log, &me),
         announce_losses(&store, &log, &me, &info)
@@ -283,10 +285,10 @@ fn checkpoint_warning(settings: &Settings) -> Option<&'static str> {
             "checkpoints are stored locally, so checkpointed modules will lose their state if this node crashes; set \
              `store.url` to a database that all nodes can reach",
         )
-    } else if !has_disk && !settings.cluster.has_seeds() {
+    } else if !has_disk && !settings.cluster.has_seeds() && !settings.is_diskless() {
         Some(
             "checkpoints will be ignored after a restart because this node will create a new cluster; set \
-             `node.data_dir`",
+             `cluster.secret` or `node.data_dir`",
         )
     } else {
         None

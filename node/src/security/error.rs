@@ -26,4 +26,7 @@ pub enum TrustError {
         /// Human-readable description of the problem.
         problem: String,
     },
+    /// No certificate could be derived from `cluster.secret`.
+    #[error("{0}")]
+    Secret(String),
 }

@@ -81,6 +81,8 @@ pub(crate) struct FileValue<T> {
     version: AtomicU64,
     changes: watch::Sender<()>,
     due: Option<Renewal<T>>,
+    /// Returns `true` if the value has to be rebuilt even though its files have not changed.
+    is_stale: fn(&T) -> bool,
 }
 
 /// The index of a file that needs periodic renewal, paired with a function that returns when renewal is due (as a
@@ -121,7 +123,16 @@ impl<T> FileValue<T> {
             version: AtomicU64::new(1),
             changes: watch::Sender::new(()),
             due: None,
+            is_stale: |_| false,
         })
+    }
+
+    /// Creates a value that doesn't depend on any files, and is rebuilt whenever `is_stale` returns `true`.
+    pub(crate) fn generated(
+        build: impl Fn() -> Result<T, TrustError> + Send + Sync + 'static,
+        is_stale: fn(&T) -> bool,
+    ) -> Result<Self, TrustError> {
+        Ok(Self { is_stale, ..Self::load(Vec::new(), move |_, _| build())? })
     }
 
     /// Registers a renewal deadline for the file at index `file`. Once it has passed, a warning is logged but the value
@@ -157,7 +168,7 @@ impl<T> FileValue<T> {
         let read = &mut *self.read.lock();
         let contents = self.files.iter().map(ConfiguredFile::read).collect::<Result<Vec<_>, _>>();
         let built = match contents {
-            Ok(contents) if digests(&contents) == read.digests => {
+            Ok(contents) if digests(&contents) == read.digests && !(self.is_stale)(&self.now()) => {
                 // The files match the current value, so any pending change or earlier error no longer applies.
                 read.seen = None;
                 read.fault = None;
@@ -182,7 +193,9 @@ impl<T> FileValue<T> {
                 self.version.fetch_add(1, Ordering::Release);
                 self.changes.send_replace(());
                 let files: Vec<_> = self.files.iter().map(|file| file.path.display().to_string()).collect();
-                tracing::info!(files = files.join(", "), "reloaded security files");
+                if !files.is_empty() {
+                    tracing::info!(files = files.join(", "), "reloaded security files");
+                }
             }
             Err(error) => {
                 let fault = error.to_string();
@@ -325,6 +338,17 @@ mod tests {
         reload(&watched);
         assert_eq!(*watched.current(), 2);
         assert_eq!(watched.fault(), None);
+    }
+
+    #[test]
+    fn generated_value_is_rebuilt_while_it_is_stale() {
+        let builds = AtomicU64::new(0);
+        let watched = FileValue::generated(move || Ok(builds.fetch_add(1, Ordering::Relaxed)), |value| *value < 2);
+        let watched = watched.unwrap();
+        for expected in [1, 2, 2] {
+            reload(&watched);
+            assert_eq!((*watched.current(), watched.version()), (expected, expected + 1));
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost_identity::keyring;
+use outpost_identity::{keyring, secret::ClusterSecret};
 
 use super::{
     error::TrustError,
@@ -20,19 +20,24 @@ pub(crate) struct GossipKeys {
 }
 
 impl GossipKeys {
-    /// Loads the keyring. Returns `None` if no keyring is configured.
+    /// Loads the keyring from its file, or else derives it from the cluster secret. Returns `None` if neither is set.
     ///
     /// # Errors
     /// Returns an error if the file is unreadable or is not a valid keyring.
-    pub(crate) fn load(settings: &TrustSettings) -> Result<Option<Self>, TrustError> {
-        let Some(path) = &settings.gossip_keys else { return Ok(None) };
-        let files = vec![ConfiguredFile::new("trust.gossip_keys", path)];
-        warn_if_world_readable(&files[0]);
-        let keys = FileValue::load(files, |files, contents| {
-            let text = String::from_utf8_lossy(&contents[0]);
-            let keys = keyring::parse(&text).map_err(|error| files[0].invalid(error))?;
-            Ok(Keyring::new(&keys))
-        })?;
+    pub(crate) fn load(settings: &TrustSettings, secret: Option<ClusterSecret>) -> Result<Option<Self>, TrustError> {
+        let keys = match (&settings.gossip_keys, secret) {
+            (Some(path), _) => {
+                let files = vec![ConfiguredFile::new("trust.gossip_keys", path)];
+                warn_if_world_readable(&files[0]);
+                FileValue::load(files, |files, contents| {
+                    let text = String::from_utf8_lossy(&contents[0]);
+                    let keys = keyring::parse(&text).map_err(|error| files[0].invalid(error))?;
+                    Ok(Keyring::new(&keys))
+                })?
+            }
+            (None, Some(secret)) => FileValue::generated(move || Ok(Keyring::new(&secret.gossip_keys())), |_| false)?,
+            (None, None) => return Ok(None),
+        };
         Ok(Some(Self { keys: Arc::new(keys), plain: settings.plaintext_gossip, datagrams: Arc::default() }))
     }
 

@@ -1,11 +1,12 @@
 //! Outgoing mutual TLS connections to other nodes.
 
-use std::{fmt, io, net::SocketAddr, sync::Arc};
+use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
 use outpost_identity::{
-    Identity,
+    Identity, Role,
     mutual::{self, Credentials},
+    secret::{self, ClusterSecret},
 };
 use outpost_proto::id::NodeId;
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::pki_types::ServerName};
@@ -21,7 +22,7 @@ use super::{
 };
 use crate::{
     config::Settings,
-    machine::{NetworkSwitch, TcpStream},
+    machine::{NetworkSwitch, TcpStream, clock},
 };
 
 /// An outgoing connection, which may be plaintext or TLS.
@@ -44,14 +45,17 @@ impl fmt::Debug for NodeTls {
 }
 
 impl NodeTls {
-    /// Loads the node's credentials, if they are configured.
+    /// Loads the node's credentials from its certificate files, or else derives them from the cluster secret.
     ///
     /// # Errors
     /// Returns an error if a file is unreadable or invalid, or if the certificate was issued to a different node.
     pub(crate) fn load(settings: &Settings, cluster: &str) -> Result<Self, TrustError> {
         let trust = &settings.trust;
         let (Some(certificate), Some(key), Some(ca)) = (&trust.certificate, &trust.key, &trust.ca) else {
-            return Ok(Self::default());
+            return match settings.cluster.secret() {
+                Some(secret) => Self::derive(secret, &settings.node.name),
+                None => Ok(Self::default()),
+            };
         };
         let mut files = vec![
             ConfiguredFile::new("trust.certificate", certificate),
@@ -66,6 +70,18 @@ impl NodeTls {
             FileValue::load(files, move |files, contents| tls::for_node(files, contents, &cluster, node.as_str()))?;
         // Index 3 is the CRL file, if there is one.
         let credentials = credentials.due(3, Credentials::crl_next_update);
+        Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
+    }
+
+    fn derive(secret: ClusterSecret, node: &NodeId) -> Result<Self, TrustError> {
+        fn now() -> Duration {
+            Duration::from_millis(clock::wall().0)
+        }
+        let role = Role::Node(node.to_string());
+        let credentials = FileValue::generated(
+            move || secret.issue(role.clone(), now()).map_err(|error| TrustError::Secret(error.to_string())),
+            |credentials| secret::needs_renewal(credentials, now()),
+        )?;
         Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
     }
 

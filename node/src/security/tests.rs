@@ -181,7 +181,7 @@ fn debug_output_hides_all_keys() {
     let keys = keyring::render(&[GossipKey::new([9; 32])]);
     let path = ca.write("gossip.keys", &keys).unwrap();
     let settings = TrustSettings { gossip_keys: Some(path), ..TrustSettings::default() };
-    let shown = format!("{:?} {:?}", GossipKeys::load(&settings).unwrap(), ca.trust("node-1"));
+    let shown = format!("{:?} {:?}", GossipKeys::load(&settings, None).unwrap(), ca.trust("node-1"));
     assert!(!shown.contains(&GossipKey::new([9; 32]).secret()[..8]), "{shown}");
     assert!(!shown.contains("PRIVATE"), "{shown}");
     assert!(files::is_world_readable(Path::new("/etc/passwd")));

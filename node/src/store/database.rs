@@ -10,7 +10,7 @@ use super::{
     batch::{BatchPosition, CommitMarker},
     condition::StoreIdentity,
     dialect::Dialect,
-    engine::{Columns, Statement, StoreEngine, StoreError, StoreValue},
+    engine::{Columns, Statement, StatementKind, StoreEngine, StoreError, StoreValue},
     location::StoreLocation,
     migrations::{self, SCHEMA_VERSION},
     pacing::{Latencies, Pace},
@@ -129,12 +129,12 @@ impl StoreDatabase {
         sql: &'static str,
         values: Vec<StoreValue>,
     ) -> Result<Vec<Columns>, StoreError> {
-        let statement = Statement { is_for_activation: true, ..self.statement(sql, values) };
+        let statement = Statement { kind: StatementKind::Activation, ..self.statement(sql, values) };
         self.with_timeout(self.engine.query(statement)).await
     }
 
     fn statement(&self, sql: &'static str, values: Vec<StoreValue>) -> Statement {
-        Statement { sql, values, after: self.expected(), is_for_activation: false }
+        Statement { sql, values, after: self.expected(), kind: StatementKind::Background }
     }
 
     pub(super) async fn update(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<u64, StoreError> {

@@ -133,8 +133,18 @@ pub(crate) struct Statement {
     pub(crate) values: Vec<StoreValue>,
     /// The node's last commit, or `None` if it hasn't verified the store.
     pub(crate) after: Option<Arc<CommitMarker>>,
-    /// Whether shard activations depend on this statement, in which case it must not wait behind scans.
-    pub(crate) is_for_activation: bool,
+    pub(crate) kind: StatementKind,
+}
+
+/// The purpose of a statement, which determines the connection that it uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StatementKind {
+    /// The statement may have to wait behind scans.
+    Background,
+    /// Shard activations depend on the statement.
+    Activation,
+    /// The statement accesses the cluster record, so the node's store lease depends on it.
+    ClusterRecord,
 }
 
 /// A database backend for the store.

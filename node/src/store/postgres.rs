@@ -4,6 +4,7 @@
 //! commits ────────────▶ 1 connection, pipelined ─┐
 //! loads ──────────────▶ 1 connection, pipelined ─┤
 //! fences, migrations ─▶ 1 connection ────────────┼─▶ primary ◀─ scout, 1 short-lived connection
+//! cluster record ─────▶ 1 connection ────────────┤
 //! range reads ────────▶ pool of 4, pipelined ────┤
 //! all other queries ──▶ pool of 4 ───────────────┘
 //! ```
@@ -32,7 +33,10 @@ use super::{
     batch::{BatchPosition, CommitMarker, CommitResult, Row, StoredResponse, WriteBatch},
     condition::StoreIdentity,
     dialect::Dialect,
-    engine::{ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue},
+    engine::{
+        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
+        StoreValue,
+    },
     pacing::Pace,
     range_read::{RangePage, RangeRead},
 };
@@ -53,6 +57,7 @@ pub(super) struct PostgresEngine {
     commits: PipelinedConnection,
     loads: PipelinedConnection,
     activations: PipelinedConnection,
+    cluster_record: ConnectionPool,
     reads: ConnectionPool,
     pool: ConnectionPool,
 }
@@ -64,6 +69,7 @@ impl PostgresEngine {
             commits: PipelinedConnection::new(&primary),
             loads: PipelinedConnection::new(&primary),
             activations: PipelinedConnection::new(&primary),
+            cluster_record: ConnectionPool::new(&primary, 1),
             reads: ConnectionPool::new(&primary, Pace::RANGE_READS.depth),
             pool: ConnectionPool::new(&primary, POOL_SIZE),
             primary,
@@ -200,14 +206,21 @@ impl StoreEngine for PostgresEngine {
     }
 
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
-        if statement.is_for_activation {
-            self.activations.run(async |client| self.fetch(client, &statement).await).await
-        } else {
-            self.pool.run(async |client| self.fetch(client, &statement).await).await
+        let fetch = async |client: &Client| self.fetch(client, &statement).await;
+        match statement.kind {
+            StatementKind::Background => self.pool.run(fetch).await,
+            StatementKind::Activation => self.activations.run(fetch).await,
+            StatementKind::ClusterRecord => self.primary.watch(self.cluster_record.run(fetch)).await,
         }
     }
 
-    async fn update(&self, Statement { sql, values, after, .. }: Statement) -> Result<u64, StoreError> {
+    async fn update(&self, Statement { sql, values, after, kind }: Statement) -> Result<u64, StoreError> {
+        if kind == StatementKind::ClusterRecord {
+            // All nodes update the same row. Without an explicit transaction, the statement is sent in one piece, so a
+            // node cannot freeze while it holds the row lock.
+            let updated = self.cluster_record.run(async |client| client.execute_typed(sql, &parameters(&values)).await);
+            return self.primary.watch(updated).await;
+        }
         let updated = self.pool.run(async |client| {
             self.transaction(client, after.as_deref(), client.execute_typed(sql, &parameters(&values))).await
         });

@@ -28,7 +28,8 @@ use super::{
     condition::StoreIdentity,
     dialect::Dialect,
     engine::{
-        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StoreEngine, StoreError, StoreValue, sql_time,
+        ALLOCATE_BLOCK, Columns, EntityLookup, LookupResult, Statement, StatementKind, StoreEngine, StoreError,
+        StoreValue, sql_time,
     },
     entry::{EntryId, OutboxEntry, OutboxReport, REPLY_LANE},
     pacing::Pace,
@@ -371,8 +372,8 @@ impl StoreEngine for SqliteEngine {
     }
 
     async fn query(&self, statement: Statement) -> Result<Vec<Columns>, StoreError> {
-        let Statement { sql: text, values, after, is_for_activation } = statement;
-        let slot = if is_for_activation { &self.loads } else { &self.scans };
+        let Statement { sql: text, values, after, kind } = statement;
+        let slot = if kind == StatementKind::Background { &self.scans } else { &self.loads };
         self.transact_after(after, slot, TransactionBehavior::Deferred, move |sql| query(sql, text, values)).await
     }
 

@@ -26,6 +26,9 @@ impl State {
     pub(super) fn register(&mut self, registration: &Registration, at: Timestamp) -> Result<EventDraft, Rejection> {
         let Registration { node, before, .. } = registration;
         let mut record = registration.record.clone();
+        if self.is_closed {
+            return Err(Rejection::Closed);
+        }
         if self.retired.contains(&record.raft_id) {
             return Err(Rejection::Retired(node.clone()));
         }
@@ -55,6 +58,9 @@ impl State {
                 if !known.start.is_empty() && !before.contains(&known.start) {
                     return Err(Rejection::DataDirCopied { node: node.clone(), of: node.clone() });
                 }
+            }
+            // In both cases, the earlier processes are known to have stopped, so their leases can be ignored.
+            if known.marker == record.marker || known.left {
                 record.marker_since = known.marker_since;
             }
             // Cordons and drains persist across restarts.
@@ -204,6 +210,7 @@ impl State {
             record.left_at = at;
         }
         let program = record.modules.clone();
+        self.is_closed = self.is_diskless() && self.incarnations().next().is_none();
         self.update_orphans(&program, at);
         self.drop_interfaces();
         Ok(EventDraft::new("node-left", format!("{node} left the cluster")).on(node))
@@ -271,7 +278,7 @@ impl State {
     }
 
     /// Removes the interfaces that are no longer used by any node.
-    fn drop_interfaces(&mut self) {
+    pub(super) fn drop_interfaces(&mut self) {
         let declarations = self.programs().flat_map(|program| program.values());
         let used: BTreeSet<String> = declarations.filter_map(|declared| declared.interface.clone()).collect();
         self.interfaces.retain(|digest, _| used.contains(digest));

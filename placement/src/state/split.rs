@@ -71,10 +71,11 @@ impl State {
         let class = self.class(module);
         let event = match self.assignments.get_mut(module) {
             // A module that has never been placed has no state to partition, so the split takes effect immediately.
-            None => EventDraft::new(
-                "split",
-                format!("created {module} with {} shards", self.shards.split(module, count).len()),
-            ),
+            None => {
+                self.last_split = self.index;
+                let shards = self.shards.split(module, count);
+                EventDraft::new("split", format!("created {module} with {} shards", shards.len()))
+            }
             Some(_) if class == StateClass::Fixed => {
                 return Err(reject(
                     "the module's state cannot be transferred; add a `State` parameter to its factory, or register it \
@@ -115,6 +116,7 @@ impl State {
                 problem: "no split is in progress".to_owned(),
             });
         };
+        self.last_split = self.index;
         let shards = self.shards.split(module, count);
         let text = format!("split {module} into {}", abbreviate(shards.iter().map(ModuleName::as_str)));
         let event = EventDraft::new("split", text).on(&owner.node);

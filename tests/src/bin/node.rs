@@ -10,6 +10,7 @@
 //! - `sagas` or `previous-sagas`: orders that are sagas, with or without their last step
 //! - `job`: a module on every node with a job that logs forever
 //! - `counter`: durable counters in four shards
+//! - `mixed`: the durable counters, a checkpointed `store` module and a short job
 //! - `whole`, `precopied`, `checkpointed` or a database address: the `store` module with that kind of state. If
 //!   `TEST_SHARDED` is set, a `whole` store is registered as sharded.
 
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
         "previous-inventory" => return outpost_tests::inventory::previous_app().main(),
         "sagas" => return outpost_tests::sagas::app().main(),
         "previous-sagas" => return outpost_tests::sagas::previous_app().main(),
+        "mixed" => return mixed(&process).main(),
         "job" => Module::worker("office", office).on_every_node(),
         "counter" => counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)),
         "whole" if std::env::var_os("TEST_SHARDED").is_some() => store::<Whole>(&process).sharded(shards(8)),
@@ -54,6 +56,20 @@ fn main() -> ExitCode {
         },
     };
     App::new("store", "1.0.0").add(module).main()
+}
+
+fn mixed(process: &str) -> App {
+    let office = async |ctx: Context| {
+        ctx.cron("report", Cron::new("0 0 29 2 *", "UTC")?, async || {
+            eprintln!("the job ran");
+            Ok(())
+        });
+        Ok::<_, BoxError>(())
+    };
+    App::new("store", "1.0.0")
+        .add(counter(&Arc::default(), |it| it).durable().sharded(Shards::new(4)))
+        .add(store::<PreCopied>(process).state(StateClass::Checkpointed { every: CHECKPOINTS }))
+        .add(Module::worker("office", office).on_every_node())
 }
 
 async fn office(ctx: Context) -> Result<(), BoxError> {

@@ -22,8 +22,11 @@
 //!
 //! A new voter first catches up as a learner. Every membership change uses joint consensus to go from one odd-sized set
 //! to another. A change only starts while a majority of both the old and the new set is healthy, and a change in
-//! progress is completed before anything else. Nodes without a data directory are not eligible and never vote alongside
-//! other nodes. A node that created an in-memory cluster remains its sole voter until three other nodes can take over.
+//! progress is completed before anything else. Outside of a diskless cluster, nodes without a data directory are not
+//! eligible. A node that created an in-memory cluster remains its sole voter until three other nodes can take over.
+//!
+//! **In a diskless cluster, every node is eligible, and no voter is expected to return.** A voter that is shutting down
+//! or has died is therefore always removed, even if the set has to shrink.
 //!
 //! The leader does not remove itself if another voter can take over. Instead, it first transfers leadership: it stops
 //! accepting entries, and the chosen voter starts an election as soon as its log is up to date (D. Ongaro, *Consensus:
@@ -66,6 +69,7 @@ const HANDOVER_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 struct AutopilotView {
     me: RaftId,
+    is_diskless: bool,
     /// Number of voters requested by an operator, or 0 to choose automatically.
     set: u32,
     /// Maximum number of voters when the count is chosen automatically.
@@ -127,7 +131,7 @@ impl AutopilotView {
 struct AutopilotNode {
     name: String,
     zone: Option<String>,
-    /// Whether the node stores its log on disk.
+    /// Whether the node's log outlives its process, either on disk or through a successor cluster.
     persistent: bool,
     alive: bool,
     /// Whether the node is eligible for promotion: it belongs to this cluster, is alive and persistent, and has been
@@ -226,6 +230,10 @@ impl CurrentVoters<'_> {
         let mut unreliable = Vec::new();
         for raft_id in current {
             let node = view.node(raft_id);
+            let will_not_return = !self.is_reliable(node) || (node.departing && node.shutting_down);
+            if view.is_diskless && will_not_return {
+                continue;
+            }
             if self.is_reliable(node) && (!node.departing || (node.shutting_down && has_quorum)) {
                 keep.push(*raft_id);
             } else if !node.departing {
@@ -241,8 +249,14 @@ impl CurrentVoters<'_> {
         });
         // A retired voter will never return, so we do not wait for its replacement to have been ready for the usual
         // time.
-        let is_urgent = !has_quorum || current.iter().any(|raft_id| view.node(raft_id).retired);
+        let is_urgent = !has_quorum
+            || current.iter().any(|raft_id| view.node(raft_id).retired)
+            || (view.is_diskless && keep.len() < current.len());
         let spares = spares(view, current, &keep, is_urgent);
+        // If every voter is leaving, none of them can take over from the leader. A sole voter can be replaced directly.
+        if view.is_diskless && keep.is_empty() && !spares.is_empty() && current.len() > 1 {
+            return BTreeSet::from([view.me]);
+        }
 
         let lasting = keep.iter().map(|raft_id| view.node(raft_id)).filter(|node| node.alive && node.persistent);
         let eligible = spares.len() + lasting.count();
@@ -403,11 +417,13 @@ fn observe(shared: &SharedState, since: &mut NodeTimers, now: Instant) -> Autopi
     for (raft_id, node) in names {
         let me = raft_id == shared.me();
         let record = node.as_ref().and_then(|node| state.nodes.get(node));
-        let retired = state.retired.contains(&raft_id) || record.is_some_and(|record| record.raft_id != raft_id);
         let member = shared.peers.find(raft_id, None).map(|(_, member)| member);
         let alive = me || member.as_ref().is_some_and(|member| member.alive);
+        let retired = state.retired.contains(&raft_id)
+            || record.is_some_and(|record| record.raft_id != raft_id || (state.is_diskless() && record.left && !alive));
         let lifecycle = member.as_ref().map_or(Lifecycle::Joining, |member| member.lifecycle);
         let persistent = match &member {
+            _ if state.is_diskless() => true,
             _ if me => shared.identity.persistent,
             Some(member) => member.persistent,
             None => record.is_none_or(|record| record.persistent),
@@ -454,6 +470,7 @@ fn observe(shared: &SharedState, since: &mut NodeTimers, now: Instant) -> Autopi
     since.departing.retain(|raft_id, _| nodes.contains_key(raft_id));
     AutopilotView {
         me: shared.me(),
+        is_diskless: state.is_diskless(),
         set: state.desired_voters,
         max: shared.max_voters,
         configs: membership.get_joint_config().clone(),

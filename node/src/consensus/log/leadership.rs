@@ -60,18 +60,23 @@ impl Leadership {
 
     /// Returns a message that lists the missing voters and explains how to restore quorum, or `None` if a majority of
     /// the voters is running.
-    pub(crate) fn missing_majority(&self, members: &Members) -> Option<String> {
+    pub(crate) fn missing_majority(&self, members: &Members, is_diskless: bool) -> Option<String> {
         let missing = self.missing_voters(members);
         let all = self.voters.len();
         let lacking = (all / 2 + 1).saturating_sub(all - missing.len());
-        (lacking > 0 && all > 0).then(|| {
+        if lacking == 0 || all == 0 {
+            return None;
+        }
+        let remedy = if is_diskless {
+            "unless they return, the nodes that can reach the store will restart and replace the cluster".to_owned()
+        } else {
             format!(
-                "waiting for a majority of the voters (missing: {}); start at least {lacking} of the missing voters \
-                 with their original data directories, or restore network connectivity. If the data is permanently \
-                 lost, see \"Recovering from quorum loss\" in docs/cluster.md",
-                missing.join(", ")
+                "start at least {lacking} of the missing voters with their original data directories, or restore \
+                 network connectivity. If the data is permanently lost, see \"Recovering from quorum loss\" in \
+                 docs/cluster.md"
             )
-        })
+        };
+        Some(format!("waiting for a majority of the voters (missing: {}); {remedy}", missing.join(", ")))
     }
 
     /// Returns a status message for a cluster that has a quorum but no responsive leader.

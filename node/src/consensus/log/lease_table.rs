@@ -27,6 +27,7 @@ use std::{collections::BTreeMap, time::Duration};
 use outpost_proto::id::{Incarnation, NodeId};
 use tokio::time::Instant;
 
+use super::timing::Timing;
 use crate::machine::probes::{self, SafetyRule};
 
 /// Tracks the leases granted by this node while it is the leader.
@@ -119,6 +120,18 @@ impl LeaseTable {
         };
         earlier_grants_ended
             && self.nodes.get(incarnation).is_none_or(|seen| now.saturating_duration_since(seen.at) >= lease)
+    }
+
+    /// Returns `true` if a diskless node has gone without a lease for so long that it is no longer considered a member.
+    pub(crate) fn is_abandoned(&self, now: Instant, incarnation: &Incarnation) -> bool {
+        let Some((_, since)) = self.leader_term else { return false };
+        let last_request = self.nodes.get(incarnation).map_or(since, |seen| seen.at);
+        now.saturating_duration_since(last_request) >= Timing::evict_after(self.lease)
+    }
+
+    /// Discards the requests of processes for which `is_member` returns `false`, once their leases have expired.
+    pub(crate) fn forget(&mut self, now: Instant, is_member: impl Fn(&Incarnation) -> bool) {
+        self.nodes.retain(|process, seen| is_member(process) || now.saturating_duration_since(seen.at) < self.lease);
     }
 
     /// Returns how long a node must go without renewing its lease before it can be failed over.

@@ -1,17 +1,25 @@
 //! The Raft state machine, which applies committed entries to the in-memory [`State`] and saves snapshots to the log
 //! store.
 
-use std::{io, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
 
 use data_encoding::HEXLOWER;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership,
+    EntryPayload, Membership, OptionalSend, RaftSnapshotBuilder, StoredMembership,
     storage::{EntryResponder, RaftStateMachine},
-    type_config::alias::StoredMembershipOf,
+    type_config::alias::{LeaderIdOf, StoredMembershipOf},
+    vote::RaftLeaderId as _,
 };
 use outpost_placement::State;
-use outpost_proto::cluster::v1 as wire;
+use outpost_proto::{
+    cluster::v1 as wire,
+    id::{NodeId, RaftId},
+};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -19,7 +27,7 @@ use tokio::sync::watch;
 use super::{
     recent::{RecentEntries, watch_entry},
     store::{FORMAT, LogStoreError, RaftLogStore},
-    types::{ApplyResult, LogId, LogWrite, RaftLogEntry, RaftSnapshot, RaftTypes, SnapshotMeta},
+    types::{ApplyResult, LogId, LogWrite, RaftLogEntry, RaftMember, RaftSnapshot, RaftTypes, SnapshotMeta},
 };
 use crate::machine::disk;
 
@@ -102,6 +110,23 @@ impl SnapshotContents {
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone() }
     }
+}
+
+/// Initializes an empty log so that it continues from `state`, with the given member as its only voter.
+///
+/// This function performs blocking I/O.
+pub(super) fn save_initial_snapshot(
+    store: &RaftLogStore,
+    state: Arc<State>,
+    me: RaftId,
+    node: &NodeId,
+) -> Result<(), LogStoreError> {
+    // Assignment versions and the audit log refer to log indices, so those must not start over. Terms can.
+    let last = Some(LogId::new(LeaderIdOf::<RaftTypes>::new(0, me).to_committed(), state.index));
+    let membership = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, RaftMember::new(node))]));
+    let membership = StoredMembership::new(last, membership.expect("the only voter is in the list of members"));
+    let snapshot = SnapshotContents { last, membership, state }.encode();
+    store.save_snapshot(&snapshot.map_err(|error| store.corrupt(error.to_string()))?)
 }
 
 impl PlacementStateMachine {

@@ -55,7 +55,8 @@ pub(crate) enum LeaseResponse {
     Superseded { by: u64 },
     /// The process is not registered with the cluster.
     Unknown,
-    /// The node's lease has expired and its modules are being failed over. The request should be retried shortly.
+    /// The node's modules are being failed over, or the leader is waiting for the store. The request should be retried
+    /// shortly.
     Held,
 }
 
@@ -251,6 +252,10 @@ impl SharedState {
         if !self.leases.lock().renew(incarnation, requested_at, applied) {
             // Either the node is on hold for a failover, or we have just lost leadership.
             return self.leadership.borrow().is_me.then_some(LeaseResponse::Held);
+        }
+        // The request has been recorded regardless, so that the node's modules don't fail over once grants resume.
+        if !self.can_grant_leases() {
+            return Some(LeaseResponse::Held);
         }
         // Read the index after updating the lease table, so that it covers every failover that completed before this
         // grant.

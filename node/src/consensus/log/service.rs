@@ -70,6 +70,7 @@ impl Placement for PlacementService {
             leader: Some(self.leader()),
             clock_ms: shared.clock.own().0,
             trusts_clock: shared.clock.trusted().is_some(),
+            grants_leases: shared.can_grant_leases(),
         }))
     }
 

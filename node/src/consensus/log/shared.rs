@@ -30,7 +30,12 @@ use super::{
     timing::Timing,
     types::RaftTypes,
 };
-use crate::{machine::ClusterClock, membership::NodeIdentity, security::DatagramStats, util::Opaque};
+use crate::{
+    machine::{ClusterClock, StoreLease},
+    membership::NodeIdentity,
+    security::DatagramStats,
+    util::Opaque,
+};
 
 /// A report that the placement log has been permanently lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,6 +91,10 @@ pub(crate) struct SharedState {
     pub(super) leases: Mutex<LeaseTable>,
     /// Start time of the most recent successful leadership confirmation.
     pub(super) confirmed: AsyncMutex<Option<Instant>>,
+    /// Time at which this node requested the last lease that it was granted.
+    pub(super) last_grant: watch::Sender<Option<Instant>>,
+    /// The node's store lease, or `None` if the cluster is not diskless.
+    pub(super) store_lease: Option<Arc<StoreLease>>,
     pub(super) stop: CancellationToken,
     pub(super) ended: watch::Sender<Option<String>>,
 }
@@ -95,6 +104,19 @@ debug_fields!(SharedState { node });
 impl SharedState {
     pub(crate) fn me(&self) -> RaftId {
         self.identity.raft_id
+    }
+
+    pub(super) fn is_diskless(&self) -> bool {
+        self.store_lease.is_some()
+    }
+
+    /// Returns `true` if this node is the leader, and its cluster cannot have been replaced by a successor.
+    ///
+    /// A node that wants to found a successor backs off for as long as it finds such a leader. If our own lease has
+    /// lapsed, there may have been none for a while, and only the store knows whether a successor was founded.
+    pub(super) fn can_grant_leases(&self) -> bool {
+        let has_lease = self.last_grant.borrow().is_some_and(|at| at.elapsed() < Timing::usable(self.timing.lease));
+        self.leadership.borrow().is_me && self.store_lease.as_ref().is_none_or(|lease| has_lease || lease.is_valid())
     }
 
     /// Returns the currently known seed addresses.
@@ -146,7 +168,7 @@ impl SharedState {
         }
         let leadership = self.leadership.borrow().clone();
         if !leadership.is_me
-            && let Some(missing) = leadership.missing_majority(&self.peers.members())
+            && let Some(missing) = leadership.missing_majority(&self.peers.members(), self.is_diskless())
         {
             return Some(missing);
         }
@@ -154,7 +176,7 @@ impl SharedState {
             return Some(self.bootstrap_status.borrow().clone());
         }
         let missing = leadership.missing_voters(&self.peers.members()).join(", ");
-        if leadership.leader.is_none() && !missing.is_empty() {
+        if leadership.leader.is_none() && !missing.is_empty() && !self.is_diskless() {
             return Some(format!(
                 "no leader has been elected (missing voters: {missing}); if this persists, start the missing voters \
                  with their original data directories. If the nodes were stopped one at a time, the last node to stop \

@@ -142,6 +142,7 @@ impl<'a> TestNodeConfig<'a> {
         let address = listener.local_addr().unwrap();
         let seeds = watch::Sender::new(Vec::new());
         let options = LogOptions {
+            bootstrap: Bootstrap::Discover,
             clock: ClusterClock::default(),
             identity: NodeIdentity::for_test(self.generation, self.raft_id, self.dir.is_some()),
             node: node.clone(),

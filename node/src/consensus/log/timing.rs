@@ -51,6 +51,22 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// Returns the timing for a diskless cluster. Its nodes never come back as the same member, so there is little
+    /// reason to wait before changing the voters.
+    pub(crate) fn diskless(lease: Duration) -> Self {
+        Self { lease, settled: Duration::from_secs(2), dead_after: lease, ..Self::default() }
+    }
+
+    /// Returns the part of a lease that its holder may use. The rest is a margin for clocks that run at different rates.
+    pub(crate) fn usable(lease: Duration) -> Duration {
+        lease * 5 / 8
+    }
+
+    /// Returns how long a diskless node can go without a lease before it is no longer considered a member.
+    pub(crate) fn evict_after(lease: Duration) -> Duration {
+        (lease * 4).max(Duration::from_secs(20))
+    }
+
     /// Builds the Raft configuration from these timing parameters.
     pub(super) fn raft_config(&self, cluster: &str) -> Result<Arc<Config>, ConfigError> {
         let config = Config {

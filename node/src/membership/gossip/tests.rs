@@ -483,7 +483,7 @@ fn encrypted(mut options: GossipOptions, keys: &[u8], plain: PlaintextGossip) ->
     let keys: Vec<_> = keys.iter().map(|byte| GossipKey::new([*byte; 32])).collect();
     std::fs::write(&path, keyring::render(&keys)).unwrap();
     let settings = TrustSettings { gossip_keys: Some(path), plaintext_gossip: plain, ..TrustSettings::default() };
-    options.gossip_keys = GossipKeys::load(&settings).unwrap();
+    options.gossip_keys = GossipKeys::load(&settings, None).unwrap();
     options
 }
 

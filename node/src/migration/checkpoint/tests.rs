@@ -38,7 +38,7 @@ impl Snapshot for TestState {
 
 fn open(url: Option<&str>) -> Result<Checkpoints, StartError> {
     let backend = url.map_or_else(|| Ok(CheckpointStore::in_memory()), CheckpointStore::at)?;
-    Ok(Checkpoints::new(backend, watch::channel("c1".to_owned()).1, 1 << 20, TIMEOUT))
+    Ok(Checkpoints::new(backend, "c1".to_owned(), 1 << 20, TIMEOUT))
 }
 
 fn cart() -> ModuleName {

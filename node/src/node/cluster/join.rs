@@ -20,7 +20,7 @@ use outpost_placement::{
 };
 use outpost_proto::{
     cluster::v1::handoff_server::HandoffServer,
-    id::{Epoch, Incarnation, ModuleName, NodeId, Timestamp},
+    id::{Epoch, Incarnation, ModuleName, Timestamp},
     protocol::ProtocolLevel,
 };
 use tokio::{
@@ -31,14 +31,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::server::NamedService;
 
-use super::{Cluster, Lease, highest_epoch};
+use super::{Cluster, Lease};
 use crate::{
     broadcast::{feed, hub::BroadcastHub},
     call::{slot::Slot, table::ServiceTable},
     config::Settings,
     consensus::{
         Log, LogLoss, PlacementPlanner, ProposeError, known_addresses, lease_renewal,
-        log::{self, timing::Timing},
+        log::{self, Bootstrap, timing::Timing},
     },
     executor::Standby,
     host::local::{GrpcService, TonicService},
@@ -46,11 +46,14 @@ use crate::{
     membership::{GossipOptions, Member, Membership, NodeIdentity, Seeds, identity, own_address},
     migration::{HandoffService, MoveOffers},
     module::StartError,
-    node::credentials::NodeCredentials,
+    node::{
+        credentials::NodeCredentials,
+        succession::{Eviction, Succession},
+    },
     security::Acceptor,
     server::{ClusterHandle, Frontend, IngressServer, Intake, NodeInfo, pool_service, reports},
     store::database::StoreDatabase,
-    util::Backoff,
+    util::{Backoff, first_value},
 };
 
 /// Interval between log messages while waiting to join.
@@ -78,6 +81,8 @@ pub(crate) struct Joiner<'a> {
     pub(crate) store: Option<StoreReachability>,
     /// Database backing the store.
     pub(crate) database: Option<Arc<StoreDatabase>>,
+    /// Access to the cluster record, or `None` if the node is not diskless.
+    pub(crate) succession: Option<Arc<Succession>>,
     pub(crate) credentials: NodeCredentials,
     pub(crate) table: Arc<ServiceTable>,
     pub(crate) info: Arc<NodeInfo>,
@@ -125,10 +130,14 @@ impl Joiner<'_> {
         };
         let listen = listener.local_addr().map_err(cluster_error)?;
         let address = self.advertised(listen).await?;
-        let membership = self.start_gossip(&identity, listen, address, &remembered).await?;
+        let (bootstrap, peers) = match &self.succession {
+            Some(succession) => succession.find_cluster(address).await?,
+            None => (Bootstrap::Discover, remembered.values().copied().collect()),
+        };
+        let membership = self.start_gossip(&identity, listen, address, peers.clone()).await?;
         let me = Incarnation { node: self.settings.node.name.clone(), generation: identity.generation };
         let registration = self.registration(&identity, build);
-        let log = self.open_log(identity, &membership).await?;
+        let log = self.open_log(identity, &membership, bootstrap, peers).await?;
         let offers = Arc::new(MoveOffers::default());
         // Start the listener before registering, because the placement log needs it to receive Raft messages.
         let (front, server) = self.start_cluster_listener(listener, &log, &offers);
@@ -142,7 +151,11 @@ impl Joiner<'_> {
         if let Err(error) = membership.update(|own| own.cluster = cluster) {
             tracing::warn!(%error, "failed to gossip cluster ID");
         }
-        let joined_at = self.register(&registration, &log, &view.versions).await?;
+        let evicted = self.spawn_heartbeats(&view, &mut tasks);
+        let joined_at = tokio::select! {
+            registered = self.register(&registration, &log, &view.versions) => registered?,
+            eviction = first_value(evicted.clone()) => return Err(eviction.into()),
+        };
         reporting.abort();
         if let Some(dir) = self.settings.node.data_dir.clone() {
             let known =
@@ -160,6 +173,8 @@ impl Joiner<'_> {
             view,
             log,
             lease,
+            succession: self.succession,
+            evicted,
             offers,
             settled,
             server,
@@ -204,7 +219,7 @@ impl Joiner<'_> {
         identity: &NodeIdentity,
         listen: SocketAddr,
         address: SocketAddr,
-        remembered: &BTreeMap<NodeId, SocketAddr>,
+        remembered: Vec<SocketAddr>,
     ) -> Result<Membership, StartError> {
         let Settings { node, cluster, .. } = self.settings;
         let seeds = Seeds::new(cluster.seeds.clone(), cluster.seeds_file.clone(), vec![listen, address]);
@@ -222,7 +237,7 @@ impl Joiner<'_> {
             cluster: self.cluster.to_owned(),
             listen,
             seeds,
-            remembered: remembered.values().copied().collect(),
+            remembered,
             gossip_keys: self.credentials.for_gossip.clone(),
             switch: self.credentials.for_nodes.switch.clone(),
             interval: cluster.gossip_interval.get(),
@@ -232,22 +247,35 @@ impl Joiner<'_> {
         Membership::start(options).await.map_err(cluster_error)
     }
 
-    async fn open_log(&self, identity: NodeIdentity, membership: &Membership) -> Result<Log, StartError> {
+    /// Opens the placement log. A diskless node uses `peers` as its seeds.
+    async fn open_log(
+        &self,
+        identity: NodeIdentity,
+        membership: &Membership,
+        bootstrap: Bootstrap,
+        peers: Vec<SocketAddr>,
+    ) -> Result<Log, StartError> {
         let Settings { node, cluster, .. } = self.settings;
+        let lease = cluster.lease_duration.get();
+        let (seeds, timing) = match bootstrap {
+            Bootstrap::Discover => (membership.seeds(), Timing { lease, ..Timing::default() }),
+            Bootstrap::Join { .. } | Bootstrap::Found(_) => (Some(watch::channel(peers).1), Timing::diskless(lease)),
+        };
         let options = log::LogOptions {
+            bootstrap,
             identity,
             node: node.name.clone(),
             cluster_name: self.cluster.to_owned(),
             data_dir: node.data_dir.clone(),
             members: membership.members(),
             trust: self.credentials.for_nodes.clone(),
-            seeds: membership.seeds(),
+            seeds,
             initial_voters: cluster.initial_voters.clone(),
             max_voters: cluster.max_voters,
             zone_label: cluster.zone_label.clone(),
             datagrams: self.credentials.for_gossip.as_ref().map(|keys| Arc::clone(&keys.datagrams)),
             clock: self.clock.clone(),
-            timing: Timing { lease: cluster.lease_duration.get(), ..Timing::default() },
+            timing,
         };
         Log::open(options).await.map_err(cluster_error)
     }
@@ -312,6 +340,22 @@ impl Joiner<'_> {
             settled,
         };
         tasks.spawn(leader.run().boxed());
+        receiver
+    }
+
+    /// Spawns the tasks that maintain a diskless node's store lease.
+    ///
+    /// The returned channel receives a value if the node is no longer part of the cluster that the store knows about.
+    fn spawn_heartbeats(&self, view: &ClusterHandle, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<Eviction>> {
+        let (evicted, receiver) = watch::channel(None);
+        if let Some((succession, store_lease)) = self.succession.clone().zip(view.log.store_lease()) {
+            let ClusterHandle { log, members, .. } = view.clone();
+            tasks.spawn(watchdog::watch(Arc::clone(&store_lease.expiry)).boxed());
+            let heartbeats = async move {
+                evicted.send_replace(Some(succession.run(&log, members, store_lease).await));
+            };
+            tasks.spawn(heartbeats.boxed());
+        }
         receiver
     }
 
@@ -407,7 +451,7 @@ impl Joiner<'_> {
                 proposed = log.propose_own(command) => proposed,
                 Ok(lost) = lost.wait_for(Option::is_some) => {
                     let Some(LogLoss { reason, restart_helps }) = lost.clone() else { continue };
-                    let epoch = highest_epoch(&log.state().borrow()).max(registration.record.epochs_above.0);
+                    let epoch = log.current_state().highest_epoch().max(registration.record.epochs_above).0;
                     return Err(if restart_helps { StartError::LogLost { reason, epoch } } else { StartError::Cluster(reason) });
                 }
             };
@@ -423,6 +467,8 @@ impl Joiner<'_> {
                     current = index;
                     continue;
                 }
+                // The last node is about to release the cluster record, which makes this node start over.
+                Ok(Err(Rejection::Closed)) => {}
                 Ok(Err(rejected)) => return Err(cluster_error(rejected)),
                 // `report_wait` already logs why there is no leader.
                 Err(ProposeError::NoLeader { .. }) => {}

@@ -190,6 +190,11 @@ impl<'a> RootCauses<'a> {
     fn add_lease(&mut self, state: &'a State, node: &'a NodeId, lease: LeaseHealth) {
         let what = match lease {
             LeaseHealth::Held => return,
+            LeaseHealth::NoHeartbeat => {
+                let text = "durable modules and cron jobs are paused because heartbeats to the store are failing; check \
+                            the database and the node's log";
+                return self.add(None, Some(node), CauseKey::text(text), text);
+            }
             LeaseHealth::Missing => {
                 "exclusive modules and shards are unavailable because the node cannot renew its lease"
             }

@@ -223,6 +223,7 @@ impl From<AdminError> for Status {
                 | Rejection::StaleCompatCheck { .. } => Code::Aborted,
                 Rejection::UnknownNode(_) | Rejection::UnknownStore(_) => Code::NotFound,
                 Rejection::AlreadyCreated
+                | Rejection::Closed
                 | Rejection::Superseded { .. }
                 | Rejection::Retired(_)
                 | Rejection::DataDirCopied { .. }

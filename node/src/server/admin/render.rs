@@ -68,7 +68,7 @@ pub(crate) fn cluster(
         node(name, state.nodes.get(name), members, role, assigned.remove(name.as_str()).unwrap_or_default())
     });
     let mut faults = Vec::new();
-    let lacks_majority = !leadership.is_me && leadership.missing_majority(members).is_some();
+    let lacks_majority = !leadership.is_me && leadership.missing_majority(members, state.is_diskless()).is_some();
     if leader.is_none() || lacks_majority {
         faults.push(no_leader(view, members, leadership));
     }
@@ -97,6 +97,7 @@ pub(crate) fn cluster(
         crashed,
         notes: orphans(state, now).collect(),
         paused_methods: pauses::list(state),
+        era: state.era,
     }
 }
 

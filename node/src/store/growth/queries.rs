@@ -8,7 +8,7 @@ use super::observations::{
 use crate::store::{
     database::StoreDatabase,
     dialect::Dialect,
-    engine::{Columns, Statement, StoreError},
+    engine::{Columns, Statement, StatementKind, StoreError},
     expiry::ExpiryStatus,
 };
 
@@ -102,7 +102,7 @@ async fn abandoned_senders(
 ///
 /// Administrators and managed services can restrict these views, so a failure is not counted as a store error.
 async fn try_query(database: &StoreDatabase, sql: &'static str) -> Vec<Columns> {
-    let statement = Statement { sql, values: Vec::new(), after: database.expected(), is_for_activation: false };
+    let statement = Statement { sql, values: Vec::new(), after: database.expected(), kind: StatementKind::Background };
     let query = async {
         let rows = database.engine.query(statement).await;
         Ok(rows.inspect_err(|error| tracing::debug!(%error, "skipped a store growth check")).unwrap_or_default())

@@ -23,6 +23,7 @@ fn view(voters: &[RaftId], nodes: impl IntoIterator<Item = RaftId>) -> Autopilot
     });
     AutopilotView {
         me: voters[0],
+        is_diskless: false,
         set: 0,
         max: 5,
         configs: vec![set(voters)],
@@ -383,7 +384,7 @@ prop_compose! {
         for (raft_id, status) in &mut nodes {
             status.name = format!("n{raft_id}");
         }
-        AutopilotView { me: 0, set, max, configs: vec![(0..size as u64).collect()], learners, nodes }
+        AutopilotView { me: 0, set, max, configs: vec![(0..size as u64).collect()], learners, nodes, is_diskless: false }
     }
 }
 
@@ -438,4 +439,34 @@ fn stopping_majority_is_demoted_without_waiting_for_moves() {
     start_shutdown(&mut view, 2);
     view.expedite_departures();
     assert_eq!(settle(&mut view)[..2], [AutopilotStep::TransferLeadership(3), AutopilotStep::SetVoters(set(&[3]))]);
+}
+
+#[test]
+fn diskless_voters_that_shut_down_are_replaced_by_whichever_nodes_remain() {
+    for voter_count in [1, 3, 5] {
+        for node_count in voter_count..=8 {
+            // Each bit says whether a node is shutting down. At least one node stays.
+            for stopping in 0..(1 << node_count) - 1 {
+                let voters: Vec<RaftId> = (0..voter_count).collect();
+                let mut view = AutopilotView { is_diskless: true, ..view(&voters, 0..node_count) };
+                for (raft_id, node) in &mut view.nodes {
+                    node.shutting_down = stopping >> raft_id & 1 == 1;
+                    node.departing = node.shutting_down;
+                    node.ready = !node.shutting_down;
+                    node.spare = false;
+                }
+                let steps = settle(&mut view);
+                let voters = &view.configs[0];
+                assert!(voters.iter().all(|voter| view.nodes[voter].ready), "{stopping:b}: {steps:?} {voters:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn dead_diskless_voter_is_removed_even_without_a_spare() {
+    let mut view = AutopilotView { is_diskless: true, ..view(&[1, 2, 3], 1..=3) };
+    view.nodes.insert(3, AutopilotNode { alive: false, dead: true, spare: false, ..healthy_node(3) });
+    settle(&mut view);
+    assert_eq!(view.configs, [set(&[1])]);
 }
