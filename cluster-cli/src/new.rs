@@ -11,19 +11,20 @@ use crate::{
 };
 
 /// Destination path and contents of each template file.
-const FILES: [(&str, &str); 12] = [
-    (".dockerignore", include_str!("../template/gitignore.in")),
+const FILES: [(&str, &str); 13] = [
+    (".dockerignore", concat!(include_str!("../template/gitignore.in"), "/.git\n")),
     (".gitignore", include_str!("../template/gitignore.in")),
     ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
     ("Dockerfile", include_str!("../template/Dockerfile.in")),
     ("README.md", include_str!("../template/README.md.in")),
     ("build.rs", include_str!("../template/build.rs")),
+    ("compose.yaml", include_str!("../template/compose.yaml.in")),
+    ("kubernetes.yaml", include_str!("../template/kubernetes.yaml.in")),
     ("proto/app.proto", include_str!("../template/proto/app.proto")),
     ("src/counter.rs", include_str!("../template/src/counter.rs")),
     ("src/main.rs", include_str!("../template/src/main.rs")),
     ("src/site.rs", include_str!("../template/src/site.rs")),
     ("src/tests.rs", include_str!("../template/src/tests.rs")),
-    ("values.yaml", include_str!("../template/values.yaml.in")),
 ];
 
 /// Directories of the crates that a generated project depends on, relative to the Outpost checkout.
@@ -102,15 +103,17 @@ fn write(dir: &Path, name: &str, source: &DependencySource) -> io::Result<()> {
 /// Substitutes the `{{placeholder}}` variables in a template file.
 fn fill(text: &str, name: &str, source: &DependencySource) -> String {
     let mut text = text.replace("{{name}}", name);
-    text = text.replace("{{version}}", env!("CARGO_PKG_VERSION"));
     text = text.replace("{{rust}}", env!("CARGO_PKG_RUST_VERSION"));
     for dir in CRATES {
         text = text.replace(&["{{source ", dir, "}}"].concat(), &source.dependency(dir));
     }
     match source {
-        DependencySource::Registry => text.replace("{{context}}", "").replace("{{checkout}}", ""),
+        DependencySource::Registry => {
+            text.replace("{{context}}", "").replace("{{compose context}}", "").replace("{{checkout}}", "")
+        }
         DependencySource::Checkout(root) => text
             .replace("{{context}}", &format!("--build-context outpost={} ", json!(root)))
+            .replace("{{compose context}}", &format!("      additional_contexts:\n        outpost: {}\n", json!(root)))
             .replace("{{checkout}}", &format!("COPY --from=outpost {}\n", json!([".", root]))),
     }
 }

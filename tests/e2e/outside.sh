@@ -7,9 +7,6 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/outside
 home=$(mktemp -d)
 trap 'rm -rf "$home"' EXIT
 cd "$root"
-# shellcheck source=deploy/lib.sh
-source deploy/lib.sh
-need_helm
 
 dirs=(identity json proto proto/codegen placement node cluster-cli testkit)
 name() { sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$root/$1/Cargo.toml"; }
@@ -21,7 +18,7 @@ cargo package --quiet --allow-dirty --no-verify --target-dir "$target" "${packag
 
 # Unpack the crates in the layout of a checkout. They depend on each other by version, so patch crates.io to find them.
 export OUTPOST=$home/outpost
-mkdir -p "$home/.cargo" "$home/bin" "$OUTPOST/deploy"
+mkdir -p "$home/.cargo" "$home/bin"
 echo '[patch.crates-io]' >"$home/.cargo/config.toml"
 for dir in "${dirs[@]}"; do
   mkdir -p "$OUTPOST/$dir"
@@ -30,8 +27,6 @@ for dir in "${dirs[@]}"; do
   cmp LICENSE "$OUTPOST/$dir/LICENSE"
   echo "$(name "$dir") = { path = \"$OUTPOST/$dir\" }" >>"$home/.cargo/config.toml"
 done
-cp -r deploy/helm "$OUTPOST/deploy"
-ln -s "$HELM" "$home/bin/helm"
 
 export CARGO_TARGET_DIR=$target CARGO_INSTALL_ROOT=$home PATH=$home/bin:$PATH OUTPOST_CONTEXTS=$home/contexts.toml
 # Use cargo's default, as a user would.
