@@ -50,6 +50,8 @@ mod exit {
 
 /// Environment variable for the `cluster.epoch_offset` setting.
 const EPOCH_OFFSET: &str = "OUTPOST_CLUSTER__EPOCH_OFFSET";
+/// The environment variable for `cluster.takeover`, which is turned off for a node that has restarted itself.
+const TAKEOVER: &str = "OUTPOST_CLUSTER__TAKEOVER";
 
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true, after_help = EXAMPLES)]
@@ -371,33 +373,10 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     tokio::select! {
         _ = signals.recv() => {}
         failure = node.failed() => {
-            if let NodeFailure::Evicted(reason) = failure {
-                tracing::warn!(reason, "restarting to join the current cluster");
-                return Ok(reexec(None));
-            }
-            tracing::error!(%failure, "node failed; shutting down");
-            if let NodeFailure::LogLost { epoch, .. } = failure {
-                tokio::select! {
-                    _ = node.stop() => return Ok(reexec(Some(epoch))),
-                    code = signals.recv() => return Ok(signal_exit_code(code)),
-                }
-            }
-            let code = ExitCode::from(match failure {
-                NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => exit::SUPERSEDED,
-                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) | NodeFailure::Log(_) => exit::DISCONNECTED,
-                NodeFailure::LogLost { .. } | NodeFailure::Evicted(_) => exit::DISCONNECTED,
-                NodeFailure::Modules => exit::FAILED,
-                NodeFailure::Stuck(_) => exit::STUCK,
+            return Ok(tokio::select! {
+                code = handle_failure(node, failure, &settings) => code,
+                signal = signals.recv() => signal_exit_code(signal),
             });
-            // Of the remaining failures, only these two allow a graceful shutdown. After any other, the modules may
-            // already belong to other nodes, so we must not hand them over or keep responding to calls.
-            if let NodeFailure::AddressChanged { .. } | NodeFailure::Stuck(_) = failure {
-                tokio::select! {
-                    _ = node.stop() => {}
-                    signal = signals.recv() => return Ok(signal_exit_code(signal)),
-                }
-            }
-            return Ok(code);
         }
         () = warn_about_plaintext(&settings, is_behind_proxy) => {}
     }
@@ -459,6 +438,41 @@ fn signal_exit_code(signal: SignalKind) -> ExitCode {
     ExitCode::from(exit::SIGNAL + u8::try_from(signal.as_raw_value()).unwrap_or_default())
 }
 
+/// Stops a node that cannot remain in its cluster, and restarts the program if that helps.
+async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -> ExitCode {
+    match failure {
+        NodeFailure::Evicted(_) => tracing::warn!(reason = %failure, "restarting to join the current cluster"),
+        NodeFailure::Takeover => tracing::info!(reason = %failure, "stopping gracefully"),
+        _ => tracing::error!(%failure, "node failed; shutting down"),
+    }
+    // Only some failures allow a graceful shutdown. After the others, the modules may already belong to other nodes, so we
+    // must not hand them over or keep responding to calls.
+    match failure {
+        NodeFailure::Takeover => {
+            node.stop().await;
+            // If the deploy fails, the platform expects this container to keep serving. Let the new node go first.
+            tokio::time::sleep(settings.cluster.lease_duration.get() / 2).await;
+            reexec(None)
+        }
+        NodeFailure::LogLost { epoch, .. } => {
+            node.stop().await;
+            reexec(Some(epoch))
+        }
+        NodeFailure::AddressChanged { .. } => {
+            node.stop().await;
+            ExitCode::from(exit::DISCONNECTED)
+        }
+        NodeFailure::Stuck(_) => {
+            node.stop().await;
+            ExitCode::from(exit::STUCK)
+        }
+        NodeFailure::Evicted(_) => reexec(None),
+        NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => ExitCode::from(exit::SUPERSEDED),
+        NodeFailure::Gossip(_) | NodeFailure::Log(_) => ExitCode::from(exit::DISCONNECTED),
+        NodeFailure::Modules => ExitCode::from(exit::FAILED),
+    }
+}
+
 /// Re-executes the program so that it joins the current cluster, with epochs starting above `epoch` if it is given.
 ///
 /// This function only returns if `exec` fails.
@@ -466,6 +480,7 @@ fn reexec(epoch: Option<u64>) -> ExitCode {
     if let Ok(program) = std::env::current_exe() {
         let mut program = std::process::Command::new(program);
         program.args(std::env::args_os().skip(1)).envs(epoch.map(|epoch| (EPOCH_OFFSET, epoch.to_string())));
+        program.env(TAKEOVER, "false");
         let error = std::os::unix::process::CommandExt::exec(&mut program);
         tracing::error!(%error, "failed to re-execute the program");
     }

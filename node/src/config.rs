@@ -179,6 +179,9 @@ pub(crate) struct ClusterSettings {
     /// Offset for epoch numbers. All epochs start above this value. Set this on a new cluster if the modules' stores
     /// still contain epochs from a previous cluster.
     pub(crate) epoch_offset: u64,
+    /// Whether a diskless node that cannot reach the cluster's only node reports that it is ready, and asks that node to
+    /// stop once it receives a request. If `false`, it waits for the other node to stop.
+    pub(crate) takeover: bool,
     /// Whether a node with a stuck module (see `supervision.stuck_threshold`) hands its modules over and exits. If
     /// `false`, the stuck module is only reported.
     pub(crate) abort_when_stuck: bool,
@@ -611,6 +614,7 @@ impl Default for ClusterSettings {
             max_rebalance_moves: 2,
             max_concurrent_moves: 32,
             epoch_offset: 0,
+            takeover: true,
             abort_when_stuck: true,
             dedupe_entries: 10_000,
             dedupe_bytes: ByteSize::mebibytes(16),

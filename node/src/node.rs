@@ -181,6 +181,7 @@ impl Node {
     pub async fn failed(&self) -> NodeFailure {
         tokio::select! {
             failure = self.cluster.failed() => failure,
+            () = self.cluster.takeover_requested() => NodeFailure::Takeover,
             () = self.driver_commands.closed() => NodeFailure::Modules,
             module = first_value(self.stuck.clone()) => NodeFailure::Stuck(module),
         }

@@ -18,7 +18,7 @@ pub(crate) mod view;
 pub(crate) use grpc_health::GrpcHealth;
 pub(crate) use health::NodePhase;
 pub(crate) use ingress::{
-    Frontend, IngressServer, Intake,
+    Frontend, Incoming, IngressServer, Intake,
     web::{WebRoute, sockets::SocketTracker},
 };
 pub(crate) use metrics::Telemetry;

@@ -133,6 +133,34 @@ async fn node_with_wrong_secret_or_name_does_not_write_to_the_database() {
 }
 
 #[tokio::test]
+async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_it_fails() {
+    let Some(database) = Postgres::start().await else { return };
+    let mut deployment = Deployment::new(&database.url());
+    deployment.set(LEASE_DURATION, "3s");
+    // Nothing listens at this address.
+    deployment.set("OUTPOST_CLUSTER__ADVERTISE", "127.0.0.1:9");
+    let old = deployment.start(1).await[0];
+    let new = deployment.start(1).await[0];
+    deployment.check_port(new).await;
+    deployment.add(old, "ada", 7).await.unwrap();
+    put(&deployment, old, 42).await;
+    deployment.settled(old, 1, 1).await;
+    assert_eq!(deployment.count_in_logs("asking the running node to stop"), 0);
+
+    let sent_at = Instant::now();
+    assert_eq!(deployment.add(new, "ada", 1).await.unwrap(), 7);
+    eprintln!("the first request took {:?}", sent_at.elapsed());
+    assert_eq!(register(&deployment, new).await, 42);
+
+    let is_waiting = async || deployment.log(old).contains("waiting for it to stop").then_some(()).ok_or_else(String::new);
+    until("the old node to restart", is_waiting).await;
+    deployment.stop(&[new]).await;
+    deployment.wait_until_ready(old).await;
+    assert_eq!(deployment.get(old, "ada").await.unwrap(), 8);
+    assert!(!deployment.log(old).contains("standing by"), "a restarted node should not ask for a takeover");
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn rollout_scaling_and_secret_rotation_fail_no_calls() {
     let Some(database) = Postgres::start().await else { return };

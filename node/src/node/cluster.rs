@@ -91,6 +91,11 @@ pub enum NodeFailure {
     /// will join the current cluster or found its successor.
     #[error("{0}")]
     Evicted(String),
+    /// The node is diskless and alone in its cluster, and a new node that cannot reach it has started to receive requests.
+    ///
+    /// The new node holds those requests until this one has been stopped.
+    #[error("a new node that cannot reach this one is taking over")]
+    Takeover,
     /// The host name in `cluster.advertise` now resolves to a different address.
     #[error("the address of `cluster.advertise` changed from {before} to {now}; restart the node")]
     AddressChanged {
@@ -225,6 +230,14 @@ impl Cluster {
             std::future::pending::<()>().await;
         }
         failure
+    }
+
+    /// Waits until a new node asks this one to make way for it.
+    pub(crate) async fn takeover_requested(&self) {
+        match &self.succession {
+            Some(succession) => succession.takeover.cancelled().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Waits until the advertised name resolves to a different address, and returns that address.

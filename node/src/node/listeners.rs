@@ -6,6 +6,7 @@ use crate::{
     config::{Configuration, ListenAddr, Settings},
     machine::{TcpListener, TcpSocket, net},
     module::StartError,
+    server::Incoming,
 };
 
 /// A node's bound sockets.
@@ -112,6 +113,21 @@ pub(super) struct ReservedPort {
 impl ReservedPort {
     pub(super) fn listen(self) -> Result<TcpListener, StartError> {
         self.socket.listen(1024).map_err(|error| self.setting.listen_error(error))
+    }
+}
+
+/// The ingress socket, which only listens ahead of its server if the node has been standing by for a takeover.
+pub(super) enum IngressPort {
+    Reserved(ReservedPort),
+    Listening(Incoming),
+}
+
+impl IngressPort {
+    pub(super) fn listen(self) -> Result<Incoming, StartError> {
+        match self {
+            Self::Reserved(port) => port.listen().map(Incoming::from),
+            Self::Listening(incoming) => Ok(incoming),
+        }
     }
 }
 

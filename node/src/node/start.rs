@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
+    pin::pin,
     sync::{Arc, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
@@ -24,7 +25,7 @@ use super::{
     broadcast,
     cluster::{Cluster, NodeAnnouncement, NodeFailure, join::Joiner},
     credentials::NodeCredentials,
-    listeners::{NodeListeners, ReservedPort},
+    listeners::{IngressPort, NodeListeners, ReservedPort},
     load,
     modules::{self, AssembledModules},
     monitor::{self, Monitor},
@@ -96,6 +97,7 @@ pub(super) async fn wire(
     // Check that the database is ours before the application's own code gets to use it.
     let succession = startup.open_cluster_record().await?;
     let resources = startup.build_resources(resource_configs).await?;
+    let ingress_port = Box::pin(startup.stand_by(listeners.ingress, succession.as_deref())).await?;
     let cluster = startup.join(listeners.cluster, succession).await?;
     let traces = export.map(|export| startup.export_traces(export, &cluster));
 
@@ -104,7 +106,7 @@ pub(super) async fn wire(
     let state_check = StateCheck::new(&deps, &workload.runnables, settings.cluster.move_timeout.get());
     let stuck = startup.supervise(&cluster, workload.notices);
     let driver_commands = startup.run_modules(&cluster, deps, workload.runnables).await?;
-    let ingress = startup.serve_clients(listeners.ingress, front, &served).await?;
+    let ingress = startup.serve_clients(ingress_port, front, &served).await?;
     startup.announce(&cluster, &ingress)?;
     startup.check_readiness(&cluster, &driver_commands);
     startup.become_ready(&cluster, state_check);
@@ -241,6 +243,34 @@ impl<'a> Startup<'a> {
         let limit = self.settings.node.start_timeout.get();
         let building = build_resources(self.app.providers.iter().collect(), configs, &self.own_metrics, limit);
         self.runtimes.workers.around(building).await
+    }
+
+    /// Waits while the cluster is a single node that this one cannot reach, and takes over from it at the first request.
+    async fn stand_by(&self, port: ReservedPort, succession: Option<&Succession>) -> Result<IngressPort, StartError> {
+        let port = IngressPort::Reserved(port);
+        let Some(succession) = succession else { return Ok(port) };
+        let mut waiting = pin!(succession.wait_while_isolated());
+        if !self.settings.cluster.takeover {
+            return waiting.await.map(|()| port);
+        }
+        // A node that is merely busy or restarting should not cause a takeover.
+        if let Ok(result) = timeout(self.settings.cluster.lease_duration.get() / 2, &mut waiting).await {
+            return result.map(|()| port);
+        }
+        let workers = &self.runtimes.workers;
+        let mut incoming = workers.enter(|| port.listen())?;
+        self.phase.send_replace(NodePhase::Standby);
+        tracing::info!("standing by to take over at the first request");
+        let requesting = async {
+            workers.around(incoming.wait_for_request()).await;
+            succession.request_takeover().await
+        };
+        tokio::select! {
+            result = waiting => result?,
+            never = requesting => match never {},
+        }
+        self.phase.send_replace(NodePhase::Joining);
+        Ok(IngressPort::Listening(incoming))
     }
 
     /// Starts the admin API, unless it is disabled or already running.
@@ -440,7 +470,7 @@ impl<'a> Startup<'a> {
 
     async fn serve_clients(
         &self,
-        port: ReservedPort,
+        port: IngressPort,
         front: Frontend,
         served: &ServiceTable,
     ) -> Result<IngressServer, StartError> {

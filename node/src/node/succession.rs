@@ -13,6 +13,7 @@
 
 mod heartbeat;
 mod silence;
+mod takeover;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,6 +24,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     config::Settings,
@@ -98,6 +100,8 @@ pub(crate) struct Succession {
     node: NodeId,
     lease: Duration,
     start_timeout: Duration,
+    /// Cancelled when a new node asks this one to make way for it.
+    pub(super) takeover: CancellationToken,
 }
 
 impl Succession {
@@ -126,6 +130,7 @@ impl Succession {
             node: settings.node.name.clone(),
             lease: settings.cluster.lease_duration.get(),
             start_timeout: settings.node.start_timeout.get(),
+            takeover: CancellationToken::new(),
         };
         let table = &succession.table;
         // Schema statements share a connection with the modules, so it should be driven by their threads.
@@ -292,6 +297,7 @@ impl Succession {
         tokio::select! {
             () = writer.run() => Eviction::Replaced,
             eviction = self.watch_record(log) => eviction,
+            never = self.watch_for_takeover(log) => match never {},
         }
     }
 

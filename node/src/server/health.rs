@@ -27,6 +27,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum NodePhase {
     /// The node is discovering its cluster or waiting for one to be created.
     Joining,
+    /// The node will take over from one that it cannot reach, as soon as it receives a request.
+    Standby,
     /// The node has joined its cluster and is starting its initial modules.
     Starting,
     /// The node is accepting calls, but the cluster has too few voters for its size.
@@ -50,7 +52,7 @@ impl NodePhase {
             Self::Starting => Some("the node's modules are starting\n"),
             Self::AwaitingVoters => Some("waiting for the cluster to add voters; see `outpost cluster voters`\n"),
             Self::Failing => Some("a module is failing repeatedly on this node; see `outpost module tree`\n"),
-            Self::Serving => None,
+            Self::Standby | Self::Serving => None,
             Self::ClusterLost { .. } => Some("the cluster's placement log has been lost; see `outpost status`\n"),
             Self::Stopping => Some("shutting down\n"),
         }
@@ -90,6 +92,10 @@ fn respond(method: &Method, path: &str, phase: NodePhase, readiness_problem: Opt
             }
             _ => PlainResponse::text(StatusCode::OK, "ok\n"),
         },
+        // The remaining checks need a cluster, which a standby will only have after it has been sent traffic.
+        (&Method::GET | &Method::HEAD, "/readyz") if phase == NodePhase::Standby => {
+            PlainResponse::text(StatusCode::OK, "standing by\n")
+        }
         (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready().map(str::to_owned).or(readiness_problem) {
             None => PlainResponse::text(StatusCode::OK, "ok\n"),
             Some(reason) => PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason),

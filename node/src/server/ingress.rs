@@ -16,6 +16,7 @@ mod frontend;
 pub(crate) mod fuzzing;
 mod head_timer;
 pub(crate) mod idle_stream;
+mod incoming;
 mod intake;
 mod json;
 mod message_buffer;
@@ -39,12 +40,13 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     config::IngressSettings,
-    machine::{Runtimes, TcpListener},
+    machine::Runtimes,
     security::Acceptor,
 };
 use client_admission::accept;
 use connection::ConnectionContext;
 pub(crate) use frontend::Frontend;
+pub(crate) use incoming::Incoming;
 pub(crate) use intake::Intake;
 
 /// How long all connections must be idle, with no calls in flight, before graceful shutdown closes them.
@@ -77,13 +79,14 @@ impl IngressServer {
     /// If `runtimes` is provided, the current runtime must be the control runtime. Each connection starts there and
     /// moves to the worker runtime on its first non-control request.
     pub(crate) fn start(
-        listener: TcpListener,
+        incoming: impl Into<Incoming>,
         tls: Option<Acceptor>,
         frontend: Frontend,
         settings: &IngressSettings,
         runtimes: Option<Runtimes>,
     ) -> Self {
-        let address = listener.local_addr().expect("a bound listener always has a local address");
+        let incoming = incoming.into();
+        let address = incoming.listener.local_addr().expect("a bound listener always has a local address");
         let stopping = CancellationToken::new();
         let abort = CancellationToken::new();
         let abort_proxied = CancellationToken::new();
@@ -103,7 +106,7 @@ impl IngressServer {
             runtimes,
         };
         let mut running = JoinSet::new();
-        running.spawn(accept(listener, connection, Arc::clone(&connections), stopping.clone()).boxed());
+        running.spawn(accept(incoming, connection, Arc::clone(&connections), stopping.clone()).boxed());
         Self { address, connections, io_count, frontend, stopping, abort, abort_proxied, proxied, running }
     }
 

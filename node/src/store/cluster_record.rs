@@ -1,7 +1,8 @@
 //! Reads and writes the cluster record, the single row through which diskless nodes find and replace their cluster.
 //!
 //! Every write is one conditional statement, so no lock outlives a request and a connection pooler makes no difference.
-//! Every write also increments the heartbeat counter, which makes the counter a version for compare-and-swap.
+//! Every write except for a takeover request also increments the heartbeat counter, which makes the counter a version for
+//! compare-and-swap.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -31,6 +32,8 @@ pub(crate) struct ClusterRecord {
     pub(crate) addresses: Vec<SocketAddr>,
     /// Log index of the copy of the cluster state.
     pub(crate) state_index: u64,
+    /// Whether a node that cannot reach the cluster has recently asked it to shut down.
+    pub(crate) is_takeover_requested: bool,
 }
 
 /// A value that changes with every write to the record. The default value stands for a missing record.
@@ -67,6 +70,7 @@ macro_rules! upsert {
              VALUES (1, 0, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT (id) DO UPDATE SET \
                  heartbeat = stored.heartbeat + 1, name = $1, secret_id = $2, lease_ms = $3, addresses = $4, \
                  lineage = $5, cluster = $6, era = $7, is_released = $8, \
+                 takeover_until = CASE WHEN stored.cluster = $6 THEN stored.takeover_until ELSE 0 END, \
                  state_index = CASE WHEN stored.cluster = $6 AND stored.state_index > $9 THEN stored.state_index ELSE $9 END, \
                  state = CASE WHEN stored.cluster = $6 AND stored.state_index > $9 THEN stored.state ELSE $10 END \
              WHERE ",
@@ -93,8 +97,8 @@ impl ClusterTable {
     }
 
     pub(crate) async fn read(&self) -> Result<Option<ClusterRecord>, StoreError> {
-        const READ: &str = "SELECT name, secret_id, cluster, heartbeat, is_released, lease_ms, addresses, state_index \
-                            FROM outpost_cluster WHERE id = 1";
+        const READ: &str = "SELECT name, secret_id, cluster, heartbeat, is_released, lease_ms, addresses, state_index, \
+                            takeover_until - heartbeat FROM outpost_cluster WHERE id = 1";
         let Some(mut row) = self.query(READ, Vec::new()).await? else { return Ok(None) };
         Ok(Some(ClusterRecord {
             name: row.text(),
@@ -104,6 +108,7 @@ impl ClusterTable {
             lease: Duration::from_millis(row.number().try_into().unwrap_or_default()),
             addresses: row.text().split(' ').filter_map(|address| address.parse().ok()).collect(),
             state_index: row.number().cast_unsigned(),
+            is_takeover_requested: row.number() > 0,
         }))
     }
 
@@ -159,6 +164,12 @@ impl ClusterTable {
         const RELEASE: &str = "UPDATE outpost_cluster SET heartbeat = heartbeat + 1, is_released = 1 \
                                WHERE id = 1 AND cluster = $1 AND heartbeat = $2";
         self.update(RELEASE, vec![version.cluster.as_str().into(), version.heartbeat.into()]).await
+    }
+
+    /// Asks `cluster` to shut down. The request expires after a few heartbeats, in case its sender goes away.
+    pub(crate) async fn request_takeover(&self, cluster: &str) -> Result<bool, StoreError> {
+        const REQUEST: &str = "UPDATE outpost_cluster SET takeover_until = heartbeat + 16 WHERE id = 1 AND cluster = $1";
+        self.update(REQUEST, vec![cluster.into()]).await
     }
 
     async fn query(&self, sql: &'static str, values: Vec<StoreValue>) -> Result<Option<Columns>, StoreError> {
@@ -267,6 +278,22 @@ mod tests {
         assert_eq!(table.swap(&record(&table).await.version, &heartbeat(), successor(&first, "b")).await, Ok(true));
         assert_eq!(table.beat(&heartbeat(), "a", 0).await, Ok(false));
         assert_eq!(table.copy(&heartbeat(), first).await, Ok(false));
+    }
+
+    #[tokio::test]
+    async fn takeover_request_expires_and_is_not_inherited() {
+        let (table, first) = founded().await;
+        assert_eq!(table.request_takeover("a").await, Ok(true));
+        assert_eq!(table.copy(&heartbeat(), Arc::clone(&first)).await, Ok(true));
+        assert!(record(&table).await.is_takeover_requested);
+        for _ in 0..16 {
+            assert_eq!(table.beat(&heartbeat(), "a", 0).await, Ok(true));
+        }
+        assert!(!record(&table).await.is_takeover_requested);
+
+        assert_eq!(table.request_takeover("a").await, Ok(true));
+        assert_eq!(table.swap(&record(&table).await.version, &heartbeat(), successor(&first, "b")).await, Ok(true));
+        assert!(!record(&table).await.is_takeover_requested);
     }
 
     #[tokio::test]

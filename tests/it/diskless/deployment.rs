@@ -95,6 +95,11 @@ impl Deployment {
         until("a node to be ready", is_ready).await;
     }
 
+    /// Connects to a process's port without sending anything, as a TCP health check does.
+    pub(super) async fn check_port(&self, number: usize) {
+        tokio::net::TcpStream::connect(self.instances[number].ingress).await.unwrap();
+    }
+
     pub(super) fn signal(&self, numbers: &[usize], signal: &str) {
         let pids = numbers.iter().map(|number| self.instances[*number].child.id().unwrap().to_string());
         assert!(std::process::Command::new("kill").args(["-s", signal]).args(pids).status().unwrap().success());

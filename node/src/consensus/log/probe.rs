@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost_proto::{cluster::v1::HelloRequest, id::NodeId};
+use outpost_proto::{cluster::v1::{HelloRequest, HelloResponse}, id::NodeId};
 use tokio::sync::watch;
 
 use super::peers::{PeerConnections, response_within};
@@ -29,10 +29,19 @@ impl LeaderProbe {
 
     /// Returns `true` if a node at one of the addresses is granting leases for the cluster with the given ID.
     pub(crate) async fn has_leader(&self, cluster: &str, addresses: &[SocketAddr]) -> bool {
+        self.greet(addresses).await.any(|hello| hello.cluster == cluster && hello.grants_leases)
+    }
+
+    /// Returns `true` if a node responds at one of the addresses.
+    pub(crate) async fn is_reachable(&self, addresses: &[SocketAddr]) -> bool {
+        self.greet(addresses).await.next().is_some()
+    }
+
+    async fn greet(&self, addresses: &[SocketAddr]) -> impl Iterator<Item = HelloResponse> {
         let requests = addresses.iter().map(|address| {
             let mut client = self.peers.placement(*address, None);
             async move { response_within(TIMEOUT, client.hello(self.request.clone())).await }
         });
-        join_all(requests).await.into_iter().flatten().any(|hello| hello.cluster == cluster && hello.grants_leases)
+        join_all(requests).await.into_iter().flatten()
     }
 }

@@ -21,10 +21,10 @@ use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::ConnectionContext;
+use super::{ConnectionContext, Incoming};
 use crate::{
     call::activity::ConnectionActivity,
-    machine::{TcpListener, TcpStream, net},
+    machine::{TcpStream, net},
     util::{Backoff, LogThrottle},
 };
 
@@ -108,13 +108,17 @@ impl<'a> ConnectionLimiter<'a> {
 ///
 /// At most `max_connections` are served at a time, not counting evicted connections, which close within a second.
 pub(super) async fn accept(
-    listener: TcpListener,
+    incoming: Incoming,
     connection: ConnectionContext,
     connections: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) {
     let mut open = JoinSet::new();
     let mut limiter = ConnectionLimiter::new(&connection);
+    let Incoming { listener, accepted } = incoming;
+    for stream in accepted {
+        limiter.admit(&mut open, stream);
+    }
     let mut failures = 0;
     let mut reaping = pin!(connection.frontend.responses.reap());
     loop {

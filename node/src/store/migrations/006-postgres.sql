@@ -11,6 +11,7 @@ CREATE TABLE outpost_cluster (
     heartbeat bigint NOT NULL,
     lease_ms bigint NOT NULL,
     addresses text NOT NULL,
+    takeover_until bigint NOT NULL DEFAULT 0,
     state_index bigint NOT NULL,
     state bytea NOT NULL
 );

@@ -11,6 +11,7 @@ CREATE TABLE outpost_cluster (
     heartbeat INTEGER NOT NULL,
     lease_ms INTEGER NOT NULL,
     addresses TEXT NOT NULL,
+    takeover_until INTEGER NOT NULL DEFAULT 0,
     state_index INTEGER NOT NULL,
     state BLOB NOT NULL
 );
