@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints and tests the Helm chart, the manifests generated from it, and the scripts in this directory. Prints one line
-# per step and exits with status 1 on the first failure.
+# Lints and tests the Helm chart and the scripts in this directory. Prints one line per step and exits with status 1 on
+# the first failure.
 #
 # The working tree is never modified. Dependencies are downloaded on the first run and cached (see lib.sh).
 set -euo pipefail
@@ -12,9 +12,9 @@ versions=(1.32.0 1.34.0 1.37.0)
 # Checkov checks that we skip on purpose:
 #   CKV_K8S_11              A CPU limit would throttle a busy node until its peers consider it dead.
 #   CKV_K8S_21              The user chooses the namespace.
-#   CKV_K8S_35              Secrets are only exposed as environment variables if the user configures them.
+#   CKV_K8S_35              Nodes read the database URL and the cluster secret from the environment.
 #   CKV_K8S_15, CKV_K8S_43  The user chooses the pull policy and whether to pin images by digest.
-#   CKV2_K8S_6              Job and test pods do not listen on any port, so they need no NetworkPolicy.
+#   CKV2_K8S_6              The user chooses whether to restrict traffic. Ports for nodes and operators use mutual TLS.
 #   CKV_K8S_8, CKV_K8S_9    Job and test pods run to completion, so they need no probes.
 skipped=CKV_K8S_11,CKV_K8S_15,CKV_K8S_21,CKV_K8S_35,CKV_K8S_43,CKV2_K8S_6
 skipped_for_jobs=CKV_K8S_8,CKV_K8S_9
@@ -71,14 +71,12 @@ for file in (work / "rendered").glob("*.yaml"):
     (work / "builtin" / file.name).write_text(yaml.safe_dump_all(builtin))
 P
 for version in "${versions[@]}"; do
-  try "$CHECKS_PYTHON" -m kubernetes_validate --strict --quiet -k "$version" "$work"/builtin/*-"$version".yaml \
-    "$deploy/kubernetes/outpost.yaml" "$deploy/kubernetes/placement/placement.yaml"
+  try "$CHECKS_PYTHON" -m kubernetes_validate --strict --quiet -k "$version" "$work"/builtin/*-"$version".yaml
 done
 ok "${versions[*]}"
 
 step "manifest rules"
-try "$CHECKS_PYTHON" "$deploy/check/rules.py" manifests "$work"/rendered/*.yaml "$deploy/kubernetes/outpost.yaml" \
-  "$deploy/kubernetes/placement/placement.yaml"
+try "$CHECKS_PYTHON" "$deploy/check/rules.py" manifests "$work"/rendered/*.yaml
 ok
 
 step "invalid values are rejected"
@@ -104,18 +102,8 @@ fi
 step "yamllint"
 try "$CHECKS_PYTHON" -m yamllint --strict -c "$deploy/check/yamllint.yaml" \
   "$chart/Chart.yaml" "$chart/values.yaml" "$chart/ci" "$chart/files" \
-  "$deploy/check/alerts.test.yaml" "$deploy/check/invalid-values" "$deploy/kubernetes"
+  "$deploy/check/alerts.test.yaml" "$deploy/check/invalid-values"
 ok
-
-step "generated manifests are up to date"
-try env HELM="$HELM" "$deploy/render.sh" --check
-if command -v kubectl >/dev/null; then
-  try kubectl kustomize "$deploy/kubernetes"
-  try kubectl kustomize "$deploy/kubernetes/placement"
-  ok
-else
-  ok "kustomize check skipped (kubectl not found)"
-fi
 
 step "helm package"
 try "$HELM" package "$chart" -d "$work"

@@ -129,7 +129,7 @@ tests:
               description: >-
                 No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
                 voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire.
-                See docs/kubernetes.md for how to restore quorum.
+                See docs/cluster.md for how to restore quorum.
       - eval_time: 25m
         alertname: OutpostLeaseLost
         exp_alerts:
@@ -313,7 +313,7 @@ tests:
               description: >-
                 No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
                 voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire.
-                See docs/kubernetes.md for how to restore quorum.
+                See docs/cluster.md for how to restore quorum.
       - eval_time: 25m
         alertname: OutpostModuleHighErrorRate
         exp_alerts:

@@ -92,7 +92,7 @@ def check_pod(pod):
     for key in ("runAsUser", "runAsGroup", "fsGroup"):
         expect(isinstance(context.get(key), int) and context[key] > 0, f"{key} must be above 0, got {context.get(key)}")
     expect(context.get("seccompProfile") == {"type": "RuntimeDefault"}, "seccompProfile must be RuntimeDefault")
-    volumes = {volume["name"]: volume for volume in spec.get("volumes", [])}
+    volumes = {volume["name"]: volume for volume in spec.get("volumes") or []}
     for volume in volumes.values():
         expect("hostPath" not in volume, f"volume {volume['name']} must not be a hostPath")
         mode = volume.get("secret", {}).get("defaultMode", 0)
@@ -111,7 +111,7 @@ def check_pod(pod):
         environment(container)
         image = container["image"]
         expect(":" in image and not image.endswith(":latest"), f"image {image} is not pinned to a version")
-        for mount in container.get("volumeMounts", []):
+        for mount in container.get("volumeMounts") or []:
             expect("subPath" not in mount, f"mount {mount['name']} uses subPath, so it would not receive updates")
     return volumes
 
@@ -134,15 +134,12 @@ def check_node(manifest):
     startup = container["startupProbe"]
     expect(startup["periodSeconds"] * startup["failureThreshold"] >= 120, "startupProbe must allow at least 2 minutes")
 
-    plaintext = variables.get("OUTPOST_CLUSTER__ALLOW_PLAINTEXT") == "true"
-    admin = variables["OUTPOST_ADMIN__LISTEN"]
-    expect(plaintext != ("OUTPOST_TRUST__CERTIFICATE" in variables), "expected either a certificate or allow_plaintext")
-    if plaintext:
-        expect(admin.startswith(("127.0.0.1:", "[::1]:")), f"a plaintext admin API must bind to loopback, got {admin}")
-        expect("admin" not in ports, "the admin port must not be declared when it is bound to loopback")
+    expect(variables["OUTPOST_CLUSTER__SECRET"] == "", "the cluster secret must come from a Secret")
+    has_store = "OUTPOST_STORE__URL" in variables
+    expect(has_store != ("OUTPOST_CLUSTER__SEEDS" in variables), "nodes find each other through either a store or seeds")
     if manifest["kind"] == "Deployment":
         expect("OUTPOST_NODE__DATA_DIR" not in variables, "pods without a stable name must not have a data directory")
-        expect("OUTPOST_CLUSTER__INITIAL_VOTERS" not in variables, "stateless nodes must not set initial_voters")
+        expect("OUTPOST_CLUSTER__INITIAL_VOTERS" not in variables, "pods without a stable name must not set initial_voters")
     else:
         expect(manifest["spec"]["podManagementPolicy"] == "Parallel", "podManagementPolicy must be Parallel")
         # A restarted node must be ready for some time before it can vote again, and the leader only checks
@@ -200,7 +197,7 @@ def check_roles(by_name):
     expected = []
     if any("kubernetes://" in environment(pod["containers"][0]).get("OUTPOST_CLUSTER__SEEDS", "") for pod in pods):
         expected.append({"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]})
-    if pools := [name for pod in pods for name in scaled_deployments(pod)]:
+    if pools := sorted({name for pod in pods for name in scaled_deployments(pod)}):
         expected.append({"apiGroups": ["apps"], "resources": ["deployments/scale"], "verbs": ["patch"], "resourceNames": pools})
     for name in pools:
         expect("replicas" not in by_name["Deployment", name]["spec"], f"an upgrade would reset {name}'s replicas")
@@ -247,8 +244,8 @@ def check_pre_install_hooks(by_name):
 def check_mounted_files(spec, by_name):
     """Checks, where possible, that each file path in the environment is provided by a mounted volume."""
     [container] = spec["containers"]
-    volumes = {volume["name"]: volume for volume in spec.get("volumes", [])}
-    mounted = {mount["mountPath"]: volumes.get(mount["name"]) for mount in container.get("volumeMounts", [])}
+    volumes = {volume["name"]: volume for volume in spec.get("volumes") or []}
+    mounted = {mount["mountPath"]: volumes.get(mount["name"]) for mount in container.get("volumeMounts") or []}
     for variable, path in environment(container).items():
         if not path.startswith("/etc/outpost/"):
             continue
@@ -356,10 +353,10 @@ def changes(helm, chart):
     ci = Path(chart) / "ci"
     base = ["-f", str(ci / "csi-values.yaml")]
     before = rendered(helm, chart, *base)
-    name = next(name for kind, name in before if kind == "StatefulSet")
+    name = "shop"
 
     def pods(after):
-        return [pod_of(after[kind, each]) for kind, each in (("StatefulSet", name), ("Deployment", f"{name}-stateless"))]
+        return [pod_of(after["Deployment", name])]
 
     def expect_no_restart(change, *arguments, affects):
         after = rendered(helm, chart, *base, *arguments)
@@ -368,17 +365,18 @@ def changes(helm, chart):
         changed = {key for key in after.keys() | before.keys() if after.get(key) != before.get(key)}
         expect(changed <= affects, f"{change} unexpectedly modifies {sorted(changed - affects)}")
 
-    job = ("Job", f"{name}-placement")
-    expect_no_restart("scaling up", "--set", "replicas=7", affects={("StatefulSet", name)})
-    expect_no_restart(
-        "scaling below initialVoters", "--set", "replicas=4", "--is-upgrade", affects={("StatefulSet", name), job}
-    )
+    default = rendered(helm, chart, "-f", str(ci / "default-values.yaml"))
+    expect(default.keys() == {("Deployment", name), ("Service", name)}, f"unexpected default resources: {list(default)}")
+    for values, kind in (("default", "Deployment"), ("endpointslices", "StatefulSet")):
+        arguments = ["-f", str(ci / f"{values}-values.yaml"), "--is-upgrade", "--set"]
+        few, many = (rendered(helm, chart, *arguments, f"replicas={count}")[kind, name] for count in (0, 7))
+        expect(few != many and pod_of(few) == pod_of(many), f"scaling a {kind} should not modify its pod template")
     for value, resource in (
         ("placement.document.module.cart.pin.node=shop-2", ("ConfigMap", f"{name}-placement")),
         ("operators.bob.scope=read", ("ConfigMap", f"{name}-operators")),
         ("auth.policy.orders.clients={anyone}", ("ConfigMap", f"{name}-auth")),
         ("auth.policy.cart.clients={token}", ("ConfigMap", f"{name}-auth")),
-        ("stateless.autoscaling.maxReplicas=9", ("HorizontalPodAutoscaler", f"{name}-stateless")),
+        ("autoscaling.maxReplicas=9", ("HorizontalPodAutoscaler", name)),
         ("networkPolicy.metricsFrom[0].podSelector.matchLabels.app=prometheus", ("NetworkPolicy", name)),
         ("metrics.serviceMonitor.interval=60s", ("ServiceMonitor", name)),
         ("networkPolicy.ingressFrom=null", ("NetworkPolicy", name)),
@@ -396,7 +394,7 @@ def changes(helm, chart):
         after = rendered(helm, chart, *base, "--set", change)
         expect(pods(after) != pods(before), f"setting {change} should restart the pods")
     # Defaults are left out of the environment, so that older binaries that predate these settings can still start.
-    basic = rendered(helm, chart, "-f", str(ci / "secret-values.yaml"))["StatefulSet", "shop"]
+    basic = rendered(helm, chart, "-f", str(ci / "secret-values.yaml"))["Deployment", name]
     extra = [key for key in environment(pod_of(basic)["spec"]["containers"][0]) if "AUTH__" in key or "CLIENT" in key]
     expect(not extra, f"{extra} should not be set by default")
 

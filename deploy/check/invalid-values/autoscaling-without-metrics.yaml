@@ -1,2 +1,2 @@
-# error: stateless.autoscaling requires at least one metric
-{trust: {mode: none}, stateless: {enabled: true, autoscaling: {enabled: true, targetCPUUtilizationPercentage: 0}}}
+# error: autoscaling requires at least one metric
+autoscaling: {enabled: true, targetCPUUtilizationPercentage: 0}

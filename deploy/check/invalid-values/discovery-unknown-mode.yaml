@@ -1,2 +1,2 @@
-# error: /cluster/discovery
-cluster: {discovery: slices}
+# error: /persistence/discovery
+persistence: {discovery: slices}

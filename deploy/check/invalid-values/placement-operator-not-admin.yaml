@@ -1,2 +1,2 @@
 # error: operator `deploy` is not allowed to apply placements
-{placement: {enabled: true}, operator: {name: deploy, secretName: d}, operators: {deploy: {scope: operate}}}
+{placement: {enabled: true}, operators: {deploy: {scope: operate}}}

@@ -1,2 +1,2 @@
-# error: set cluster.discovery to endpointslices
-cluster: {seeds: ["kubernetes://other-nodes.shop:7002"]}
+# error: set persistence.discovery to endpointslices
+persistence: {seeds: ["kubernetes://other-nodes.shop:7002"]}

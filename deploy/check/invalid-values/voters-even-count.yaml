@@ -1,2 +1,2 @@
-# error: at '/cluster/initialVoters': value must be one of 1, 3, 5
-cluster: {initialVoters: 2}
+# error: at '/persistence/initialVoters': value must be one of 1, 3, 5
+persistence: {initialVoters: 2}

@@ -1,4 +1,4 @@
-# Enables most features: cert-manager, placement, autoscaled stateless nodes, operators, auth and custom settings.
+# Enables most features: cert-manager, placement, autoscaling, operators, auth and custom settings.
 fullnameOverride: shop
 image:
   repository: registry.example.org/shop
@@ -8,8 +8,10 @@ cli:
     repository: registry.example.org/outpost
     digest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
 imagePullSecrets: [{name: registry}]
-replicas: 5
-cluster: {name: shop, initialVoters: 5}
+cluster: {name: shop}
+secret: {name: shop-cluster, key: secret}
+updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+podDisruptionBudget: {enabled: true}
 stopTimeoutSeconds: 45
 settings:
   log: {format: json, filter: "info,shop=debug"}
@@ -27,7 +29,6 @@ trust:
     trustDomain: example.org
     issuer: {name: outpost, kind: ClusterIssuer}
     attributes: {csi.cert-manager.io/renew-before: 8h}
-  gossipKeys: {secretName: shop-gossip}
   crl: {secretName: shop-revoked, key: lists.pem}
 operator: {name: deploy}
 operators:
@@ -55,23 +56,16 @@ service:
   externalTrafficPolicy: Local
   loadBalancerSourceRanges: [192.0.2.0/24]
   annotations: {example.org/scheme: internal}
-persistence: {storageClass: fast, size: 5Gi}
 placement:
   enabled: true
   document:
     default: {}
     module:
       catalog: {kind: replicated, replicas: 3, spread: zone}
-      cart: {pin: {node: shop-1, reason: a local disk, expires: "2030-01-01T00:00:00Z"}}
-stateless:
+      cart: {pin: {node: shop-1, reason: debugging, expires: "2030-01-01T00:00:00Z"}}
+autoscaling:
   enabled: true
-  labels: {role: stateless, tier: 2}
-  resources:
-    requests: {cpu: 500m, memory: 128Mi}
-    limits: {memory: 1Gi}
-  autoscaling:
-    enabled: true
-    behavior: {scaleDown: {stabilizationWindowSeconds: 300}}
+  behavior: {scaleDown: {stabilizationWindowSeconds: 300}}
 metrics:
   enabled: true
   podAnnotations: true

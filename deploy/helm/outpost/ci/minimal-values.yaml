@@ -1,10 +1,8 @@
-# Minimal setup for evaluation: a single node without TLS or persistent storage.
+# Scaled to zero, with all optional resources turned off.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 cli: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
-replicas: 1
-trust: {mode: none}
+replicas: 0
 ingress: {plaintext: true}
-persistence: {mode: none}
 zone: {fromPodLabel: false}
 networkPolicy: {enabled: false}
 podDisruptionBudget: {enabled: false}

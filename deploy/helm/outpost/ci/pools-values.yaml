@@ -1,9 +1,5 @@
 # Two pools, one of which runs on GPU nodes.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
-trust:
-  mode: csi
-  csi: {trustDomain: example.org, issuer: {name: outpost}}
-  gossipKeys: {secretName: shop-gossip}
 ingress: {plaintext: true}
 extraArgs: [--set=log.format=json]
 pools:

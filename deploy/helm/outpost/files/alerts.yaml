@@ -44,7 +44,7 @@ groups:
           description: >-
             No node has seen a placement log leader for more than 1 minute, which usually means that a majority of
             voters are down. Modules cannot be moved, and exclusive modules stop serving when their leases expire. See
-            docs/kubernetes.md for how to restore quorum.
+            docs/cluster.md for how to restore quorum.
       - alert: OutpostLeaseLost
         expr: outpost_lease_held == 0
         for: 1m

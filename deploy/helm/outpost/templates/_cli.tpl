@@ -29,11 +29,11 @@ image: {{ include "outpost.image" .Values.cli.image | quote }}
 imagePullPolicy: {{ .Values.cli.image.pullPolicy }}
 securityContext:
   {{- toYaml .Values.securityContext | nindent 2 }}
-{{- if include "outpost.hasOperator" . }}
 env:
   - name: OUTPOST_CONTEXTS
     value: /etc/outpost/contexts/contexts.toml
-{{- end }}
+  - name: USER
+    value: {{ .Values.operator.name | quote }}
 {{- end -}}
 
 {{- define "outpost.cliMounts" -}}

@@ -14,21 +14,50 @@ enough to leave space for the suffixes that a Deployment appends.
 {{- default (include "outpost.fullname" .) .Values.cluster.name -}}
 {{- end -}}
 
-{{- define "outpost.headlessServiceHost" -}}
-{{- printf "%s-nodes.%s.svc.%s" (include "outpost.fullname" .) .Release.Namespace .Values.cluster.domain -}}
+{{- define "outpost.secretName" -}}
+{{- default (include "outpost.fullname" .) .Values.secret.name -}}
+{{- end -}}
+
+{{/*
+Resolves a value that is true, false or "auto", and returns a non-empty string if it is enabled.
+Usage: include "outpost.isEnabled" (list VALUE AUTOMATIC_VALUE)
+*/}}
+{{- define "outpost.isEnabled" -}}
+{{- if ternary (last .) (first .) (kindIs "string" (first .)) -}}yes{{- end -}}
+{{- end -}}
+
+{{- define "outpost.hasNetworkPolicy" -}}
+{{- with .Values.networkPolicy -}}
+{{- include "outpost.isEnabled" (list .enabled (or .ingressFrom .adminFrom .clusterFrom $.Values.metrics.enabled)) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "outpost.watchesEndpoints" -}}
+{{- if and .Values.persistence.enabled (eq .Values.persistence.discovery "endpointslices") -}}yes{{- end -}}
+{{- end -}}
+
+{{- define "outpost.usesKubernetesApi" -}}
+{{- if or .Values.pools (include "outpost.watchesEndpoints" .) -}}yes{{- end -}}
 {{- end -}}
 
 {{/* Default seed address, which points to the release's headless Service. */}}
 {{- define "outpost.seed" -}}
-{{- if eq .Values.cluster.discovery "endpointslices" -}}
+{{- if include "outpost.watchesEndpoints" . -}}
 {{- printf "kubernetes://%s-nodes.%s:7002" (include "outpost.fullname" .) .Release.Namespace -}}
 {{- else -}}
-{{- printf "%s:7002" (include "outpost.headlessServiceHost" .) -}}
+{{- printf "%s-nodes.%s.svc:7002" (include "outpost.fullname" .) .Release.Namespace -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "outpost.createsServiceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- $isNeeded := and (not .name) (or .annotations (include "outpost.usesKubernetesApi" $)) -}}
+{{- include "outpost.isEnabled" (list .create $isNeeded) -}}
 {{- end -}}
 {{- end -}}
 
 {{- define "outpost.serviceAccountName" -}}
-{{- if .Values.serviceAccount.create -}}
+{{- if include "outpost.createsServiceAccount" . -}}
 {{- default (include "outpost.fullname" .) .Values.serviceAccount.name -}}
 {{- else -}}
 {{- default "default" .Values.serviceAccount.name -}}
@@ -59,17 +88,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{- define "outpost.gossipSecretName" -}}
-{{- $secretName := .Values.trust.gossipKeys.secretName -}}
-{{- if eq .Values.trust.mode "secret" -}}{{ default .Values.trust.secret.name $secretName }}{{- else -}}{{ $secretName }}{{- end -}}
-{{- end -}}
-
-{{/* Wildcard and loopback listen addresses for the configured IP family. */}}
+{{/* Wildcard listen address for the configured IP family. */}}
 {{- define "outpost.wildcardAddress" -}}
 {{- if eq .Values.cluster.ipFamily "IPv6" -}}[::]{{- else -}}0.0.0.0{{- end -}}
-{{- end -}}
-{{- define "outpost.loopbackAddress" -}}
-{{- if eq .Values.cluster.ipFamily "IPv6" -}}[::1]{{- else -}}127.0.0.1{{- end -}}
 {{- end -}}
 
 {{/*
@@ -130,7 +151,7 @@ volumeAttributes:
   {{- toYaml (mergeOverwrite $attributes (deepCopy $csi.attributes)) | nindent 2 }}
 {{- end -}}
 
-{{/* Contents of the CLI's contexts.toml, which points to the admin API and the mounted operator certificate. */}}
+{{/* Contents of the CLI's contexts.toml, which points to the admin API and the mounted credentials. */}}
 {{- define "outpost.cliContexts" -}}
 current = "release"
 
@@ -141,9 +162,7 @@ certificate = "/etc/outpost/operator/tls.crt"
 key = "/etc/outpost/operator/tls.key"
 ca = "/etc/outpost/operator/ca.crt"
 {{- else }}
-certificate = "/etc/outpost/operator/{{ .Values.operator.name }}.pem"
-key = "/etc/outpost/operator/{{ .Values.operator.name }}.key"
-ca = "/etc/outpost/operator/ca.pem"
+secret_file = "/etc/outpost/operator/secret"
 {{- end }}
 {{- end -}}
 
@@ -154,14 +173,12 @@ csi:
   {{- include "outpost.csiVolume" (list . "operator" .Values.operator.name) | nindent 2 }}
 {{- else }}
 secret:
-  secretName: {{ .Values.operator.secretName | quote }}
+  secretName: {{ include "outpost.secretName" . | quote }}
   defaultMode: 0440
+  items:
+    - key: {{ .Values.secret.key | quote }}
+      path: secret
 {{- end }}
-{{- end -}}
-
-{{/* Returns a non-empty string if an operator identity is configured, so that Jobs can call the admin API. */}}
-{{- define "outpost.hasOperator" -}}
-{{- if and (ne .Values.trust.mode "none") .Values.operator.name (or (eq .Values.trust.mode "csi") .Values.operator.secretName) -}}yes{{- end -}}
 {{- end -}}
 
 {{/*

@@ -1,21 +1,21 @@
 {{/*
-Pod template shared by the StatefulSet and the Deployments. COMPONENT is "node", "stateless" or "pool-MODULE".
-Usage: include "outpost.podTemplate" (list $ COMPONENT)
+Pod template for all nodes. MODULE is the pool that the node is dedicated to, or an empty string for a regular node.
+Usage: include "outpost.podTemplate" (list $ MODULE)
 */}}
 {{- define "outpost.podTemplate" -}}
 {{- $root := index . 0 -}}
-{{- $component := index . 1 -}}
-{{- $stateless := ne $component "node" -}}
+{{- $module := index . 1 -}}
+{{- $component := ternary "node" (printf "pool-%s" $module) (empty $module) -}}
 {{- $values := $root.Values -}}
-{{- $module := ternary (trimPrefix "pool-" $component) "" (hasPrefix "pool-" $component) -}}
-{{- /* Per-Deployment values, which take precedence over the top-level ones. */ -}}
-{{- $overrides := ternary $values.stateless (get $values.pools $module | default dict) (eq $component "stateless") -}}
-{{- $scalesPools := and (not $stateless) (not (empty $values.pools)) -}}
+{{- /* A pool's values take precedence over the top-level ones. */ -}}
+{{- $overrides := get $values.pools $module | default dict -}}
+{{- /* The leader scales the pools. Without volumes, that can be a pool node if no other nodes are running. */ -}}
+{{- $scalesPools := and (not (empty $values.pools)) (or (empty $module) (not $values.persistence.enabled)) -}}
 {{- $fullname := include "outpost.fullname" $root -}}
 {{- $wildcard := include "outpost.wildcardAddress" $root -}}
-{{- $mtls := ne $values.trust.mode "none" -}}
+{{- $csi := eq $values.trust.mode "csi" -}}
 {{- $jwtEnabled := include "outpost.jwtEnabled" $root -}}
-{{- $hasDataDir := and (not $stateless) (ne $values.persistence.mode "none") -}}
+{{- $hasDataDir := and (empty $module) $values.persistence.enabled -}}
 metadata:
   labels:
     {{- include "outpost.selectorLabels" $root | nindent 4 }}
@@ -39,7 +39,7 @@ metadata:
     {{- end }}
 spec:
   serviceAccountName: {{ include "outpost.serviceAccountName" $root }}
-  automountServiceAccountToken: {{ or $scalesPools (eq $values.cluster.discovery "endpointslices") }}
+  automountServiceAccountToken: {{ or $scalesPools (not (empty (include "outpost.watchesEndpoints" $root))) }}
   # Service link variables can start with OUTPOST_, which is also the prefix for node settings.
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ add (int $values.stopTimeoutSeconds) (int $values.preStopSleepSeconds) 15 }}
@@ -63,7 +63,8 @@ spec:
       {{- $args := list }}
       {{- if $module }}
       {{- $args = append $args (printf "--set=node.labels.outpost-only=%s" $module) }}
-      {{- else if $scalesPools }}
+      {{- end }}
+      {{- if $scalesPools }}
       {{- range $name, $_ := $values.pools }}
       {{- $args = append $args (printf "--set=pools.%s.deployment=%s-pool-%s" $name $fullname $name) }}
       {{- end }}
@@ -93,8 +94,10 @@ spec:
         - name: OUTPOST_NODE__LABELS__{{ upper $key }}
           value: {{ $value | toString | quote }}
         {{- end }}
+        {{- if $values.settings }}
         - name: OUTPOST_CONFIG
           value: /etc/outpost/settings/outpost.toml
+        {{- end }}
         - name: OUTPOST_NODE__NAME
           value: $(POD_NAME)
         {{- if $hasDataDir }}
@@ -105,25 +108,26 @@ spec:
           value: {{ printf "%ds" (int $values.stopTimeoutSeconds) }}
         - name: OUTPOST_CLUSTER__NAME
           value: {{ include "outpost.clusterName" $root | quote }}
+        - name: OUTPOST_CLUSTER__SECRET
+          valueFrom:
+            secretKeyRef:
+              name: {{ include "outpost.secretName" $root | quote }}
+              key: {{ $values.secret.key | quote }}
         - name: OUTPOST_CLUSTER__LISTEN
           value: {{ printf "%s:7002" $wildcard | quote }}
         - name: OUTPOST_CLUSTER__ADVERTISE
           value: {{ ternary "[$(POD_IP)]:7002" "$(POD_IP):7002" (eq $values.cluster.ipFamily "IPv6") | quote }}
-        {{- if or $stateless $hasDataDir $values.cluster.seeds }}
+        {{- if $values.persistence.enabled }}
         - name: OUTPOST_CLUSTER__SEEDS
-          value: {{ default (list (include "outpost.seed" $root)) $values.cluster.seeds | toJson | squote }}
+          value: {{ default (list (include "outpost.seed" $root)) $values.persistence.seeds | toJson | squote }}
         {{- end }}
         {{- if $hasDataDir }}
         {{- $voters := list }}
-        {{- range $i := until (int $values.cluster.initialVoters) }}
+        {{- range $i := until (int $values.persistence.initialVoters) }}
         {{- $voters = append $voters (printf "%s-%d" $fullname $i) }}
         {{- end }}
         - name: OUTPOST_CLUSTER__INITIAL_VOTERS
           value: {{ $voters | toJson | squote }}
-        {{- end }}
-        {{- if not $mtls }}
-        - name: OUTPOST_CLUSTER__ALLOW_PLAINTEXT
-          value: "true"
         {{- end }}
         - name: OUTPOST_INGRESS__LISTEN
           value: {{ printf "%s:7000" $wildcard | quote }}
@@ -177,7 +181,7 @@ spec:
         {{- end }}
         {{- end }}
         - name: OUTPOST_ADMIN__LISTEN
-          value: {{ printf "%s:7001" (ternary $wildcard (include "outpost.loopbackAddress" $root) $mtls) | quote }}
+          value: {{ printf "%s:7001" $wildcard | quote }}
         {{- if $values.operators }}
         - name: OUTPOST_ADMIN__OPERATORS
           value: /etc/outpost/operators/operators.toml
@@ -190,27 +194,28 @@ spec:
         - name: OUTPOST_METRICS__ALLOW_PLAINTEXT
           value: "true"
         {{- end }}
-        {{- if $mtls }}
-        {{- $csi := eq $values.trust.mode "csi" }}
+        {{- if $csi }}
         - name: OUTPOST_TRUST__CERTIFICATE
-          value: /etc/outpost/trust/{{ ternary "tls.crt" "$(POD_NAME).pem" $csi }}
+          value: /etc/outpost/trust/tls.crt
         - name: OUTPOST_TRUST__KEY
-          value: /etc/outpost/trust/{{ ternary "tls.key" "$(POD_NAME).key" $csi }}
+          value: /etc/outpost/trust/tls.key
         - name: OUTPOST_TRUST__CA
-          value: /etc/outpost/trust/{{ ternary "ca.crt" "ca.pem" $csi }}
-        - name: OUTPOST_TRUST__GOSSIP_KEYS
-          value: /etc/outpost/gossip/gossip.keys
+          value: /etc/outpost/trust/ca.crt
         {{- if $values.trust.crl.secretName }}
         - name: OUTPOST_TRUST__CRL
           value: /etc/outpost/crl/crl.pem
         {{- end }}
         {{- end }}
-        {{- if $values.store.secretName }}
+        {{- if not $values.persistence.enabled }}
         - name: OUTPOST_STORE__URL
           valueFrom:
             secretKeyRef:
-              name: {{ $values.store.secretName | quote }}
+              name: {{ default (include "outpost.secretName" $root) $values.store.secretName | quote }}
               key: {{ $values.store.key | quote }}
+        {{- end }}
+        {{- if $values.store.ca.secretName }}
+        - name: OUTPOST_STORE__CA_FILE
+          value: /etc/outpost/store/ca.crt
         {{- end }}
         {{- with $values.extraEnv }}
         {{- toYaml . | nindent 8 }}
@@ -223,11 +228,9 @@ spec:
         - name: ingress
           containerPort: 7000
           protocol: TCP
-        {{- if $mtls }}
         - name: admin
           containerPort: 7001
           protocol: TCP
-        {{- end }}
         - name: cluster
           containerPort: 7002
           protocol: TCP
@@ -267,19 +270,18 @@ spec:
       resources:
         {{- toYaml ($overrides.resources | default $values.resources) | nindent 8 }}
       volumeMounts:
+        {{- if $values.settings }}
         - name: settings
           mountPath: /etc/outpost/settings
           readOnly: true
+        {{- end }}
         {{- if $hasDataDir }}
         - name: data
           mountPath: /var/lib/outpost
         {{- end }}
-        {{- if $mtls }}
+        {{- if $csi }}
         - name: trust
           mountPath: /etc/outpost/trust
-          readOnly: true
-        - name: gossip
-          mountPath: /etc/outpost/gossip
           readOnly: true
         {{- if $values.trust.crl.secretName }}
         - name: crl
@@ -326,31 +328,15 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumes:
+    {{- if $values.settings }}
     - name: settings
       configMap:
         name: {{ $fullname }}-settings
-    {{- if and $hasDataDir (eq $values.persistence.mode "emptyDir") }}
-    - name: data
-      emptyDir:
-        sizeLimit: {{ $values.persistence.size }}
     {{- end }}
-    {{- if $mtls }}
+    {{- if $csi }}
     - name: trust
-      {{- if eq $values.trust.mode "csi" }}
       csi:
         {{- include "outpost.csiVolume" (list $root "node" "${POD_NAME}") | nindent 8 }}
-      {{- else }}
-      secret:
-        secretName: {{ $values.trust.secret.name | quote }}
-        defaultMode: 0440
-      {{- end }}
-    - name: gossip
-      secret:
-        secretName: {{ include "outpost.gossipSecretName" $root | quote }}
-        defaultMode: 0440
-        items:
-          - key: {{ $values.trust.gossipKeys.key | quote }}
-            path: gossip.keys
     {{- with $values.trust.crl }}
     {{- if .secretName }}
     - name: crl

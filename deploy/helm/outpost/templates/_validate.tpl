@@ -2,7 +2,6 @@
 {{- define "outpost.validateValues" -}}
 {{- $values := .Values -}}
 {{- $fullname := include "outpost.fullname" . -}}
-{{- $cluster := include "outpost.clusterName" . -}}
 
 {{- if not $values.image.repository -}}
 {{- fail "image.repository is required; set it to your application's image, for example registry.example.org/shop" -}}
@@ -22,33 +21,22 @@
 {{- fail "route.parentRefs is required when route.kind is HTTPRoute; set it to the Gateways to attach to, for example [{name: public}]" -}}
 {{- end -}}
 
-{{- $voters := int $values.cluster.initialVoters -}}
-{{- if and (ne $values.persistence.mode "none") .Release.IsInstall (gt $voters (int $values.replicas)) -}}
-{{- fail (printf "cluster.initialVoters (%d) exceeds replicas (%d), so the cluster would never finish bootstrapping; lower cluster.initialVoters to 1 or 3, or increase replicas" $voters (int $values.replicas)) -}}
+{{- with $values.persistence -}}
+{{- if .enabled -}}
+{{- if or $values.store.secretName $values.store.ca.secretName -}}
+{{- fail "persistence.enabled is for clusters without a database, but store is configured; nodes that have a database don't need volumes, so set persistence.enabled to false" -}}
 {{- end -}}
-{{- if and (eq $values.persistence.mode "none") (gt (int $values.replicas) 1) -}}
-{{- fail "persistence.mode=none only supports a single replica, because nodes without a data directory cannot vote in a multi-node cluster; set persistence.mode to claim or emptyDir, or set replicas to 1" -}}
+{{- if $values.autoscaling.enabled -}}
+{{- fail "autoscaling cannot be combined with persistence, because a node with a volume must be drained and removed before it is scaled down" -}}
 {{- end -}}
-
-{{- if eq $values.cluster.discovery "dns" -}}
-{{- range $values.cluster.seeds -}}
-{{- if hasPrefix "kubernetes://" . -}}
-{{- fail (printf "seed `%s` in cluster.seeds requires access to the Kubernetes API; set cluster.discovery to endpointslices to create the Role and mount a service account token" .) -}}
+{{- if and $.Release.IsInstall (gt (int .initialVoters) (int $values.replicas)) -}}
+{{- fail (printf "persistence.initialVoters (%d) exceeds replicas (%d), so the cluster would never finish bootstrapping; lower persistence.initialVoters to 1 or 3, or increase replicas" (int .initialVoters) (int $values.replicas)) -}}
 {{- end -}}
 {{- end -}}
+{{- range .seeds -}}
+{{- if and (hasPrefix "kubernetes://" .) (eq $values.persistence.discovery "dns") -}}
+{{- fail (printf "seed `%s` in persistence.seeds requires access to the Kubernetes API; set persistence.discovery to endpointslices to create the Role and mount a service account token" .) -}}
 {{- end -}}
-
-{{- if eq $values.trust.mode "secret" -}}
-{{- if not $values.trust.secret.name -}}
-{{- $names := list -}}
-{{- range $i := until (int $values.replicas) -}}{{- $names = append $names (printf "%s-%d" $fullname $i) -}}{{- end -}}
-{{- fail (printf "trust.secret.name is required when trust.mode is secret. To create a Secret with the node certificates, run:\n\n  outpost ca init && outpost ca issue %s --cluster %s\n  kubectl create secret generic %s-trust -n %s --from-file=trust/ca.pem --from-file=trust/gossip.keys%s\n\nThen set trust.secret.name to %s-trust. Do not add trust/ca.key to the Secret. Alternatively, if the cert-manager CSI driver is installed, set trust.mode to csi." (join " " $names) $cluster $fullname .Release.Namespace (include "outpost.fromFileFlags" $names) $fullname) -}}
-{{- end -}}
-{{- if $values.pools -}}
-{{- fail "pools cannot be used with trust.mode=secret, because certificates cannot be issued in advance for a Deployment's generated pod names; set trust.mode to csi" -}}
-{{- end -}}
-{{- if $values.stateless.enabled -}}
-{{- fail "stateless.enabled cannot be used with trust.mode=secret, because certificates cannot be issued in advance for a Deployment's generated pod names; set trust.mode to csi" -}}
 {{- end -}}
 {{- end -}}
 
@@ -59,21 +47,8 @@
 {{- if not $values.trust.csi.trustDomain -}}
 {{- fail "trust.csi.trustDomain is required when trust.mode is csi; set it to your SPIFFE trust domain, for example example.org" -}}
 {{- end -}}
-{{- if not (include "outpost.gossipSecretName" .) -}}
-{{- fail (printf "trust.gossipKeys.secretName is required when trust.mode is csi. To create a Secret with a gossip encryption key, run:\n\n  outpost keyring generate > gossip.keys\n  kubectl create secret generic %s-gossip -n %s --from-file=gossip.keys" $fullname .Release.Namespace) -}}
-{{- end -}}
-{{- end -}}
-
-{{- if eq $values.trust.mode "none" -}}
-{{- if $values.trust.crl.secretName -}}
-{{- fail "trust.crl requires trust.mode to be secret or csi" -}}
-{{- end -}}
-{{- if $values.operators -}}
-{{- fail "operators requires trust.mode to be secret or csi, because the chart's Jobs only support certificate authentication" -}}
-{{- end -}}
-{{- if $values.placement.enabled -}}
-{{- fail "placement.enabled requires trust.mode to be secret or csi, because the admin API only listens on loopback without TLS and the Job would be unable to reach it" -}}
-{{- end -}}
+{{- else if $values.trust.crl.secretName -}}
+{{- fail "trust.crl requires trust.mode to be csi; to revoke access that is based on the cluster secret, rotate the secret" -}}
 {{- end -}}
 
 {{- if and (not $values.ingress.tls.secretName) (not $values.ingress.plaintext) -}}
@@ -120,9 +95,6 @@
 {{- if not $values.cli.image.repository -}}
 {{- fail "cli.image.repository is required when placement.enabled is true; set it to an image that contains the `outpost` CLI" -}}
 {{- end -}}
-{{- if not (include "outpost.hasOperator" .) -}}
-{{- fail "placement.enabled requires an operator identity; set operator.name and, if trust.mode is secret, set operator.secretName to a Secret that contains ca.pem, NAME.pem and NAME.key (generated by `outpost ca issue --operator NAME`)" -}}
-{{- end -}}
 {{- if $values.operators -}}
 {{- $rule := get $values.operators $values.operator.name | default dict -}}
 {{- if or (ne (get $rule "scope" | default "") "admin") (hasKey $rule "modules") -}}
@@ -131,15 +103,15 @@
 {{- end -}}
 {{- end -}}
 
-{{- $scaling := $values.stateless.autoscaling -}}
+{{- $scaling := $values.autoscaling -}}
 {{- if and $scaling.enabled (lt (int $scaling.maxReplicas) (int $scaling.minReplicas)) -}}
-{{- fail "stateless.autoscaling.maxReplicas must be greater than or equal to minReplicas" -}}
+{{- fail "autoscaling.maxReplicas must be greater than or equal to minReplicas" -}}
 {{- end -}}
 {{- if and $scaling.enabled (not $scaling.metrics) (eq (int $scaling.targetCPUUtilizationPercentage) 0) -}}
-{{- fail "stateless.autoscaling requires at least one metric; set targetCPUUtilizationPercentage or metrics" -}}
+{{- fail "autoscaling requires at least one metric; set targetCPUUtilizationPercentage or metrics" -}}
 {{- end -}}
 
-{{- if and $values.metrics.enabled $values.networkPolicy.enabled (not $values.networkPolicy.metricsFrom) -}}
+{{- if and $values.metrics.enabled (include "outpost.hasNetworkPolicy" .) (not $values.networkPolicy.metricsFrom) -}}
 {{- fail "networkPolicy.metricsFrom is required when metrics.enabled is true; set it to the peers that are allowed to scrape metrics, for example [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]" -}}
 {{- end -}}
 {{- if and (not $values.metrics.enabled) (or $values.metrics.podAnnotations $values.metrics.serviceMonitor.enabled $values.metrics.prometheusRule.enabled) -}}
@@ -149,18 +121,19 @@
 {{- /* Reject settings that the chart manages, since its environment variables would silently override them. */ -}}
 {{- range $managed := list
   (list "node.name" "nodes are always named after their pod")
-  (list "node.data_dir" "use persistence.mode instead")
+  (list "node.data_dir" "use persistence.enabled instead")
   (list "node.stop_timeout" "use stopTimeoutSeconds instead")
   (list "cluster.name" "use cluster.name instead")
   (list "cluster.listen" "remove it")
   (list "cluster.advertise" "nodes always advertise their pod IP")
-  (list "cluster.seeds" "use cluster.seeds instead")
-  (list "cluster.initial_voters" "use cluster.initialVoters instead")
-  (list "cluster.allow_plaintext" "use trust.mode instead")
+  (list "cluster.seeds" "use persistence.seeds instead")
+  (list "cluster.initial_voters" "use persistence.initialVoters instead")
+  (list "cluster.secret" "use secret.name instead")
+  (list "cluster.allow_plaintext" "nodes always use mutual TLS")
   (list "trust.certificate" "use trust.mode instead")
   (list "trust.key" "use trust.mode instead")
   (list "trust.ca" "use trust.mode instead")
-  (list "trust.gossip_keys" "use trust.gossipKeys instead")
+  (list "trust.gossip_keys" "the keys are derived from the cluster secret")
   (list "trust.crl" "use trust.crl instead")
   (list "ingress.listen" "remove it")
   (list "ingress.allow_plaintext" "use ingress.plaintext instead")
@@ -173,8 +146,9 @@
   (list "auth.jwt.algorithms" "use auth.jwt.algorithms instead")
   (list "auth.jwt.scopes_claim" "use auth.jwt.scopesClaim instead")
   (list "store.url" "use store.secretName instead, since the URL may contain a password")
+  (list "store.ca_file" "use store.ca instead")
   (list "admin.enabled" "the admin API must stay enabled")
-  (list "admin.listen" "the address depends on trust.mode")
+  (list "admin.listen" "remove it")
   (list "admin.operators" "use operators instead")
   (list "health.listen" "remove it")
   (list "metrics.listen" "use metrics.enabled instead")
@@ -192,9 +166,4 @@
 {{- end -}}
 {{- end -}}
 {{- end -}}
-{{- end -}}
-
-{{/* Renders the kubectl --from-file flags for the certificate and key of each node in a list of names. */}}
-{{- define "outpost.fromFileFlags" -}}
-{{- range . }} --from-file=trust/{{ . }}.pem --from-file=trust/{{ . }}.key{{ end -}}
 {{- end -}}

@@ -1,4 +1,4 @@
-{{- if include "outpost.hasOperator" . }}
+{{- if .Values.cli.image.repository }}
 # CLI configuration for the pods in this release that call the admin API.
 apiVersion: v1
 kind: ConfigMap

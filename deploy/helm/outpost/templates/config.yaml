@@ -1,3 +1,4 @@
+{{- if .Values.settings }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -8,6 +9,7 @@ data:
   outpost.toml: |
     # Settings that the chart manages are passed as environment variables, which override this file.
     {{- include "outpost.toml" (list "" .Values.settings) | nindent 4 }}
+{{- end }}
 {{- if .Values.operators }}
 ---
 apiVersion: v1

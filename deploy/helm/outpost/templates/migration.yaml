@@ -11,7 +11,8 @@ data:
   outpost.toml: |
     # Application commands only need the resource and logging settings.
     {{- include "outpost.toml" (list "" (pick .Values.settings "resources" "log")) | nindent 4 }}
-{{- if .Values.serviceAccount.create }}
+{{- $createsAccount := not (empty (include "outpost.createsServiceAccount" .)) }}
+{{- if $createsAccount }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -37,7 +38,7 @@ spec:
         {{- include "outpost.selectorLabels" . | nindent 8 }}
         app.kubernetes.io/component: migration
     spec:
-      serviceAccountName: {{ ternary $name (include "outpost.serviceAccountName" .) .Values.serviceAccount.create }}
+      serviceAccountName: {{ ternary $name (include "outpost.serviceAccountName" .) $createsAccount }}
       {{- include "outpost.jobPodSpec" . | nindent 6 }}
       restartPolicy: Never
       containers:

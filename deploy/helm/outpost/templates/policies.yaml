@@ -1,4 +1,4 @@
-{{- if .Values.podDisruptionBudget.enabled }}
+{{- if include "outpost.isEnabled" (list .Values.podDisruptionBudget.enabled .Values.persistence.enabled) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -14,7 +14,7 @@ spec:
       app.kubernetes.io/component: node
 ---
 {{- end }}
-{{- if .Values.networkPolicy.enabled }}
+{{- if include "outpost.hasNetworkPolicy" . }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -62,7 +62,6 @@ spec:
         {{- with .Values.networkPolicy.clusterFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-    {{- if ne .Values.trust.mode "none" }}
     # Admin API access for operators and for the Jobs in this release.
     - ports:
         - port: admin
@@ -74,10 +73,9 @@ spec:
         {{- with .Values.networkPolicy.adminFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-    {{- end }}
 ---
 {{- end }}
-{{- if .Values.serviceAccount.create }}
+{{- if include "outpost.createsServiceAccount" . }}
 # The token is not mounted by default. Pods that need the Kubernetes API opt in individually.
 apiVersion: v1
 kind: ServiceAccount
@@ -91,7 +89,7 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 {{- end }}
-{{- if eq .Values.cluster.discovery "endpointslices" }}
+{{- if include "outpost.watchesEndpoints" . }}
 ---
 # Allows nodes to discover their peers by watching EndpointSlices.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -15,7 +15,7 @@ spec:
       {{- include "outpost.selectorLabels" $ | nindent 6 }}
       app.kubernetes.io/component: pool-{{ $module }}
   template:
-    {{- include "outpost.podTemplate" (list $ (printf "pool-%s" $module)) | nindent 4 }}
+    {{- include "outpost.podTemplate" (list $ $module) | nindent 4 }}
 {{- end }}
 {{- if .Values.pools }}
 ---

@@ -41,9 +41,10 @@ spec:
       protocol: TCP
       appProtocol: {{ ternary "https" "kubernetes.io/ws" (ne .Values.ingress.tls.secretName "") }}
     {{- end }}
+{{- if or .Values.persistence.enabled .Values.cli.image.repository }}
 ---
-# Headless Service for peer discovery. It must include pods that are not ready, because a node only becomes ready after
-# it has found its peers.
+# Headless Service through which Jobs reach the admin API, and nodes with volumes discover their peers. It must include
+# pods that are not ready, because such a node only becomes ready after it has found its peers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -67,9 +68,8 @@ spec:
       port: 7002
       targetPort: gossip
       protocol: UDP
-    {{- if ne .Values.trust.mode "none" }}
     - name: admin
       port: 7001
       targetPort: admin
       protocol: TCP
-    {{- end }}
+{{- end }}

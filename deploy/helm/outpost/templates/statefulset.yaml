@@ -1,4 +1,4 @@
-{{- include "outpost.validateValues" . -}}
+{{- if .Values.persistence.enabled }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -11,7 +11,7 @@ spec:
   serviceName: {{ include "outpost.fullname" . }}-nodes
   # Pods must start in parallel, because the nodes of a new cluster wait for each other before they become ready.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
+  minReadySeconds: {{ .Values.persistence.minReadySeconds }}
   updateStrategy:
     {{- toYaml .Values.updateStrategy | nindent 4 }}
   selector:
@@ -19,8 +19,7 @@ spec:
       {{- include "outpost.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: node
   template:
-    {{- include "outpost.podTemplate" (list . "node") | nindent 4 }}
-  {{- if eq .Values.persistence.mode "claim" }}
+    {{- include "outpost.podTemplate" (list . "") | nindent 4 }}
   persistentVolumeClaimRetentionPolicy:
     whenScaled: {{ .Values.persistence.whenScaled }}
     whenDeleted: {{ .Values.persistence.whenDeleted }}
@@ -42,4 +41,4 @@ spec:
         resources:
           requests:
             storage: {{ .Values.persistence.size }}
-  {{- end }}
+{{- end }}

@@ -1,7 +1,5 @@
-{{- $operator := include "outpost.hasOperator" . }}
-{{- if and .Values.cli.image.repository (or $operator .Values.ingress.plaintext) }}
-# Run by `helm test`. Fails if the cluster reports a problem. If no operator is configured, this only checks that the
-# ingress responds to a request to list its methods.
+{{- if .Values.cli.image.repository }}
+# Run by `helm test`. Fails if the cluster reports a problem.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -18,23 +16,11 @@ spec:
   containers:
     - name: status
       {{- include "outpost.cliContainer" . | nindent 6 }}
-      args:
-        {{- if $operator }}
-        - status
-        - --check
-        - --wait=1m
-        {{- else }}
-        - call
-        - --address=http://{{ include "outpost.fullname" . }}:{{ .Values.service.port }}
-        {{- end }}
+      args: [status, --check, --wait=1m]
       resources:
         {{- toYaml .Values.placement.resources | nindent 8 }}
-      {{- if $operator }}
       volumeMounts:
         {{- include "outpost.cliMounts" . | nindent 8 }}
-      {{- end }}
-  {{- if $operator }}
   volumes:
     {{- include "outpost.cliVolumes" . | nindent 4 }}
-  {{- end }}
 {{- end }}

@@ -1,0 +1,2 @@
+# error: autoscaling cannot be combined with persistence
+{autoscaling: {enabled: true}, persistence: {enabled: true}, store: {secretName: "", ca: {secretName: ""}}}

@@ -1,0 +1,2 @@
+# error: trust.crl requires trust.mode to be csi
+trust: {crl: {secretName: a}}

@@ -1,2 +1,0 @@
-# error: placement.enabled requires an operator identity
-placement: {enabled: true}

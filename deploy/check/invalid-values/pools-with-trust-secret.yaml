@@ -1,2 +1,0 @@
-# error: pools cannot be used with trust.mode=secret
-pools: {embeddings: {}}

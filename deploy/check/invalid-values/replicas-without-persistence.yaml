@@ -1,2 +1,0 @@
-# error: persistence.mode=none only supports a single replica
-persistence: {mode: none}

@@ -1,2 +1,0 @@
-# error: stateless.enabled cannot be used with trust.mode=secret
-stateless: {enabled: true}

@@ -1,0 +1,2 @@
+# error: persistence.enabled is for clusters without a database
+persistence: {enabled: true}
