@@ -50,7 +50,7 @@ mod exit {
 
 /// Environment variable for the `cluster.epoch_offset` setting.
 const EPOCH_OFFSET: &str = "OUTPOST_CLUSTER__EPOCH_OFFSET";
-/// The environment variable for `cluster.takeover`, which is turned off for a node that has restarted itself.
+/// The environment variable for `cluster.takeover`, which is turned off once a node has made way for another.
 const TAKEOVER: &str = "OUTPOST_CLUSTER__TAKEOVER";
 
 #[derive(Debug, Parser)]
@@ -357,11 +357,11 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
         node = Node::start(app, program, loaded) => match node {
             Err(error @ StartError::LogLost { epoch, .. }) => {
                 tracing::error!(%error, "placement log was lost; restarting to join the current cluster");
-                return Ok(reexec(Some(epoch)));
+                return Ok(reexec(&[(EPOCH_OFFSET, &epoch.to_string())]));
             }
             Err(StartError::Evicted(reason)) => {
                 tracing::warn!(reason, "restarting to join the current cluster");
-                return Ok(reexec(None));
+                return Ok(reexec(&[]));
             }
             node => node?,
         },
@@ -452,11 +452,11 @@ async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -
             node.stop().await;
             // If the deploy fails, the platform expects this container to keep serving. Let the new node go first.
             tokio::time::sleep(settings.cluster.lease_duration.get() / 2).await;
-            reexec(None)
+            reexec(&[(TAKEOVER, "false")])
         }
         NodeFailure::LogLost { epoch, .. } => {
             node.stop().await;
-            reexec(Some(epoch))
+            reexec(&[(EPOCH_OFFSET, &epoch.to_string())])
         }
         NodeFailure::AddressChanged { .. } => {
             node.stop().await;
@@ -466,33 +466,24 @@ async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -
             node.stop().await;
             ExitCode::from(exit::STUCK)
         }
-        NodeFailure::Evicted(_) => reexec(None),
+        NodeFailure::Evicted(_) => reexec(&[]),
         NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => ExitCode::from(exit::SUPERSEDED),
         NodeFailure::Gossip(_) | NodeFailure::Log(_) => ExitCode::from(exit::DISCONNECTED),
         NodeFailure::Modules => ExitCode::from(exit::FAILED),
     }
 }
 
-/// Re-executes the program so that it joins the current cluster, with epochs starting above `epoch` if it is given.
+/// Re-executes the program with additional environment variables, so that it joins the current cluster.
 ///
 /// This function only returns if `exec` fails.
-fn reexec(epoch: Option<u64>) -> ExitCode {
+fn reexec(variables: &[(&str, &str)]) -> ExitCode {
     if let Ok(program) = std::env::current_exe() {
         let mut program = std::process::Command::new(program);
-        program.args(std::env::args_os().skip(1)).envs(epoch.map(|epoch| (EPOCH_OFFSET, epoch.to_string())));
-        program.env(TAKEOVER, "false");
+        program.args(std::env::args_os().skip(1)).envs(variables.iter().copied());
         let error = std::os::unix::process::CommandExt::exec(&mut program);
         tracing::error!(%error, "failed to re-execute the program");
     }
-    match epoch {
-        Some(epoch) => {
-            tracing::error!(
-                epoch,
-                "automatic restart failed; restart the node with `cluster.epoch_offset` set to this epoch"
-            );
-        }
-        None => tracing::error!("automatic restart failed; restart the node"),
-    }
+    tracing::error!(?variables, "automatic restart failed; restart the node with these environment variables");
     ExitCode::from(exit::DISCONNECTED)
 }
 

@@ -182,6 +182,8 @@ pub(crate) struct ClusterSettings {
     /// Whether a diskless node that cannot reach the cluster's only node reports that it is ready, and asks that node to
     /// stop once it receives a request. If `false`, it waits for the other node to stop.
     pub(crate) takeover: bool,
+    /// How long a node that is not yet a member of any cluster waits to find or create one before it exits.
+    pub(crate) bootstrap_timeout: HumanDuration,
     /// Whether a node with a stuck module (see `supervision.stuck_threshold`) hands its modules over and exits. If
     /// `false`, the stuck module is only reported.
     pub(crate) abort_when_stuck: bool,
@@ -199,6 +201,11 @@ impl ClusterSettings {
     /// Returns the parsed secret, or `None` if it is not set. Validation rejects an invalid one.
     pub(crate) fn secret(&self) -> Option<ClusterSecret> {
         ClusterSecret::parse(self.secret.expose()).ok()
+    }
+
+    /// Returns the secret to derive credentials from. The simulation has none, since TLS would make it nondeterministic.
+    pub(crate) fn credential_secret(&self) -> Option<ClusterSecret> {
+        self.secret().filter(|_| !cfg!(outpost_simulation))
     }
 
     fn has_secret(&self) -> bool {
@@ -495,6 +502,8 @@ pub(crate) struct StoreSettings {
     pub(crate) url: Secret,
     /// Path to a file containing the PostgreSQL password. The file is read each time a connection is opened.
     pub(crate) password_file: Option<PathBuf>,
+    /// Path to the certificate of the CA that signed the PostgreSQL server's. This is the default for `sslrootcert`.
+    pub(crate) ca_file: Option<PathBuf>,
     /// Timeout for each store request. This is also how long a call waits for an unreachable store.
     pub(crate) timeout: HumanDuration,
     /// How long the store retains the response to a durable entity call that has an idempotency key or a call ID.
@@ -507,6 +516,7 @@ impl Default for StoreSettings {
         Self {
             url: Secret::default(),
             password_file: None,
+            ca_file: None,
             timeout: HumanDuration::seconds(5),
             dedupe_ttl: HumanDuration::seconds(3600),
         }
@@ -615,6 +625,7 @@ impl Default for ClusterSettings {
             max_concurrent_moves: 32,
             epoch_offset: 0,
             takeover: true,
+            bootstrap_timeout: HumanDuration::seconds(300),
             abort_when_stuck: true,
             dedupe_entries: 10_000,
             dedupe_bytes: ByteSize::mebibytes(16),

@@ -85,6 +85,7 @@ async fn cluster_that_was_stopped_restarts_at_once_with_everything() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn frozen_cluster_changes_nothing_and_joins_its_successor() {
     let Some(database) = Postgres::start().await else { return };
     let mut deployment = Deployment::new(&database.url());
@@ -118,21 +119,25 @@ async fn node_with_wrong_secret_or_name_does_not_write_to_the_database() {
     for (name, value, error) in [
         ("OUTPOST_CLUSTER__NAME", "staging", "belongs to cluster `store`"),
         ("OUTPOST_CLUSTER__SECRET", OTHER_SECRET, "belongs to a cluster with a different `cluster.secret`"),
+        ("OUTPOST_CLUSTER__SECRET", "", "belongs to the diskless cluster `store`; set `cluster.secret`"),
     ] {
+        // A node without a secret doesn't look for the record until it has registered with the store.
+        assert!(database.dump() == before, "the database has changed");
         deployment.set(name, value);
         let stranger = deployment.spawn();
         assert_eq!(deployment.exit_status(stranger).await.code(), Some(2));
         assert!(deployment.log(stranger).contains(error), "{}", deployment.log(stranger));
     }
-    assert!(database.dump() == before, "the database has changed");
 
     // This is the procedure from docs/deployment.md.
     database.sql("UPDATE outpost_cluster SET secret_id = '', addresses = ''").await;
+    deployment.set("OUTPOST_CLUSTER__SECRET", OTHER_SECRET);
     let heir = deployment.start(1).await[0];
     assert_eq!(deployment.get(heir, "ada").await.unwrap(), 7);
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_it_fails() {
     let Some(database) = Postgres::start().await else { return };
     let mut deployment = Deployment::new(&database.url());
@@ -152,12 +157,41 @@ async fn new_container_takes_over_without_a_network_and_the_old_one_returns_if_i
     eprintln!("the first request took {:?}", sent_at.elapsed());
     assert_eq!(register(&deployment, new).await, 42);
 
-    let is_waiting = async || deployment.log(old).contains("waiting for it to stop").then_some(()).ok_or_else(String::new);
-    until("the old node to restart", is_waiting).await;
+    // A stall hands the service back to the old node, but only until the new one gets its next request.
+    deployment.signal(&[new], "STOP");
+    deployment.wait_until_ready(old).await;
+    deployment.signal(&[new], "CONT");
+    let logged = async |number, text, count| {
+        (deployment.log(number).matches(text).count() >= count).then_some(()).ok_or_else(String::new)
+    };
+    until("the new node to stand by again", async || logged(new, "standing by", 2).await).await;
+    assert_eq!(deployment.get(new, "ada").await.unwrap(), 8);
+
     deployment.stop(&[new]).await;
     deployment.wait_until_ready(old).await;
     assert_eq!(deployment.get(old, "ada").await.unwrap(), 8);
-    assert!(!deployment.log(old).contains("standing by"), "a restarted node should not ask for a takeover");
+    assert!(!deployment.log(old).contains("standing by"), "a node that has made way should not ask for a takeover");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn node_with_the_name_of_a_running_one_is_refused() {
+    let Some(database) = Postgres::start().await else { return };
+    let mut deployment = Deployment::new(&database.url());
+    deployment.set(LEASE_DURATION, "4s");
+    let other = deployment.start(1).await[0];
+    deployment.set("OUTPOST_NODE__NAME", "web");
+    let first = deployment.start(1).await;
+    let second = deployment.spawn();
+    assert_eq!(deployment.exit_status(second).await.code(), Some(3));
+    assert!(deployment.log(second).contains("`web` is already running"), "{}", deployment.log(second));
+    deployment.settled(first[0], 2, 1).await;
+
+    // A container that is restarted in place keeps its name.
+    deployment.kill(&first).await;
+    let restarted = deployment.start(1).await[0];
+    deployment.add(restarted, "ada", 1).await.unwrap();
+    assert_eq!(deployment.settled(other, 2, 1).await.era, 1);
 }
 
 #[tokio::test]

@@ -58,7 +58,8 @@ fn text(cluster: &Cluster) -> String {
 
 /// Returns a warning if the cluster has fewer than three voters and therefore cannot tolerate the loss of one.
 pub(crate) fn note(cluster: &Cluster) -> Option<String> {
-    let end = "run at least 3 nodes with a data_dir for fault tolerance";
+    let nodes = if cluster.era > 0 { "nodes" } else { "nodes with a data_dir" };
+    let end = format!("run at least 3 {nodes} for fault tolerance");
     match cluster.voters.len() {
         0 => Some("no voters found; this node has not joined a cluster".to_owned()),
         1 => Some(format!("with only one voter, the placement log is not replicated; {end}")),

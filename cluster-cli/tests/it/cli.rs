@@ -492,6 +492,25 @@ pub(crate) async fn with_token(dir: &Path, scope: &str, settings: &[(&str, &str)
 }
 
 #[tokio::test]
+async fn generated_secret_authenticates_to_admin_api() {
+    let dir = tempfile::tempdir().unwrap();
+    let generate = async || output(outpost(&["secret", "generate"]).spawn().unwrap()).await.ok();
+    let secret = generate().await;
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("cluster.secret", &secret);
+    let shop = Shop { node: shop::app().start(&sources).await.unwrap() };
+    let file = dir.path().join("shop.secret");
+    std::fs::write(&file, &secret).unwrap();
+    shop.until(&["status", "--secret-file", file.to_str().unwrap()], "1 ready").await;
+
+    let with_variable = async |secret: &str| {
+        output(shop.command(&["status"]).env("OUTPOST_CLUSTER__SECRET", secret).spawn().unwrap()).await
+    };
+    assert!(with_variable(&secret).await.ok().contains("1 ready"));
+    assert!(with_variable(&generate().await).await.failed(4).contains("certificate"));
+    assert!(!with_variable("sesame").await.failed(2).contains("sesame"));
+}
+
+#[tokio::test]
 async fn token_authenticates_to_admin_api() {
     let dir = tempfile::tempdir().unwrap();
     let (shop, token, bad) = with_token(dir.path(), "operate", &[]).await;

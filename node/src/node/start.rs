@@ -33,7 +33,7 @@ use super::{
     readiness::Readiness,
     store::{self, StorageBackends},
     stuck::Evacuation,
-    succession::Succession,
+    succession::{self, Succession},
 };
 use crate::{
     broadcast::hub::BroadcastHub,
@@ -260,14 +260,9 @@ impl<'a> Startup<'a> {
         let workers = &self.runtimes.workers;
         let mut incoming = workers.enter(|| port.listen())?;
         self.phase.send_replace(NodePhase::Standby);
-        tracing::info!("standing by to take over at the first request");
-        let requesting = async {
-            workers.around(incoming.wait_for_request()).await;
-            succession.request_takeover().await
-        };
         tokio::select! {
             result = waiting => result?,
-            never = requesting => match never {},
+            never = succession.take_over(workers.around(incoming.wait_for_request())) => match never {},
         }
         self.phase.send_replace(NodePhase::Joining);
         Ok(IngressPort::Listening(incoming))
@@ -293,13 +288,17 @@ impl<'a> Startup<'a> {
         listener: TcpListener,
         succession: Option<Arc<Succession>>,
     ) -> Result<Cluster, StartError> {
+        let store = self.runtimes.workers.around(self.storage.reach()).await;
+        if let (None, Some(Ok(_)), Some(database)) = (&succession, &store, &self.storage.database) {
+            self.runtimes.workers.around(succession::check_unclaimed(database)).await?;
+        }
         let joiner = Joiner {
             application: &self.app.name,
             version: &self.app.version,
             cluster: cluster_name(self.app, self.settings),
             settings: self.settings,
             declaration: self.modules.declaration.clone(),
-            store: self.runtimes.workers.around(self.storage.reach()).await,
+            store,
             database: self.storage.store.as_ref().map(|store| Arc::clone(&store.database)),
             succession,
             credentials: self.credentials.clone(),

@@ -15,7 +15,14 @@ mod heartbeat;
 mod silence;
 mod takeover;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use outpost_identity::secret::ClusterSecret;
 use outpost_placement::State;
@@ -102,6 +109,8 @@ pub(crate) struct Succession {
     start_timeout: Duration,
     /// Cancelled when a new node asks this one to make way for it.
     pub(super) takeover: CancellationToken,
+    /// Whether this node has been ready to take over, and may therefore be holding requests.
+    has_stood_by: AtomicBool,
 }
 
 impl Succession {
@@ -131,6 +140,7 @@ impl Succession {
             lease: settings.cluster.lease_duration.get(),
             start_timeout: settings.node.start_timeout.get(),
             takeover: CancellationToken::new(),
+            has_stood_by: AtomicBool::new(false),
         };
         let table = &succession.table;
         // Schema statements share a connection with the modules, so it should be driven by their threads.
@@ -210,6 +220,7 @@ impl Succession {
                 match self.assess(&record, &mut timer).await {
                     ClusterStatus::Gone => version = record.version,
                     ClusterStatus::Running => {
+                        self.check_peers(&record, address).await?;
                         let bootstrap = Bootstrap::Join { cluster: record.version.cluster, copied: record.state_index };
                         return Ok((bootstrap, record.addresses));
                     }
@@ -230,6 +241,30 @@ impl Succession {
             if let Some(state) = self.found(&version, address).await? {
                 return Ok((Bootstrap::Found(state), Vec::new()));
             }
+        }
+    }
+
+    /// Checks that joining the record's cluster can succeed, and won't disrupt it.
+    async fn check_peers(&self, record: &ClusterRecord, own: SocketAddr) -> Result<(), StartError> {
+        let others: Vec<SocketAddr> = record.addresses.iter().copied().filter(|address| *address != own).collect();
+        let deadline = Instant::now() + self.lease;
+        loop {
+            let names = self.probe.responders(&others).await;
+            if names.is_empty() && self.has_stood_by.load(Relaxed) {
+                return Err(StartError::Evicted("another node has taken over first".to_owned()));
+            }
+            // Peers would stop talking to the other process as soon as they heard of this one, even if it is the leader.
+            if !names.iter().any(|name| name == self.node.as_str()) {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(StartError::Cluster(format!(
+                    "a node named `{}` is already running in this cluster; give each node a unique `node.name`, or \
+                     remove that setting to have one generated",
+                    self.node
+                )));
+            }
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -353,6 +388,18 @@ impl Succession {
             );
         }
     }
+}
+
+/// Keeps a node that is not diskless, such as one whose secret is missing, away from a diskless cluster's data.
+///
+/// Store errors are ignored, since such a node must be able to start during an outage. The fence still protects the data.
+pub(super) async fn check_unclaimed(database: &Arc<StoreDatabase>) -> Result<(), StartError> {
+    let Ok(Some(name)) = ClusterTable(Arc::clone(database)).owner().await else { return Ok(()) };
+    Err(StartError::Store(format!(
+        "the store at {} belongs to the diskless cluster `{name}`; set `cluster.secret` and remove `node.data_dir` to \
+         join it, or use another database. See also \"Taking over a database\" in docs/deployment.md",
+        database.display_url
+    )))
 }
 
 fn list(addresses: &[SocketAddr]) -> String {

@@ -38,11 +38,7 @@ use futures_util::FutureExt as _;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{
-    config::IngressSettings,
-    machine::Runtimes,
-    security::Acceptor,
-};
+use crate::{config::IngressSettings, machine::Runtimes, security::Acceptor};
 use client_admission::accept;
 use connection::ConnectionContext;
 pub(crate) use frontend::Frontend;

@@ -112,6 +112,13 @@ impl ClusterTable {
         }))
     }
 
+    /// Returns the name of the cluster that has claimed the store, if any. This doesn't open a dedicated connection.
+    pub(crate) async fn owner(&self) -> Result<Option<String>, StoreError> {
+        const READ: &str = "SELECT name FROM outpost_cluster WHERE secret_id <> ''";
+        let read = Statement { kind: StatementKind::Background, ..statement(READ, Vec::new()) };
+        Ok(self.0.with_timeout(self.0.engine.query(read)).await?.pop().map(|mut row| row.text()))
+    }
+
     /// Reads the copy of the cluster state. Returns `None` if the record is no longer at `version`.
     pub(crate) async fn read_state(&self, version: &RecordVersion) -> Result<Option<State>, StoreError> {
         const READ: &str = "SELECT state FROM outpost_cluster WHERE id = 1 AND cluster = $1 AND heartbeat = $2";
@@ -168,7 +175,8 @@ impl ClusterTable {
 
     /// Asks `cluster` to shut down. The request expires after a few heartbeats, in case its sender goes away.
     pub(crate) async fn request_takeover(&self, cluster: &str) -> Result<bool, StoreError> {
-        const REQUEST: &str = "UPDATE outpost_cluster SET takeover_until = heartbeat + 16 WHERE id = 1 AND cluster = $1";
+        const REQUEST: &str =
+            "UPDATE outpost_cluster SET takeover_until = heartbeat + 16 WHERE id = 1 AND cluster = $1";
         self.update(REQUEST, vec![cluster.into()]).await
     }
 

@@ -44,7 +44,7 @@ pub(super) struct Deployment {
 
 struct Instance {
     child: Child,
-    secret: ClusterSecret,
+    secret: Option<ClusterSecret>,
     ingress: SocketAddr,
     admin: SocketAddr,
     health: SocketAddr,
@@ -72,7 +72,7 @@ impl Deployment {
         command.args(["--set", &format!("health.listen={health}")]);
         let log = File::create(self.dir.path().join(format!("{number}.log"))).unwrap();
         command.current_dir(self.dir.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true);
-        let secret = ClusterSecret::parse(&self.environment["OUTPOST_CLUSTER__SECRET"]).unwrap();
+        let secret = ClusterSecret::parse(&self.environment["OUTPOST_CLUSTER__SECRET"]).ok();
         self.instances.push(Instance { child: command.spawn().unwrap(), secret, ingress, admin, health });
         number
     }
@@ -148,7 +148,7 @@ impl Deployment {
     }
 
     pub(super) fn admin(&self, number: usize) -> AdminClient<Channel> {
-        self.admin_with(number, &self.instances[number].secret)
+        self.admin_with(number, self.instances[number].secret.as_ref().unwrap())
     }
 
     pub(super) fn admin_with(&self, number: usize, secret: &ClusterSecret) -> AdminClient<Channel> {

@@ -26,7 +26,8 @@
 //! eligible. A node that created an in-memory cluster remains its sole voter until three other nodes can take over.
 //!
 //! **In a diskless cluster, every node is eligible, and no voter is expected to return.** A voter that is shutting down
-//! or has died is therefore always removed, even if the set has to shrink.
+//! or has died is therefore always removed, even if the set has to shrink. Nodes that are dedicated to a pool come and go
+//! in groups, so they are only promoted if no other nodes remain.
 //!
 //! The leader does not remove itself if another voter can take over. Instead, it first transfers leadership: it stops
 //! accepting entries, and the chosen voter starts an election as soon as its log is up to date (D. Ongaro, *Consensus:
@@ -47,7 +48,10 @@ use openraft::{
     errors::{ClientWriteError, Fatal, RaftError},
 };
 use outpost_placement::{Assignment, Hosting, State};
-use outpost_proto::id::{Incarnation, NodeId, ParseNodeIdError, RaftId};
+use outpost_proto::{
+    id::{Incarnation, NodeId, ParseNodeIdError, RaftId},
+    keys::labels,
+};
 use tokio::time::{Instant, error::Elapsed, sleep, timeout};
 use tracing::{debug, warn};
 
@@ -55,7 +59,7 @@ use super::{
     shared::SharedState,
     types::{RaftMember, RaftTypes},
 };
-use crate::membership::Lifecycle;
+use crate::membership::{Lifecycle, Member};
 
 /// Maximum number of entries by which a learner may lag and still be promoted to voter.
 const MAX_LAG: u64 = 16;
@@ -413,6 +417,9 @@ fn observe(shared: &SharedState, since: &mut NodeTimers, now: Instant) -> Autopi
         names.entry(member.raft_id).or_insert_with(|| Some(node.clone()));
     }
 
+    let is_dedicated = |member: &Member| state.is_diskless() && member.labels.contains_key(labels::DEDICATED);
+    let has_regular_nodes = members.values().any(|it| it.alive && !it.shutting_down && !is_dedicated(it));
+
     let mut nodes = BTreeMap::new();
     for (raft_id, node) in names {
         let me = raft_id == shared.me();
@@ -437,7 +444,8 @@ fn observe(shared: &SharedState, since: &mut NodeTimers, now: Instant) -> Autopi
         let owned = node.as_ref().map(|node| exclusive_assignments(&state, node)).unwrap_or_default();
         let hosts = !owned.is_empty();
         let moves = owned.iter().any(|assignment| assignment.movement().is_some());
-        let fit = persistent && !retired && member.as_ref().is_some_and(|member| member.cluster == cluster);
+        let may_vote = |member: &Member| member.cluster == cluster && !(is_dedicated(member) && has_regular_nodes);
+        let fit = persistent && !retired && member.as_ref().is_some_and(|member| may_vote(member));
         // A node that still renews its lease is not dead, regardless of what gossip says.
         let renews = node.as_ref().zip(record).is_some_and(|(node, record)| {
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };

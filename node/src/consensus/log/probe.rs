@@ -3,7 +3,10 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost_proto::{cluster::v1::{HelloRequest, HelloResponse}, id::NodeId};
+use outpost_proto::{
+    cluster::v1::{HelloRequest, HelloResponse},
+    id::NodeId,
+};
 use tokio::sync::watch;
 
 use super::peers::{PeerConnections, response_within};
@@ -32,9 +35,9 @@ impl LeaderProbe {
         self.greet(addresses).await.any(|hello| hello.cluster == cluster && hello.grants_leases)
     }
 
-    /// Returns `true` if a node responds at one of the addresses.
-    pub(crate) async fn is_reachable(&self, addresses: &[SocketAddr]) -> bool {
-        self.greet(addresses).await.next().is_some()
+    /// Returns the names of the nodes that respond at the addresses.
+    pub(crate) async fn responders(&self, addresses: &[SocketAddr]) -> Vec<String> {
+        self.greet(addresses).await.map(|hello| hello.node).collect()
     }
 
     async fn greet(&self, addresses: &[SocketAddr]) -> impl Iterator<Item = HelloResponse> {

@@ -147,7 +147,7 @@ impl Joiner<'_> {
         let settled = self.spawn_leader(&view, &mut tasks);
         tasks.spawn(announce_clock(log.clock_problem(), membership.clone()).boxed());
         let reporting = tasks.spawn(report_wait(view.clone(), waiting).boxed());
-        let cluster = joined(&log).await?;
+        let cluster = joined(&log, self.settings.cluster.bootstrap_timeout.get()).await?;
         if let Err(error) = membership.update(|own| own.cluster = cluster) {
             tracing::warn!(%error, "failed to gossip cluster ID");
         }
@@ -460,6 +460,8 @@ impl Joiner<'_> {
                     for Incompatibility { problem, allowed_by } in allowed {
                         tracing::warn!(problem, %allowed_by, "accepting incompatible change listed in `cluster.allow_incompatible`");
                     }
+                    // The response can overtake our own copy of the state, whose lineage determines where data is stored.
+                    states.wait_for(|state| !state.cluster.is_empty()).await.map_err(cluster_error)?;
                     return Ok(index);
                 }
                 Ok(Err(Rejection::StaleCompatCheck { index, .. })) => {
@@ -569,11 +571,15 @@ async fn announce_clock(mut problem: watch::Receiver<Option<String>>, membership
 }
 
 /// Waits until this node is a member of a cluster, and returns the cluster ID.
-async fn joined(log: &Log) -> Result<String, StartError> {
+async fn joined(log: &Log, limit: Duration) -> Result<String, StartError> {
     let mut cluster = log.cluster();
     tokio::select! {
         id = cluster.wait_for(|id| !id.is_empty()) => Ok(id.map_err(cluster_error)?.clone()),
         reason = log.ended() => Err(cluster_error(reason)),
+        () = sleep(limit) => Err(cluster_error(format!(
+            "found no cluster within {limit:?} (`cluster.bootstrap_timeout`): {}",
+            log.status()
+        ))),
     }
 }
 

@@ -10,9 +10,9 @@
 //! ```
 //!
 //! The old node stops as it would on a signal, so a takeover is an ordinary succession and INV-28 does not depend on
-//! anything in this module. A restarted process never asks for a takeover, which keeps two nodes from taking turns.
+//! anything in this module. A process that has made way never asks for a takeover, so two nodes can't take turns.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{convert::Infallible, future::pending, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +52,7 @@ impl Succession {
         let mut next_report = Instant::now() + self.lease / 4;
         loop {
             let Some(record) = self.retry(|| self.table.read()).await? else { return Ok(()) };
-            if record.addresses.len() != 1 || self.probe.is_reachable(&record.addresses).await {
+            if record.addresses.len() != 1 || !self.probe.responders(&record.addresses).await.is_empty() {
                 return Ok(());
             }
             if Instant::now() >= next_report {
@@ -67,8 +67,11 @@ impl Succession {
         }
     }
 
-    /// Keeps asking the cluster to shut down.
-    pub(in crate::node) async fn request_takeover(&self) -> Infallible {
+    /// Keeps asking the cluster to shut down, once `first_request` has completed.
+    pub(in crate::node) async fn take_over(&self, first_request: impl Future<Output = ()>) -> Infallible {
+        tracing::info!("standing by to take over at the first request");
+        self.has_stood_by.store(true, Relaxed);
+        first_request.await;
         tracing::info!("received a request; asking the running node to stop");
         loop {
             // If the store is down, `wait_while_isolated` reports it.

@@ -44,8 +44,8 @@ pub(super) enum PgConnectError {
     #[error("connection attempt timed out after {0:?} (`connect_timeout`)")]
     TimedOut(Duration),
     #[error(
-        "the server's certificate is not signed by a trusted CA; specify the CA certificate with `sslrootcert=FILE` in \
-         `store.url`, or use `sslmode=require` to encrypt the connection without verifying the server"
+        "the server's certificate is not signed by a trusted CA; specify the CA certificate with `store.ca_file` or with \
+         `sslrootcert=FILE` in `store.url`, or use `sslmode=require` to encrypt the connection without verifying the server"
     )]
     UnknownIssuer,
     #[error("the server's certificate is not signed by a CA in `{}` (`sslrootcert`)", .0.display())]
@@ -88,7 +88,7 @@ pub(super) enum PgAddress {
 impl PgServer {
     /// Parses a libpq connection URL.
     pub(in crate::store) fn new(settings: &StoreSettings) -> Result<Self, UrlError> {
-        let url = Arc::new(PgUrl::parse(settings.url.expose())?);
+        let url = Arc::new(PgUrl::parse(settings.url.expose(), settings.ca_file.clone())?);
         Ok(Self { url, password_file: settings.password_file.clone() })
     }
 

@@ -31,11 +31,8 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
     let setup = nodes(2)
         .set("store.password_file", password.to_str().unwrap())
         .set_on("n1", "store.url", &format!("{url}?sslmode=verify-full"))
-        .set_on(
-            "n2",
-            "store.url",
-            &format!("{url}?sslrootcert={}", authority.write("root.pem", authority.pem()).display()),
-        );
+        .set_on("n2", "store.url", &url)
+        .set_on("n2", "store.ca_file", authority.write("root.pem", authority.pem()).to_str().unwrap());
     let cluster = setup.start(|| app(DURABLE(counter(&Arc::default(), PLAIN)))).await;
     let explained =
         cluster.any_admin().explain(ExplainRequest { module: "counter".to_owned() }).await.unwrap().into_inner();

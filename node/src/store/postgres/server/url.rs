@@ -85,13 +85,15 @@ pub(super) enum PgHost {
 }
 
 impl PgUrl {
-    pub(super) fn parse(url: &str) -> Result<Self, UrlError> {
+    /// Parses a URL. `ca_file` is the default for its `sslrootcert` option.
+    pub(super) fn parse(url: &str, ca_file: Option<PathBuf>) -> Result<Self, UrlError> {
         let rest = url.strip_prefix("postgres://").or(url.strip_prefix("postgresql://")).ok_or(UrlError::Syntax)?;
         let mut options = PgOptions::new();
         let rest = parse_credentials(rest, &mut options)?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         parse_location(location, &mut options)?;
         parse_query(query, &mut options)?;
+        options.tls.root = options.tls.root.or(ca_file);
 
         let hosts = hosts(&options)?;
         let tls = tls_settings(&options, &hosts)?;

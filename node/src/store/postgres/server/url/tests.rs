@@ -4,12 +4,12 @@ use super::*;
 
 #[track_caller]
 fn parse(url: &str) -> PgUrl {
-    PgUrl::parse(url).unwrap_or_else(|error| panic!("{url}: {error}"))
+    PgUrl::parse(url, None).unwrap_or_else(|error| panic!("{url}: {error}"))
 }
 
 #[track_caller]
 fn error(url: &str) -> String {
-    PgUrl::parse(url).expect_err(url).to_string()
+    PgUrl::parse(url, None).expect_err(url).to_string()
 }
 
 #[test]
