@@ -74,6 +74,8 @@ pub enum SafetyRule {
     CallEndsInReply,
     /// The store skips the change of an attempt whose call has already ended with a reply.
     FailureRemovesCall,
+    /// A diskless node only serves durable entities while the store accepts its heartbeats.
+    EntitiesNeedStoreLease,
 }
 
 #[cfg(not(outpost_simulation))]

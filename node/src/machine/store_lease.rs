@@ -7,7 +7,11 @@ use std::sync::{
 
 use tokio::sync::watch;
 
-use super::{clock::CoarseInstant, lease_end::LeaseExpiry};
+use super::{
+    clock::CoarseInstant,
+    lease_end::LeaseExpiry,
+    probes::{self, SafetyRule},
+};
 
 /// The lease that a diskless node gets from each heartbeat that the store accepts.
 ///
@@ -28,7 +32,7 @@ pub(crate) struct StoreLease {
 impl StoreLease {
     #[inline]
     pub(crate) fn is_valid(&self) -> bool {
-        self.expiry.is_valid()
+        self.expiry.is_valid() || probes::is_broken(SafetyRule::EntitiesNeedStoreLease)
     }
 
     /// Returns `true` if the lease has expired because heartbeats are failing.

@@ -52,7 +52,7 @@ impl NodeTls {
     pub(crate) fn load(settings: &Settings, cluster: &str) -> Result<Self, TrustError> {
         let trust = &settings.trust;
         let (Some(certificate), Some(key), Some(ca)) = (&trust.certificate, &trust.key, &trust.ca) else {
-            return match settings.cluster.secret() {
+            return match settings.cluster.credential_secret() {
                 Some(secret) => Self::derive(secret, &settings.node.name),
                 None => Ok(Self::default()),
             };

@@ -43,6 +43,7 @@ pub mod site;
 pub mod state;
 pub mod status;
 pub mod store;
+mod succession;
 
 /// The generated code.
 #[allow(

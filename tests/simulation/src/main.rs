@@ -96,6 +96,9 @@ struct Options {
     /// Instead of injecting faults, block all shared worker threads on every node.
     #[arg(long)]
     hog: bool,
+    /// Run nodes without disks, and inject faults that cause their cluster to be replaced.
+    #[arg(long, conflicts_with_all = ["hog", "with", "only"])]
+    diskless: bool,
 }
 
 /// Safety rules that can be disabled with `--break`.
@@ -153,6 +156,8 @@ enum Broken {
     LostReply,
     /// Commit an attempt that finishes after its call was reported as failed.
     LateEffect,
+    /// Keep serving durable entities while heartbeats to the store are failing. Requires `--diskless`.
+    NoStoreLease,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -192,12 +197,21 @@ impl Options {
             Broken::TwoHolders => SafetyRule::UniqueValueHasOneHolder,
             Broken::LostReply => SafetyRule::CallEndsInReply,
             Broken::LateEffect => SafetyRule::FailureRemovesCall,
+            Broken::NoStoreLease => SafetyRule::EntitiesNeedStoreLease,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,
             Extra::Mute => Fault::Mute,
         });
-        Plan { seed, seconds: self.seconds, broken, with: with.collect(), only: self.only.clone(), hog: self.hog }
+        Plan {
+            seed,
+            seconds: self.seconds,
+            broken,
+            with: with.collect(),
+            only: self.only.clone(),
+            hog: self.hog,
+            diskless: self.diskless,
+        }
     }
 
     /// Converts the options back into command-line arguments.
@@ -211,6 +225,7 @@ impl Options {
             written.extend(["--break".to_owned(), name]);
         }
         written.extend(self.hog.then(|| "--hog".to_owned()));
+        written.extend(self.diskless.then(|| "--diskless".to_owned()));
         for extra in &self.with {
             if let Some(name) = name(&|| extra.to_possible_value()) {
                 written.extend(["--with".to_owned(), name]);

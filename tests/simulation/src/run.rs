@@ -32,11 +32,11 @@ use crate::{
     shards,
     shards::RollbackStats,
     site::{Ended, NodeSample, SimNode},
-    status, store,
+    status, store, succession,
 };
 
 /// A second, in nanoseconds.
-const SECOND: u64 = 1000 * MS;
+pub(crate) const SECOND: u64 = 1000 * MS;
 /// Time allowed for the cluster to start.
 const BEGIN: u64 = 60 * SECOND;
 /// Time allowed for the cluster to recover (INV-6).
@@ -68,6 +68,8 @@ pub struct Plan {
     pub only: Vec<Fault>,
     /// Whether the only fault is a module that blocks all workers on every node.
     pub hog: bool,
+    /// Whether to simulate diskless nodes, with faults that cause their cluster to be replaced.
+    pub diskless: bool,
 }
 
 /// Statistics on calls queued for a module.
@@ -305,9 +307,7 @@ impl World {
                 );
             }
         }
-        if let Some(panic) = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            book::violation("no panic", panic);
-        }
+        report_panic();
     }
 
     fn check_status(&mut self) {
@@ -395,6 +395,9 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(panic.to_string());
     }));
     simulation::break_rule(plan.broken);
+    if plan.diskless {
+        return succession::run(plan, data);
+    }
     indexes::configure(plan.broken);
     reply_checks::configure(plan.broken);
     simulation::watch(ProbeHooks { calls: book::hops, responses: book::passes });
@@ -538,7 +541,7 @@ fn scenario(
 }
 
 /// Returns `true` if no invariant has been violated so far.
-fn fine() -> bool {
+pub(crate) fn fine() -> bool {
     book::first_violation().is_none()
 }
 
@@ -589,6 +592,12 @@ fn recover(world: &mut World, chaos: &mut Chaos, report: &mut Report) {
         }
     }
     tracing::info!("cluster recovered");
+}
+
+pub(crate) fn report_panic() {
+    if let Some(panic) = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        book::violation("no panic", panic);
+    }
 }
 
 fn report_reply_violation() {

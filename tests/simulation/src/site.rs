@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{ConfigSources, simulation::NodeInspector};
+use outpost::{ConfigSources, NodeFailure, simulation::NodeInspector};
 use outpost_proto::admin::v1::{
     AbortMoveRequest, ApplyRequest, Document, MoveRequest, SplitRequest, admin_client::AdminClient,
 };
@@ -21,7 +21,7 @@ use crate::{
     clients,
     machine::{Machine, Names},
     network::{MS, NetworkHandle},
-    shards,
+    shards, succession,
 };
 
 /// The ingress port.
@@ -89,6 +89,8 @@ pub struct SimNode {
     pub changes_address: bool,
     /// Whether the data directory will be wiped on restart.
     pub loses_data: bool,
+    /// Whether the node has no data directory, and runs the application from the `succession` module.
+    pub is_diskless: bool,
     /// End time and kind of the current pause, if any.
     pub pause: Option<(u64, PauseKind)>,
     running: Rc<Running>,
@@ -131,6 +133,7 @@ impl SimNode {
             stops: false,
             changes_address: false,
             loses_data: false,
+            is_diskless: false,
             pause: None,
             running: Rc::default(),
             address_changes: 0,
@@ -177,7 +180,7 @@ impl SimNode {
         book::begins(&self.name);
         let running = Rc::clone(&self.running);
         let sources = self.sources();
-        let app = app::app(&self.data_dir);
+        let app = if self.is_diskless { succession::app() } else { app::app(&self.data_dir) };
         self.machine.start(move || async move {
             let node = match app.start(&sources).await {
                 Ok(node) => node,
@@ -192,7 +195,7 @@ impl SimNode {
                 () = running.stop.notified() => None,
             };
             match failure {
-                None => {
+                None | Some(NodeFailure::Takeover) => {
                     node.stop().await;
                     running.observer.take();
                     running.ended.replace(Some(Ended::Stopped));
@@ -208,14 +211,19 @@ impl SimNode {
 
     fn sources(&self) -> ConfigSources {
         let ip = self.ip();
-        let sources = ConfigSources::default()
+        let mut sources = ConfigSources::default()
             .set("node.name", &self.name)
-            .set("node.data_dir", &self.data_dir.display().to_string())
             .set("ingress.listen", &format!("{ip}:{INGRESS}"))
             .set("ingress.allow_plaintext", "true")
             .set("admin.listen", &format!("127.0.0.1:{ADMIN}"))
             .set("cluster.listen", &format!("{ip}:{CLUSTER}"))
             .set("cluster.allow_plaintext", "true");
+        if !self.is_diskless {
+            sources = sources.set("node.data_dir", &self.data_dir.display().to_string());
+        } else if self.index.is_multiple_of(2) {
+            // Some platforms give each process a new name, and others reuse the name of a restarted container.
+            sources = sources.set("node.name", &format!("{}-{:04x}", self.name, rand::random::<u16>()));
+        }
         self.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value))
     }
 

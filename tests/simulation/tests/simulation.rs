@@ -64,6 +64,12 @@ fn invariants_hold_under_store_faults() {
     }
 }
 
+#[test]
+fn diskless_clusters_are_replaced_safely() {
+    let output = simulate(&["run", "--diskless", "--seeds", "8"]);
+    assert!(output.status.success(), "{}", text(&output));
+}
+
 /// `.ci/slow hog` runs the same scenario for an hour.
 #[test]
 fn blocked_workers_do_not_expire_leases() {
@@ -122,6 +128,7 @@ fn simulation_detects_each_broken_rule() {
         ("two-holders", FEW, ["INV-22, two holders"; 2]),
         ("lost-reply", FEW, ["INV-25, lost reply"; 2]),
         ("late-effect", FEW, ["INV-26, late effect"; 2]),
+        ("no-store-lease --diskless", SEEDS, ["INV-28, stale state"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();
