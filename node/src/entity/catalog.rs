@@ -157,7 +157,7 @@ fn describe_reminders(key: &Key, encoded: &[u8], selection: &DeliverySelector) -
 #[async_trait::async_trait]
 impl StoreAdmin for StoreCatalog {
     async fn entities(&self, recorded: Option<&str>, request: &EntitiesRequest) -> Result<EntitiesResponse, BoxError> {
-        self.store.era_of(recorded)?;
+        self.store.check_identity(recorded)?;
         let mut page = self.page(request).await?;
         if let Some(browser) = &self.browser
             && request.with_rows
@@ -168,7 +168,7 @@ impl StoreAdmin for StoreCatalog {
     }
 
     fn browser(&self, recorded: Option<&str>) -> Result<Option<&dyn DataBrowser>, BoxError> {
-        self.store.era_of(recorded)?;
+        self.store.check_identity(recorded)?;
         Ok(self.browser.as_ref().map(|browser| browser as &dyn DataBrowser))
     }
 
@@ -178,7 +178,7 @@ impl StoreAdmin for StoreCatalog {
         scope: PrefixScope,
         clock: ClusterClock,
     ) -> Result<Box<dyn PrefixAdmin>, BoxError> {
-        self.store.era_of(recorded)?;
+        self.store.check_identity(recorded)?;
         Ok(Box::new(StorePrefixes::new(&self.store, scope, clock)))
     }
 
@@ -188,7 +188,7 @@ impl StoreAdmin for StoreCatalog {
         selection: &DeliverySelector,
         limit: usize,
     ) -> Result<DeliveriesResponse, BoxError> {
-        self.store.era_of(recorded)?;
+        self.store.check_identity(recorded)?;
         Ok(self.list(selection, limit).await?)
     }
 }

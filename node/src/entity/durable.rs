@@ -267,7 +267,7 @@ impl<T: EntityState> DurableMap<T> {
 
     fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<EntityCell<T>>, Status>> + Send {
         async move {
-            if self.0.storage.as_ref().is_some_and(|storage| storage.rows.era().is_none()) {
+            if self.0.storage.as_ref().is_some_and(|storage| storage.rows.reset_count().is_none()) {
                 return Err(Status::failed_precondition(NOT_ACTIVATED));
             }
             key_field::check("key", key.as_bytes())?;

@@ -243,8 +243,9 @@ impl EntityStorage {
 
     fn record_failure(&self, key: &Key, operation: StoreOperation, error: &dyn Display) {
         // An instance that is being replaced would never get to clear the problem.
-        let era = self.rows.node.condition().borrow().era;
-        let is_outdated = self.rows.era().is_some_and(|own| own != era) || self.context.tasks.replacement().is_some();
+        let reset_count = self.rows.node.condition().borrow().reset_count;
+        let is_outdated =
+            self.rows.reset_count().is_some_and(|own| own != reset_count) || self.context.tasks.replacement().is_some();
         // An outage is reported once for the whole node, rather than for every key that it affects.
         if !is_outdated && !self.rows.node.is_unreachable() {
             self.health.failed(key, operation, error);
@@ -412,7 +413,7 @@ impl EntityStorage {
         let mut conditions = self.rows.node.condition();
         loop {
             let condition = conditions.borrow_and_update().clone();
-            if self.rows.era() != Some(condition.era) {
+            if self.rows.reset_count() != Some(condition.reset_count) {
                 self.context.tasks.renew("the store was restored or replaced");
             }
             match &condition.outage {

@@ -127,7 +127,7 @@ pub(super) async fn run(
 ) {
     let lineage = log.current_state().lineage().to_owned();
     let recorded = log.state().borrow().store.as_ref().map(|store| store.id.clone());
-    if let Err(StoreError::Rejected(problem)) = store.era_of(recorded.as_deref()) {
+    if let Err(StoreError::Rejected(problem)) = store.check_identity(recorded.as_deref()) {
         tracing::error!("cannot host durable modules: {problem}");
     }
     // Polled first, so that the store knows the cluster's choice before it commits anything.

@@ -36,8 +36,8 @@ pub(crate) struct FencingToken {
     pub(crate) shard: ModuleName,
     /// The value that the shard's fence must contain for writes to be accepted.
     pub(crate) token: String,
-    /// The store's [era](super::condition::StoreCondition::era) at the time the instance raised the fence.
-    pub(crate) era: u64,
+    /// The store's [reset count](super::condition::StoreCondition::reset_count) at the time the instance raised the fence.
+    pub(crate) reset_count: u64,
 }
 
 /// The stored representation of an entity.
@@ -266,7 +266,11 @@ mod tests {
     #[test]
     fn instances_of_same_shard_use_separate_tokens() {
         let fencing_token = |token: &str| {
-            Arc::new(FencingToken { shard: ModuleName::parse("cart").unwrap(), token: token.to_owned(), era: 0 })
+            Arc::new(FencingToken {
+                shard: ModuleName::parse("cart").unwrap(),
+                token: token.to_owned(),
+                reset_count: 0,
+            })
         };
         let former = fencing_token("blue 4 n1@1");
         let present = fencing_token("blue 5 n1@1");

@@ -96,7 +96,7 @@ impl Committer {
 
     /// Checks that the store has not been restored or replaced since the token's fence was raised.
     pub(super) fn check(&self, fencing_token: &FencingToken) -> Result<(), StoreError> {
-        if fencing_token.era != self.condition.borrow().era {
+        if fencing_token.reset_count != self.condition.borrow().reset_count {
             return Err(StoreError::Rejected("the store was restored or replaced".to_owned()));
         }
         Ok(())
@@ -228,7 +228,7 @@ impl Committer {
         }
         self.condition.send_modify(|condition| {
             condition.revision += 1;
-            condition.era += u64::from(has_lost_batch);
+            condition.reset_count += u64::from(has_lost_batch);
             condition.losses += u64::from(stored.position < confirmed.last_change);
         });
     }

@@ -20,7 +20,7 @@ pub(crate) struct StoreCondition {
     pub(crate) outage: Option<String>,
     /// A counter that is incremented whenever the store is replaced or loses a batch from this node, which invalidates
     /// all loaded state.
-    pub(crate) era: u64,
+    pub(crate) reset_count: u64,
     /// A counter that is incremented whenever the store may have lost a commit from any node.
     ///
     /// Only the owner of an entity writes to it, so loaded entities remain valid. Outbox entries, however, are deleted
@@ -36,7 +36,7 @@ impl StoreCondition {
     pub(super) fn set_identity(&mut self, identity: &StoreIdentity) {
         let previous = self.identity.replace(identity.clone());
         if previous.is_some_and(|known| known.id != identity.id) {
-            self.era += 1;
+            self.reset_count += 1;
         }
     }
 }

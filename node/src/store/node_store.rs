@@ -167,16 +167,16 @@ impl NodeStore {
     }
 
     /// Checks that this node is connected to the same store as the rest of the cluster, and returns the store's current
-    /// era.
+    /// reset count.
     ///
     /// # Errors
     /// Returns an error if the node is connected to a different store or has not connected yet, or if the cluster has
     /// not recorded a store.
-    pub(crate) fn era_of(&self, recorded: Option<&str>) -> Result<u64, StoreError> {
-        let StoreCondition { identity, outage, era, .. } = &*self.condition.borrow();
+    pub(crate) fn check_identity(&self, recorded: Option<&str>) -> Result<u64, StoreError> {
+        let StoreCondition { identity, outage, reset_count, .. } = &*self.condition.borrow();
         let display_url = &self.database.display_url;
         match (identity.as_ref().map(|identity| &identity.id), recorded) {
-            (Some(id), Some(recorded)) if id == recorded => Ok(*era),
+            (Some(id), Some(recorded)) if id == recorded => Ok(*reset_count),
             (Some(id), Some(recorded)) => Err(StoreError::Rejected(format!(
                 "this node is connected to store {id} at {display_url}, but the cluster's data is in store \
                  {recorded}; run `outpost module describe MODULE` for details"
@@ -454,8 +454,8 @@ impl NodeStore {
             if !committer.is_ready() || self.commits.is_failing() || self.probes_writes.load(Relaxed) {
                 let _ = self.commit_empty_batch().await;
             }
-            let era = self.condition.borrow().era;
-            let fencing_token = Arc::new(FencingToken { shard: ModuleName::node(), token: String::new(), era });
+            let reset_count = self.condition.borrow().reset_count;
+            let fencing_token = Arc::new(FencingToken { shard: ModuleName::node(), token: String::new(), reset_count });
             let probe = EntityLookup { fencing_token, key: Key::new(""), call: None };
             if matches!(self.loads.submit(probe, 0).await, Err(StoreError::Rejected(_))) {
                 // The tables may have been dropped, so verify the store again.

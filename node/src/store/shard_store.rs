@@ -81,8 +81,8 @@ impl ShardStore {
         indexes: &[DeclaredIndex],
         has_unsaved: bool,
     ) -> Result<Activation, StoreError> {
-        let era = self.node.era_of(recorded)?;
-        let fencing_token = Arc::new(FencingToken { shard: self.shard.clone(), token: claim.token(), era });
+        let reset_count = self.node.check_identity(recorded)?;
+        let fencing_token = Arc::new(FencingToken { shard: self.shard.clone(), token: claim.token(), reset_count });
         let raised = self.node.raises.submit(claim, 0).await?;
         let numbers = raised.block * BLOCK_SIZE..(raised.block + 1) * BLOCK_SIZE;
         self.next_serial.store(numbers.start, SeqCst);
@@ -128,9 +128,9 @@ impl ShardStore {
         self.node.is_deleted(self.shard.module(), key)
     }
 
-    /// Returns the era in which the fence was raised.
-    pub(crate) fn era(&self) -> Option<u64> {
-        self.fencing_token.load().as_ref().map(|fencing_token| fencing_token.era)
+    /// Returns the reset count at which the fence was raised.
+    pub(crate) fn reset_count(&self) -> Option<u64> {
+        self.fencing_token.load().as_ref().map(|fencing_token| fencing_token.reset_count)
     }
 
     /// Reads the token that is currently stored in the shard's fence.
