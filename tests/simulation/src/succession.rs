@@ -37,7 +37,8 @@ use crate::{
     },
 };
 
-const KEYS: u32 = 6;
+/// One key for each node of the largest cluster.
+const KEYS: u32 = 5;
 /// Time allowed for the cluster to start or to recover.
 const RECOVER: u64 = 90 * SECOND;
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -55,8 +56,15 @@ enum Fault {
     Stranded,
 }
 
-const FAULTS: [Fault; 6] =
-    [Fault::Kill, Fault::Stop, Fault::Pause, Fault::Partition, Fault::StoreCutOff, Fault::Stranded];
+/// Each fault and its weight. Only `Stranded` can leave two clusters running at once, so it is the most common.
+const FAULTS: [(Fault, u32); 6] = [
+    (Fault::Kill, 1),
+    (Fault::Stop, 1),
+    (Fault::Pause, 1),
+    (Fault::Partition, 1),
+    (Fault::StoreCutOff, 1),
+    (Fault::Stranded, 3),
+];
 
 /// Returns an application with a single durable module.
 pub(crate) fn app() -> App {
@@ -80,7 +88,7 @@ impl KeyedTally for Shard {
     }
 }
 
-/// What the clients have observed.
+/// The responses that clients have received.
 #[derive(Debug, Default)]
 struct History {
     /// The longest list and the highest epoch of any response, by key.
@@ -110,13 +118,19 @@ impl History {
     }
 }
 
-/// Keeps reading and writing random keys through one node.
-async fn call(board: Arc<MachineEnv>, node: SocketAddr, history: Rc<RefCell<History>>) {
+/// Keeps reading random keys through one node, and writing to `own_key`.
+///
+/// A failed write evicts its entity from memory. If every node wrote to every key, a stranded cluster would soon have no
+/// stale state left to return.
+async fn call(board: Arc<MachineEnv>, node: SocketAddr, own_key: u32, history: Rc<RefCell<History>>) {
     let mut client = TallyClient::new(clients::channel(&board, node));
     for number in 0_u64.. {
         sleep(Duration::from_millis(rand::random_range(10..150))).await;
-        let key = rand::random_range(0..KEYS);
-        let id = if rand::random_ratio(1, 4) { format!("{}-{number}", node.ip()) } else { String::new() };
+        let (key, id) = if rand::random_ratio(1, 4) {
+            (own_key, format!("{}-{number}", node.ip()))
+        } else {
+            (rand::random_range(0..KEYS), String::new())
+        };
         let earlier = history.borrow().latest.get(&key).cloned().unwrap_or_default();
         history.borrow_mut().calls.sent += 1;
         match timeout(CALL_TIMEOUT, client.append(KeyedEntry { key, id, ..KeyedEntry::default() })).await {
@@ -156,11 +170,11 @@ impl World {
         clients.start(std::future::pending::<()>);
         let history = Rc::default();
         let mut nodes = Vec::new();
-        for index in 0..random.random_range(1..=5) {
+        for index in 0..random.random_range(1..=KEYS as usize) {
             let mut node = SimNode::new(index, &network, &names, data, &settings);
             node.is_diskless = true;
             node.machine.set_rate(random.random_range(0.98..1.02));
-            clients.spawn(call(Arc::clone(&clients.board), node.ingress(), Rc::clone(&history)));
+            clients.spawn(call(Arc::clone(&clients.board), node.ingress(), index as u32, Rc::clone(&history)));
             nodes.push(node);
         }
         let report = Report { seed, nodes: nodes.len(), ..Report::default() };
@@ -196,8 +210,10 @@ impl World {
 
     /// Injects a fault into a random group of nodes, and lets it last for up to three leases.
     fn disturb(&mut self) {
-        let fault = *FAULTS.choose(&mut self.random).expect("the list is not empty");
-        let duration = self.random.random_range(0..3 * self.lease / MS) * MS;
+        let (fault, _) =
+            *FAULTS.choose_weighted(&mut self.random, |(_, weight)| *weight).expect("weights are positive");
+        let shortest = if matches!(fault, Fault::Stranded) { self.lease } else { 0 };
+        let duration = self.random.random_range(shortest / MS..3 * self.lease / MS) * MS;
         let mut order: Vec<usize> = (0..self.nodes.len()).collect();
         order.shuffle(&mut self.random);
         let (group, others) = order.split_at(self.random.random_range(1..=order.len()));
