@@ -11,7 +11,7 @@ use tonic::{Code, Response, Status, Streaming, service::interceptor::Intercepted
 
 use crate::{
     args::common::NodeArgs,
-    connect::{self, AdminTarget, BearerToken, REQUEST_TIMEOUT, not_grpc},
+    connect::{AdminTarget, BearerToken, REQUEST_TIMEOUT, not_grpc},
     error::CliError,
     status::ServerError,
 };
@@ -127,7 +127,7 @@ impl Admin {
 
     /// Converts an error status from the admin API into a [`CliError`].
     pub(crate) fn error(&self, status: &Status) -> CliError {
-        if let Some(unreachable) = not_grpc(&self.node.address, &connect::AddressSource::Node, status) {
+        if let Some(unreachable) = not_grpc(&self.node.address, &self.node.source(), status) {
             return unreachable.into();
         }
         let response = ServerError::new(status, None);

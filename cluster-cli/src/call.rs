@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &CallArgs, out: &mut Output) -> Result<(), CliErro
         let node = AdminTarget::of(&args.node).await?;
         node.bearer().add_to(&mut metadata);
         let channel = node.connect().await?;
-        (node.address.clone(), connect::AddressSource::Node, node.into_tunnel(), channel)
+        (node.address.clone(), node.source(), node.into_tunnel(), channel)
     } else {
         let (address, from, tunnel) = server(args).await?;
         let channel = connect(&address, &from, Some(&args.tls)).await?;

@@ -51,6 +51,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum AddressSource {
     /// The `--node` flag or its default.
     Node,
+    /// The `--node` flag or its default, after the node has presented a valid certificate.
+    VerifiedNode,
     /// The `--address` flag.
     Address,
     /// The ingress address reported by the node at the given admin address.
@@ -208,6 +210,11 @@ impl AdminTarget {
     /// Consumes the target and returns its tunnel, which must be kept alive while the connection is in use.
     pub(crate) fn into_tunnel(self) -> Option<Tunnel> {
         self.tunnel.map(|(_, tunnel)| tunnel)
+    }
+
+    /// Returns the source to blame if a connection to the admin API fails after it has been established.
+    pub(crate) fn source(&self) -> AddressSource {
+        if self.tls.is_some() { AddressSource::VerifiedNode } else { AddressSource::Node }
     }
 
     pub(crate) fn bearer(&self) -> BearerToken {
@@ -380,6 +387,12 @@ fn remedy(address: &Address, from: &AddressSource) -> String {
         AddressSource::Node => {
             "check that the application is running and that --node matches its `admin.listen` address; if the node \
              uses TLS, pass --secret-file or configure credentials with `outpost context set`"
+                .to_owned()
+        }
+        // In TLS 1.3, the client completes its handshake before the server has checked its certificate.
+        AddressSource::VerifiedNode => {
+            "the node has either stopped or rejected your credentials, and its log says which. If you use a list of \
+             secrets, the node must accept the first one"
                 .to_owned()
         }
         AddressSource::Address => format!("check that --address points to a gRPC server, {scheme}"),

@@ -203,11 +203,6 @@ impl ClusterSettings {
         ClusterSecret::parse(self.secret.expose()).ok()
     }
 
-    /// Returns the secret to derive credentials from. The simulation has none, since TLS would make it nondeterministic.
-    pub(crate) fn credential_secret(&self) -> Option<ClusterSecret> {
-        self.secret().filter(|_| !cfg!(outpost_simulation))
-    }
-
     fn has_secret(&self) -> bool {
         !self.secret.expose().is_empty()
     }

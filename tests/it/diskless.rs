@@ -10,6 +10,7 @@ use outpost_proto::admin::v1::{
 };
 use outpost_testkit::until;
 use outpost_tests::{
+    network::Network,
     postgres::Postgres,
     processes::{module, owner},
     store::v1::{GetRequest, PutRequest, store_client::StoreClient},
@@ -302,6 +303,42 @@ async fn unresponsive_node_is_removed_and_comes_back_as_a_new_member() {
     let view = deployment.view(running[2], "a new member", |view| view.seen_by != name).await;
     assert_eq!(view.era, 1);
     deployment.settled(running[0], 3, 3).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn isolated_node_is_unready_until_it_reaches_the_cluster_again() {
+    let Some(network) = Network::of(0) else { return };
+    let Some(database) = Postgres::start().await else { return };
+    let mut deployment = Deployment::new(&database.url());
+    deployment.set(LEASE_DURATION, "4s");
+    let voter = deployment.start(1).await[0];
+    let other = deployment.start(1).await[0];
+    network.set_port_blocked(deployment.cluster_port(voter), true);
+    assert!(deployment.wait_for_probe(other, 503).await.contains("cannot reach the rest of its cluster"));
+    deployment.wait_until_ready(voter).await;
+
+    network.set_port_blocked(deployment.cluster_port(voter), false);
+    deployment.wait_until_ready(other).await;
+    assert_eq!(deployment.count_in_logs(RESTARTING), 0);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn pool_nodes_do_not_vote_while_there_are_other_nodes() {
+    let Some(database) = Postgres::start().await else { return };
+    let mut deployment = Deployment::new(&database.url());
+    let mut regular = deployment.start(1).await;
+    deployment.set("OUTPOST_NODE__LABELS", r#"{ outpost-only = "office" }"#);
+    deployment.start(2).await;
+    deployment.environment.remove("OUTPOST_NODE__LABELS");
+    // If the pool nodes were eligible, they would be promoted before these have started.
+    regular.extend(deployment.start(2).await);
+    let view = deployment.settled(regular[0], 5, 3).await;
+    for number in regular {
+        let name = deployment.view(number, "a view", |_| true).await.seen_by;
+        assert!(view.voters.iter().any(|voter| voter.node == name), "{view:?}");
+    }
 }
 
 #[tokio::test]

@@ -537,6 +537,14 @@ fn assert_contains_all(text: &str, parts: &[&str]) {
 // Addresses
 
 #[tokio::test]
+async fn node_that_finds_no_cluster_gives_up_after_the_bootstrap_timeout() {
+    let seeds = format!("[\"{}\"]", ports::reserve());
+    let sources = ConfigSources::on_free_ports().set("cluster.seeds", &seeds).set("cluster.bootstrap_timeout", "200ms");
+    let error = start_error_with(program(), sources).await.to_string();
+    assert!(error.contains("found no cluster within 200ms (`cluster.bootstrap_timeout`)"), "{error}");
+}
+
+#[tokio::test]
 async fn an_address_that_is_taken_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();

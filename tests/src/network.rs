@@ -159,6 +159,16 @@ impl Network {
         fleet
     }
 
+    /// Drops or stops dropping the TCP packets that are sent to a port in the test's own namespace.
+    ///
+    /// # Panics
+    /// Panics if `iptables` fails.
+    pub fn set_port_blocked(&self, port: u16, is_blocked: bool) {
+        let action = if is_blocked { "-A" } else { "-D" };
+        let line = format!("ip netns exec {} iptables {action} INPUT -p tcp --dport {port} -j DROP", self.name("hub"));
+        run(&line).unwrap_or_else(|problem| panic!("{problem}"));
+    }
+
     /// Drops all packets from one node to another.
     pub fn lose(&self, from: usize, to: usize) {
         self.divert(to, &format!("-s {}", ip(from)), "DROP");

@@ -507,6 +507,8 @@ async fn generated_secret_authenticates_to_admin_api() {
     };
     assert!(with_variable(&secret).await.ok().contains("1 ready"));
     assert!(with_variable(&generate().await).await.failed(4).contains("certificate"));
+    let too_early = format!("{},{secret}", generate().await.trim());
+    assert!(with_variable(&too_early).await.failed(4).contains("must accept the first one"));
     assert!(!with_variable("sesame").await.failed(2).contains("sesame"));
 }
 

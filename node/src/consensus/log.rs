@@ -237,7 +237,7 @@ impl Log {
         let raft = Raft::new(me, config, network, store.clone(), machine).await;
         let raft = raft.map_err(|error| LogError::Raft(error.to_string()))?;
         if is_founder {
-            // There is no other voter, so don't wait for the election timeout.
+            // A sole voter wins immediately, so skip the election timeout.
             raft.trigger().elect(false).await.map_err(|error| LogError::Raft(error.to_string()))?;
         }
 

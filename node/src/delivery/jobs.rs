@@ -496,7 +496,7 @@ impl Deliverable for JobRun<'_> {
             if !lease.holds(self.term) {
                 return Poll::Ready(None);
             }
-            // The run can continue once the store is reachable, because a heartbeat proves that there is no successor.
+            // Pause rather than cancel. The next successful heartbeat proves that the cluster has not been replaced.
             if store_lease.as_ref().is_some_and(|store_lease| !store_lease.is_valid()) {
                 return Poll::Pending;
             }

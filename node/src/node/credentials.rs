@@ -36,8 +36,10 @@ impl NodeCredentials {
     ) -> Result<Self, StartError> {
         let ingress = &settings.ingress;
         let for_clients = ingress.tls.as_ref().map(Acceptor::for_clients).transpose()?;
-        let for_nodes = NodeTls { switch, ..NodeTls::load(settings, cluster)? };
-        let for_gossip = GossipKeys::load(&settings.trust, settings.cluster.credential_secret())?;
+        // Encryption would make the simulation nondeterministic.
+        let secret = if cfg!(outpost_simulation) { None } else { settings.cluster.secret() };
+        let for_nodes = NodeTls { switch, ..NodeTls::load(settings, cluster, secret.clone())? };
+        let for_gossip = GossipKeys::load(&settings.trust, secret)?;
         let operators = OperatorAdmission::load(&settings.admin, &for_nodes)?;
         let has_certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         let callers = CallPolicy::load(&settings.auth, services, has_certificates)?;

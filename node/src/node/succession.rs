@@ -128,9 +128,11 @@ impl Succession {
         trust: &NodeTls,
         workers: &Threads,
     ) -> Result<Option<Self>, StartError> {
-        let (true, Some(secret), Some(database)) = (settings.is_diskless(), settings.cluster.secret(), database) else {
+        if !settings.is_diskless() {
             return Ok(None);
-        };
+        }
+        let secret = settings.cluster.secret().expect("a diskless node has a valid secret");
+        let database = database.expect("a diskless node always opens its database");
         let succession = Self {
             table: ClusterTable(Arc::clone(database)),
             probe: LeaderProbe::new(trust.clone(), name, &settings.node.name),
@@ -320,24 +322,27 @@ impl Succession {
         if silence >= lease { ClusterStatus::Gone } else { ClusterStatus::Unknown }
     }
 
-    /// Writes heartbeats until this node is no longer part of the cluster that the store knows about.
+    /// Writes heartbeats until this node is evicted from its cluster.
+    ///
+    /// `is_isolated` is set for as long as the cluster is running without this node.
     pub(super) async fn run(
         &self,
         log: &Log,
         members: watch::Receiver<Arc<Members>>,
         store_lease: Arc<StoreLease>,
+        is_isolated: &AtomicBool,
     ) -> Eviction {
         let heartbeat = self.heartbeat(self.lease, Vec::new());
         let writer = HeartbeatWriter { table: &self.table, log, members, store_lease, heartbeat };
         tokio::select! {
             () = writer.run() => Eviction::Replaced,
-            eviction = self.watch_record(log) => eviction,
+            eviction = self.watch_record(log, is_isolated) => eviction,
             never = self.watch_for_takeover(log) => match never {},
         }
     }
 
     /// Watches the record whenever this node's lease is not being renewed.
-    async fn watch_record(&self, log: &Log) -> Eviction {
+    async fn watch_record(&self, log: &Log, is_isolated: &AtomicBool) -> Eviction {
         let cluster = log.cluster().borrow().clone();
         let grants = log.grants();
         let mut timer = SilenceTimer::default();
@@ -348,6 +353,7 @@ impl Succession {
             if last_grant.is_some_and(|at| at.elapsed() < self.lease / 4) {
                 timer = SilenceTimer::default();
                 running_since = None;
+                is_isolated.store(false, Relaxed);
                 continue;
             }
             if last_grant.is_some() && !log.current_state().nodes.contains_key(&self.node) {
@@ -367,7 +373,10 @@ impl Succession {
                     return Eviction::MajorityLost;
                 }
                 ClusterStatus::Running => {
-                    if running_since.get_or_insert_with(Instant::now).elapsed() >= Timing::evict_after(self.lease) {
+                    let isolated_for = running_since.get_or_insert_with(Instant::now).elapsed();
+                    // The first heartbeats may be this node's own, or may fall into an election.
+                    is_isolated.store(isolated_for >= self.lease / 2, Relaxed);
+                    if isolated_for >= Timing::evict_after(self.lease) {
                         return Eviction::Unreachable(list(&record.addresses));
                     }
                 }

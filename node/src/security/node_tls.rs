@@ -49,10 +49,10 @@ impl NodeTls {
     ///
     /// # Errors
     /// Returns an error if a file is unreadable or invalid, or if the certificate was issued to a different node.
-    pub(crate) fn load(settings: &Settings, cluster: &str) -> Result<Self, TrustError> {
+    pub(crate) fn load(settings: &Settings, cluster: &str, secret: Option<ClusterSecret>) -> Result<Self, TrustError> {
         let trust = &settings.trust;
         let (Some(certificate), Some(key), Some(ca)) = (&trust.certificate, &trust.key, &trust.ca) else {
-            return match settings.cluster.credential_secret() {
+            return match secret {
                 Some(secret) => Self::derive(secret, &settings.node.name),
                 None => Ok(Self::default()),
             };

@@ -85,7 +85,7 @@ impl TestCa {
         [settings.trust.certificate, settings.trust.key] = self.issue(node, valid_for);
         settings.trust.ca = self.write("ca.pem", &self.pem);
         settings.trust.crl = Some(self.dir.path().join("crl.pem")).filter(|lists| lists.exists());
-        NodeTls::load(&settings, "shop").unwrap()
+        NodeTls::load(&settings, "shop", None).unwrap()
     }
 }
 

@@ -7,7 +7,11 @@
 //! **Invariant:** liveness never depends on other nodes or on startup progress, because restarting the node would not
 //! help. The one exception is a permanently lost cluster, where a restart is the way to recover.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{
+    future::ready,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use http::{Method, StatusCode, request::Parts};
 use outpost_proto::text::names;
@@ -67,10 +71,13 @@ pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<NodePhas
     .await;
 }
 
-/// Returns the reason a rolling update should not proceed past this node, if any.
+/// Returns the reason this node should not receive traffic or let a rolling update proceed, if any.
 ///
 /// Error details are omitted because the endpoint is unauthenticated.
 fn readiness_problem(node_info: &NodeInfo) -> Option<String> {
+    if node_info.is_isolated.load(Relaxed) {
+        return Some("this node cannot reach the rest of its cluster\n".to_owned());
+    }
     if node_info.state_check_passed.get().is_some() {
         return node_info.unready.lock().as_ref().map(|unready| match &unready.module {
             Some(module) => format!("module `{module}` has not started on this node; see `outpost status`\n"),

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -47,6 +47,8 @@ pub(crate) struct NodeInfo {
     pub(crate) state_check_passed: OnceLock<()>,
     /// The reason this node is not ready to replace an existing node, if any.
     pub(crate) unready: Mutex<Option<NotReadyReason>>,
+    /// Whether the store shows that the cluster is running, while this node can't get a lease from it.
+    pub(crate) is_isolated: AtomicBool,
 }
 
 /// Metadata about a registered module, as exposed by the admin API.
@@ -94,6 +96,7 @@ impl NodeInfo {
             stopping: OnceLock::new(),
             state_check_passed: OnceLock::new(),
             unready: Mutex::default(),
+            is_isolated: AtomicBool::new(false),
         }
     }
 

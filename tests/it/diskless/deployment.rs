@@ -24,6 +24,8 @@ use outpost_tests::{
 };
 use tempfile::TempDir;
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
     process::{Child, Command},
     task::JoinSet,
     time::sleep,
@@ -46,6 +48,7 @@ struct Instance {
     child: Child,
     secret: Option<ClusterSecret>,
     ingress: SocketAddr,
+    cluster: SocketAddr,
     admin: SocketAddr,
     health: SocketAddr,
 }
@@ -73,7 +76,7 @@ impl Deployment {
         let log = File::create(self.dir.path().join(format!("{number}.log"))).unwrap();
         command.current_dir(self.dir.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true);
         let secret = ClusterSecret::parse(&self.environment["OUTPOST_CLUSTER__SECRET"]).ok();
-        self.instances.push(Instance { child: command.spawn().unwrap(), secret, ingress, admin, health });
+        self.instances.push(Instance { child: command.spawn().unwrap(), secret, ingress, cluster, admin, health });
         number
     }
 
@@ -88,16 +91,27 @@ impl Deployment {
     }
 
     pub(super) async fn wait_until_ready(&self, number: usize) {
-        let is_ready = async || match probe(self.instances[number].health, "/readyz").await {
-            Ok((200, _)) => Ok(()),
-            other => Err(format!("{other:?}")),
-        };
-        until("a node to be ready", is_ready).await;
+        self.wait_for_probe(number, 200).await;
     }
 
-    /// Connects to a process's port without sending anything, as a TCP health check does.
+    /// Waits until a process's readiness probe returns `code`, and returns the response body.
+    pub(super) async fn wait_for_probe(&self, number: usize, code: u16) -> String {
+        let check = async || match probe(self.instances[number].health, "/readyz").await {
+            Ok((status, body)) if status == code => Ok(body),
+            other => Err(format!("{other:?}")),
+        };
+        until("the readiness probe", check).await
+    }
+
+    /// Connects to a process's port without sending anything, as a TCP health check does, and waits for it to hang up.
     pub(super) async fn check_port(&self, number: usize) {
-        tokio::net::TcpStream::connect(self.instances[number].ingress).await.unwrap();
+        let mut stream = TcpStream::connect(self.instances[number].ingress).await.unwrap();
+        stream.shutdown().await.unwrap();
+        within("the connection to be closed", stream.read_to_end(&mut Vec::new())).await.unwrap();
+    }
+
+    pub(super) fn cluster_port(&self, number: usize) -> u16 {
+        self.instances[number].cluster.port()
     }
 
     pub(super) fn signal(&self, numbers: &[usize], signal: &str) {

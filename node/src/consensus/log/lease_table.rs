@@ -122,7 +122,7 @@ impl LeaseTable {
             && self.nodes.get(incarnation).is_none_or(|seen| now.saturating_duration_since(seen.at) >= lease)
     }
 
-    /// Returns `true` if a diskless node has gone without a lease for so long that it is no longer considered a member.
+    /// Returns `true` if a diskless node has not requested a lease for long enough to be evicted.
     pub(crate) fn is_abandoned(&self, now: Instant, incarnation: &Incarnation) -> bool {
         let Some((_, since)) = self.leader_term else { return false };
         let last_request = self.nodes.get(incarnation).map_or(since, |seen| seen.at);

@@ -62,7 +62,7 @@ impl Timing {
         lease * 5 / 8
     }
 
-    /// Returns how long a diskless node can go without a lease before it is no longer considered a member.
+    /// Returns how long a diskless node can go without a lease before it is evicted.
     pub(crate) fn evict_after(lease: Duration) -> Duration {
         (lease * 4).max(Duration::from_secs(20))
     }

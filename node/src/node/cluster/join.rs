@@ -345,14 +345,15 @@ impl Joiner<'_> {
 
     /// Spawns the tasks that maintain a diskless node's store lease.
     ///
-    /// The returned channel receives a value if the node is no longer part of the cluster that the store knows about.
+    /// The returned channel receives a value if the node is evicted from its cluster.
     fn spawn_heartbeats(&self, view: &ClusterHandle, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<Eviction>> {
         let (evicted, receiver) = watch::channel(None);
         if let Some((succession, store_lease)) = self.succession.clone().zip(view.log.store_lease()) {
             let ClusterHandle { log, members, .. } = view.clone();
             tasks.spawn(watchdog::watch(Arc::clone(&store_lease.expiry)).boxed());
+            let info = Arc::clone(&self.info);
             let heartbeats = async move {
-                evicted.send_replace(Some(succession.run(&log, members, store_lease).await));
+                evicted.send_replace(Some(succession.run(&log, members, store_lease, &info.is_isolated).await));
             };
             tasks.spawn(heartbeats.boxed());
         }
