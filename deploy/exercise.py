@@ -142,6 +142,12 @@ def exercise(image, database_url, work):
     with shop.under_load("rollback"):
         helm("rollback", "shop")
         wait_for_pods(3)
+    with shop.under_load("three updates in a row"):
+        for revision in (3, 4, 5):
+            # Don't wait for the old pods to exit, so that several voters are shutting down at once.
+            upgrade(f'podAnnotations={{"revision": "{revision}"}}')
+            kubectl("rollout", "status", "deployment/shop", "--timeout=3m")
+        wait_for_pods(3)
     for count in (1, 5, 2):
         with shop.under_load(f"scaling to {count}"):
             upgrade(f"replicas={count}")

@@ -57,14 +57,14 @@ pub(crate) async fn keep(
     let mut until: Option<Instant> = None;
     let mut reported = Instant::now();
     loop {
-        if until.is_some() {
+        if until.is_some() || log.has_left() {
             reported = Instant::now();
         } else if reported.elapsed() >= REPORT_INTERVAL {
             reported = Instant::now();
             tracing::warn!(status = log.status(), "still waiting to acquire a lease");
         }
         if until.is_some_and(|expiry| expiry <= Instant::now()) {
-            mark_expired(&held);
+            mark_expired(&log, &held);
             until = None;
         }
         // Any leadership change after this point interrupts the request or the delay that follows it, so that we
@@ -89,7 +89,7 @@ pub(crate) async fn keep(
                 Some(expiry) => match timeout_at(expiry, renewal.as_mut()).await {
                     Ok(response) => response,
                     Err(_) => {
-                        mark_expired(&held);
+                        mark_expired(&log, &held);
                         until = None;
                         renewal.await
                     }
@@ -135,8 +135,9 @@ async fn pause(lease_expiry: &LeaseExpiry, leadership: &mut watch::Receiver<Lead
     }
 }
 
-fn mark_expired(held: &watch::Sender<Option<u64>>) {
-    if held.send_replace(None).is_some() {
+fn mark_expired(log: &Log, held: &watch::Sender<Option<u64>>) {
+    // A node that has left may keep running for a while as a voter, but no longer gets a lease.
+    if held.send_replace(None).is_some() && !log.has_left() {
         tracing::warn!("lease expired; this node will not serve exclusive modules until the lease is renewed");
     }
 }

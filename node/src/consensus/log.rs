@@ -452,6 +452,12 @@ impl Log {
         Ok(response)
     }
 
+    /// Returns `true` if the log says that this node has left the cluster.
+    pub(crate) fn has_left(&self) -> bool {
+        let shared = &self.inner.shared;
+        shared.states.borrow().nodes.get(&shared.node).is_some_and(|record| record.left)
+    }
+
     /// Subscribes to the time at which this node requested the last lease that it was granted.
     pub(crate) fn grants(&self) -> watch::Receiver<Option<Instant>> {
         self.inner.shared.last_grant.subscribe()

@@ -634,7 +634,8 @@ impl SyncTask {
         });
         let (members, foreign) = core::members(all, &cluster);
         for (node, member) in foreign {
-            if self.foreign.insert(member.cluster.clone()) {
+            // Dead nodes of a cluster that has been replaced linger in the gossip state for a while.
+            if member.alive && self.foreign.insert(member.cluster.clone()) {
                 warn!(
                     node_id = %self.node, peer_node_id = %node, address = %member.address, cluster = member.cluster,
                     "ignoring gossip from a node in another cluster; check that no seed points to that cluster"

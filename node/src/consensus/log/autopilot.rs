@@ -258,7 +258,8 @@ impl CurrentVoters<'_> {
             || (view.is_diskless && keep.len() < current.len());
         let spares = spares(view, current, &keep, is_urgent);
         // If every voter is leaving, none of them can take over from the leader. A sole voter can be replaced directly.
-        if view.is_diskless && keep.is_empty() && !spares.is_empty() && current.len() > 1 {
+        let is_any_staying = !keep.is_empty();
+        if view.is_diskless && !is_any_staying && !spares.is_empty() && current.len() > 1 {
             return BTreeSet::from([view.me]);
         }
 
@@ -277,7 +278,9 @@ impl CurrentVoters<'_> {
             // Since the set has to change anyway, also prefer spares over voters that are temporarily down.
             desired.sort_by_key(|raft_id| !view.node(raft_id).alive);
         }
-        if desired.len() < current.len().min(goal) {
+        // A diskless cluster is lost if a majority exits while we wait for the replacements to catch up.
+        let cannot_wait = view.is_diskless && is_any_staying && !view.is_majority(current, |node| !node.shutting_down);
+        if cannot_wait || desired.len() < current.len().min(goal) {
             // Some voters are about to exit and have no replacement, so shrink the set to nodes that are caught up.
             desired.retain(|raft_id| view.node(raft_id).is_caught_up());
         }

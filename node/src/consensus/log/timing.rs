@@ -54,7 +54,8 @@ impl Timing {
     /// Returns the timing for a diskless cluster. Its nodes never come back as the same member, so there is little
     /// reason to wait before changing the voters.
     pub(crate) fn diskless(lease: Duration) -> Self {
-        Self { lease, settled: Duration::from_secs(2), dead_after: lease, ..Self::default() }
+        // Every rollout replaces all voters, so keep the log that a new one has to replay short.
+        Self { lease, settled: Duration::from_secs(2), dead_after: lease, snapshot_every: 64, ..Self::default() }
     }
 
     /// Returns the part of a lease that its holder may use. The rest is a margin for clocks that run at different rates.

@@ -470,3 +470,17 @@ fn dead_diskless_voter_is_removed_even_without_a_spare() {
     settle(&mut view);
     assert_eq!(view.configs, [set(&[1])]);
 }
+
+#[test]
+fn stopping_diskless_majority_does_not_wait_for_slow_learners() {
+    let mut view = AutopilotView { is_diskless: true, learners: set(&[4, 5]), ..view(&[1, 2, 3], 1..=5) };
+    let stop = |view: &mut AutopilotView, raft_id| {
+        let node = view.nodes.get_mut(&raft_id).unwrap();
+        *node = AutopilotNode { shutting_down: true, departing: true, spare: false, ..node.clone() };
+    };
+    stop(&mut view, 2);
+    assert!(matches!(next(&view), Some(AutopilotStep::Wait(_))), "one voter can exit without harm");
+    stop(&mut view, 1);
+    assert_eq!(settle(&mut view)[..2], [AutopilotStep::TransferLeadership(3), AutopilotStep::SetVoters(set(&[3]))]);
+    assert!(view.learners.is_superset(&set(&[4, 5])), "the learners should keep catching up");
+}
