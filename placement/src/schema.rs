@@ -56,9 +56,16 @@ pub enum ValueShape {
 /// The definition of a struct or enum in a [`StateSchema`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Definition {
-    Struct { fields: BTreeMap<String, Field>, denies_unknown: bool },
+    Struct {
+        fields: BTreeMap<String, Field>,
+        denies_unknown: bool,
+    },
+    /// The contents of each variant, by name. This includes [`CATCH_ALL`] if the enum accepts unknown variants.
     Enum(BTreeMap<String, ValueShape>),
 }
+
+/// The name that stands for all unknown variants of an enum that uses `#[serde(other)]`.
+pub const CATCH_ALL: &str = "*";
 
 /// A struct field in a [`StateSchema`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,10 +237,23 @@ impl SchemaComparison<'_> {
     }
 
     fn variants(&mut self, old: &BTreeMap<String, ValueShape>, new: &BTreeMap<String, ValueShape>, path: &str) {
-        for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-            match old.get(name).zip(new.get(name)) {
-                Some((old, new)) => self.shapes(old, new, &format!("{path}.{name}")),
-                None => self.found.push(format!("variant `{name}` of `{path}` exists in only one version")),
+        let has_extra = |one: &BTreeMap<String, ValueShape>, other: &BTreeMap<String, ValueShape>| {
+            one.keys().any(|name| name != CATCH_ALL && !other.contains_key(name))
+        };
+        // A catch-all would silently swallow the values of a variant that has been renamed.
+        let may_be_rename = has_extra(old, new) && has_extra(new, old);
+        for name in old.keys().chain(new.keys()).filter(|name| *name != CATCH_ALL).collect::<BTreeSet<_>>() {
+            let is_readable = match (old.get(name), new.get(name)) {
+                (Some(old), Some(new)) => {
+                    self.shapes(old, new, &format!("{path}.{name}"));
+                    continue;
+                }
+                // A catch-all is always a unit variant, so it doesn't match a variant that has contents.
+                (Some(shape), None) => new.get(CATCH_ALL) == Some(shape),
+                (None, shape) => old.get(CATCH_ALL) == shape,
+            };
+            if !is_readable || may_be_rename {
+                self.found.push(format!("variant `{name}` of `{path}` exists in only one version"));
             }
         }
     }

@@ -10,7 +10,7 @@ mod probe;
 
 use std::{collections::BTreeMap, panic::catch_unwind};
 
-use outpost_placement::schema::{Definition, Field, StateSchema, ValueShape};
+use outpost_placement::schema::{CATCH_ALL, Definition, Field, StateSchema, ValueShape};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -134,6 +134,10 @@ impl SchemaTracer {
             let shape = self.shape_at(path, name);
             example = example.or(self.candidates(&shape).first().map(|content| json!({ *name: content })));
             variants.insert((*name).to_owned(), shape);
+        }
+        let unknown = self.shape_at(path, CATCH_ALL);
+        if unknown != ValueShape::Opaque {
+            variants.insert(CATCH_ALL.to_owned(), unknown);
         }
         (Definition::Enum(variants), example.unwrap_or_default())
     }

@@ -163,6 +163,28 @@ fn infinitely_nested_type_has_a_deserializable_schema() {
 }
 
 #[test]
+fn catch_all_allows_adding_a_unit_variant_but_not_renaming_one() {
+    macro_rules! step {
+        ($name:ident: $($variants:tt)*) => {
+            #[derive(Deserialize)]
+            enum $name {
+                $($variants)*,
+                #[serde(other)]
+                Unrecognized,
+            }
+        };
+    }
+    step!(Before: Charging, Done);
+    step!(Added: Charging, Shipping, Done);
+    step!(WithContents: Charging, Shipping(String), Done);
+    step!(Renamed: Paying, Done);
+    assert_eq!(changes::<Before, Added>(), [""; 0]);
+    assert_eq!(changes::<Added, Before>(), [""; 0]);
+    assert_one_way::<Before, WithContents>("variant `Shipping` of `state` exists in only one version");
+    assert_eq!(changes::<Before, Renamed>().len(), 2);
+}
+
+#[test]
 fn map_keys_are_compared() {
     #[derive(Deserialize, PartialEq, Eq, Hash)]
     enum Before {
