@@ -1,6 +1,9 @@
 //! Client for the admin API. Any node can serve requests for the whole cluster.
 
-use std::time::Duration;
+use std::{
+    io::{self, Write as _},
+    time::Duration,
+};
 
 use futures_util::TryStreamExt as _;
 use outpost_proto::admin::v1::{
@@ -62,7 +65,11 @@ impl Admin {
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CliError> {
         let response = with_timeout(REQUEST_TIMEOUT, what, CHANGE_REMEDY, request).await?;
-        response.map(Response::into_inner).map_err(|status| self.error(&status))
+        let response = response.map_err(|status| self.error(&status))?;
+        if let Some(warning) = response.metadata().get("warning").and_then(|warning| warning.to_str().ok()) {
+            let _ = writeln!(io::stderr(), "warning: {warning}");
+        }
+        Ok(response.into_inner())
     }
 
     /// Awaits a read-only `request` like [`Admin::ask`], except that the timeout error does not mention a change.

@@ -49,7 +49,7 @@ pub(crate) enum TunnelError {
     #[error("kubectl port-forward to {location} failed ({status}): {output}")]
     Exited { location: String, status: ExitStatus, output: String },
     #[error(
-        "kubectl port-forward to {location} did not start within {}; check that `kubectl get pods` works",
+        "kubectl port-forward to {location} did not start within {}; check that `kubectl get pods` works and shows a running pod",
         humantime::format_duration(KUBECTL_TIMEOUT)
     )]
     TimedOut { location: String },

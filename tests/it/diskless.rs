@@ -65,7 +65,7 @@ async fn cluster_that_was_stopped_restarts_at_once_with_everything() {
     put(&deployment, first[1], 42).await;
     run_job(&deployment, first[0], &database).await;
     let scale = ScaleRequest { module: "office".to_owned(), replicas: 1, ..ScaleRequest::default() };
-    deployment.admin(first[1]).scale(scale).await.unwrap();
+    assert!(!deployment.admin(first[1]).scale(scale).await.unwrap().metadata().contains_key("warning"));
     let before = deployment.settled(first[0], 2, 1).await;
     let stranger = ClusterSecret::parse(OTHER_SECRET).unwrap();
     deployment.admin_with(first[0], &stranger).describe(DescribeRequest {}).await.unwrap_err();
@@ -369,7 +369,8 @@ async fn cluster_without_its_database_is_not_replaced_and_only_stops_what_depend
     };
     until("cached reads to stop", is_refused).await;
     let job = RunJobRequest { module: "office".to_owned(), name: "report".to_owned(), author: String::new() };
-    deployment.admin(running[0]).run_job(job).await.unwrap();
+    let response = deployment.admin(running[0]).run_job(job).await.unwrap();
+    assert!(response.metadata().get("warning").unwrap().to_str().unwrap().contains("has not been saved"));
 
     // This node can reach the database, and sees no heartbeat for several leases.
     deployment.set("DATABASE_URL", &database.url().replace("//shop@", "//admin@"));

@@ -27,7 +27,9 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     } else if changed.count > 0 {
         let verb = if action.is_retry() { "retrying" } else { "discarded" };
         let noun = if changed.count == 1 { "delivery" } else { "deliveries" };
-        out.print(&format!("{verb} {} {noun}", changed.count)).await?;
+        let caveat =
+            if action == Action::DiscardPending { "; attempts that are running may still succeed" } else { "" };
+        out.print(&format!("{verb} {} {noun}{caveat}", changed.count)).await?;
     }
     require_complete("some deliveries may not have been updated (rerun the command to try again)", &changed.problems)?;
     if changed.count > 0 {
@@ -48,8 +50,10 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
             args.filter.name.as_deref().unwrap_or_default()
         ),
     };
-    if action == Action::Retry {
-        message += "; to retry deliveries that are waiting for their next attempt, add --pending";
+    match action {
+        Action::Retry => message += "; to retry deliveries that are waiting for their next attempt, add --pending",
+        Action::Discard => message += "; to discard deliveries that are still being retried, add --pending",
+        Action::RetryPending | Action::DiscardPending => {}
     }
     Err(CliError::Failed(message))
 }

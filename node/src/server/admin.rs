@@ -331,7 +331,7 @@ impl AdminService {
         }
         let index =
             self.propose(operator, author, Command::SetSpec { expect: version, spec: document.spec, reason }).await?;
-        Ok(Response::new(Changed { index, placement: version + 1, changed: true }))
+        Ok(self.respond_to_change(index, Changed { index, placement: version + 1, changed: true }))
     }
 
     /// Waits for a move to finish after a request to abort it has been committed at log index `index`.
@@ -359,7 +359,18 @@ impl AdminService {
     }
 
     fn changed(&self, index: u64) -> Response<Changed> {
-        Response::new(Changed { index, placement: self.state().spec().0, changed: true })
+        self.respond_to_change(index, Changed { index, placement: self.state().spec().0, changed: true })
+    }
+
+    /// Creates the response for the log entry at `index`, with a warning if a diskless cluster has failed to save it.
+    fn respond_to_change<T>(&self, index: u64, message: T) -> Response<T> {
+        const UNSAVED: &str = "the change is in effect, but has not been saved to the store yet; it will be lost if all \
+                               nodes stop before they can reach the database again";
+        let mut response = Response::new(message);
+        if self.view.log.store_lease().is_some_and(|store_lease| store_lease.copied() < index) {
+            response.metadata_mut().insert("warning", tonic::metadata::MetadataValue::from_static(UNSAVED));
+        }
+        response
     }
 
     fn unchanged(&self, state: &State) -> Response<Changed> {
@@ -933,7 +944,7 @@ impl Admin for AdminService {
         request: Request<proto::PauseMethodRequest>,
     ) -> Result<Response<proto::PauseMethodResponse>, Status> {
         let operator = operator(&request)?;
-        Ok(Response::new(self.set_paused(&operator, request.into_inner()).await?))
+        Ok(self.set_paused(&operator, request.into_inner()).await?)
     }
 
     async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {

@@ -7,6 +7,7 @@ use outpost_proto::{
     admin::v1::{PauseMethodRequest, PauseMethodResponse, PausedMethod},
     id::ModuleName,
 };
+use tonic::Response;
 
 use super::{AdminError, AdminService};
 use crate::security::Operator;
@@ -24,7 +25,7 @@ impl AdminService {
         &self,
         operator: &Operator,
         request: PauseMethodRequest,
-    ) -> Result<PauseMethodResponse, AdminError> {
+    ) -> Result<Response<PauseMethodResponse>, AdminError> {
         let PauseMethodRequest { method: name, paused, author, reason } = request;
         let state = self.state();
         // A paused method can be resumed even if a later release has removed it, so paused methods are searched first.
@@ -40,16 +41,17 @@ impl AdminService {
         operator.may_change(&module)?;
 
         let changed = state.paused_methods.contains_key(&method) != paused;
-        if changed {
-            let method = method.clone();
-            let command = if paused {
-                Command::PauseMethod { module, method, reason }
-            } else {
-                Command::ResumeMethod { module, method, reason }
-            };
-            self.propose(operator, author, command).await?;
+        let response = PauseMethodResponse { method: method.clone(), changed };
+        if !changed {
+            return Ok(Response::new(response));
         }
-        Ok(PauseMethodResponse { method, changed })
+        let command = if paused {
+            Command::PauseMethod { module, method, reason }
+        } else {
+            Command::ResumeMethod { module, method, reason }
+        };
+        let index = self.propose(operator, author, command).await?;
+        Ok(self.respond_to_change(index, response))
     }
 }
 
