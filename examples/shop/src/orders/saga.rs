@@ -83,6 +83,10 @@ impl KeyedOrderSaga for Orders {
     }
 
     async fn reserved(&self, entry: &mut Entity<Entry>, reply: Reply<Reservation, ()>) -> Result<(), Status> {
+        // If an operator has deleted the order, its reply must not bring it back.
+        if !entry.exists() {
+            return Ok(());
+        }
         match reply.outcome {
             Outcome::Done(()) => self.charge(entry),
             // A warehouse is a durable entity, so the outcome is never actually unknown.
@@ -95,6 +99,9 @@ impl KeyedOrderSaga for Orders {
         entry: &mut Entity<Entry>,
         reply: Reply<ChargeRequest, ChargeResponse>,
     ) -> Result<(), Status> {
+        if !entry.exists() {
+            return Ok(());
+        }
         match reply.outcome {
             Outcome::Done(response) => self.ship(entry, response),
             Outcome::Failed(error) => self.release_and_cancel(entry, reason(&error)),
@@ -105,6 +112,9 @@ impl KeyedOrderSaga for Orders {
     }
 
     async fn shipped(&self, entry: &mut Entity<Entry>, reply: Reply<ShipRequest, ShipResponse>) -> Result<(), Status> {
+        if !entry.exists() {
+            return Ok(());
+        }
         match reply.outcome {
             Outcome::Done(response) => self.place(entry, response),
             // A parcel is a durable entity too, so a failed shipment can never leave the warehouse later.
