@@ -16,6 +16,8 @@ spec:
   backoffLimit: {{ .Values.placement.backoffLimit }}
   activeDeadlineSeconds: {{ .Values.placement.deadlineSeconds }}
   ttlSecondsAfterFinished: 86400
+  {{- /* An autoscaled Deployment starts with one pod, so a valid document may be rejected until it has been scaled up. */}}
+  {{- if not (and .Values.autoscaling.enabled .Release.IsInstall) }}
   podFailurePolicy:
     rules:
       # Exit code 2 means that the document or the arguments are invalid, so retrying would not help.
@@ -24,6 +26,7 @@ spec:
           containerName: apply
           operator: In
           values: [2]
+  {{- end }}
   template:
     metadata:
       labels:
