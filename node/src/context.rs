@@ -20,6 +20,7 @@ pub(crate) mod marks;
 pub(crate) mod message;
 pub(crate) mod origin;
 pub(crate) mod panics;
+pub(crate) mod pending_commit;
 pub(crate) mod requester;
 pub(crate) mod trace;
 pub(crate) mod web;

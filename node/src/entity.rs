@@ -32,6 +32,7 @@ mod model;
 mod notices;
 mod ordered;
 mod outbox;
+mod output_gate;
 mod page;
 mod page_token;
 mod plan;

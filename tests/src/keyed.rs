@@ -147,6 +147,9 @@ impl KeyedCounter for Counters {
     }
 
     async fn get(&self, counter: &Entity<i64>, step: Step) -> Result<Count, Status> {
+        if step.waits_until_durable {
+            counter.wait_until_durable().await?;
+        }
         if step.waits {
             self.rig.calls.pass().await;
         }

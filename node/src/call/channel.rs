@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     context::{
+        chain,
         error::CallError,
         message::{Request, Response},
         requester::Requester,
@@ -117,6 +118,9 @@ impl Channel {
         let fails_fast = self.is_outbox;
         match self.permitted_slot(path, &source) {
             Ok(slot) => Box::pin(async move {
+                if let Err(error) = chain::wait_until_durable().await {
+                    return Ok(Status::from(error).into_http());
+                }
                 let mut call =
                     IncomingCall { source: Some(source), upload, fails_fast, ..IncomingCall::new(slot, request) };
                 call.arrival.requester = requester;

@@ -41,7 +41,7 @@ use super::{
 };
 use crate::{
     context::{
-        CallContext, deadline, delivery,
+        CallContext, chain, deadline, delivery,
         direct_response::{BoxStream, CallFuture, strip_reserved},
         error::{CallError, cause},
         headers,
@@ -182,9 +182,11 @@ impl Route {
         };
         let target = slot.target();
         // Entering the gate now keeps the instance from being drained before the direct call completes. If the gate is
-        // closed, the call takes the general path and waits there.
+        // closed, the call takes the general path and waits there. So does a call that has to wait for a commit.
         let is_inside = match &**target {
-            SlotTarget::Local(local) => local.gate.enter(context.call_path, CallOrigin::Here).is_some(),
+            SlotTarget::Local(local) if !chain::is_output_held() => {
+                local.gate.enter(context.call_path, CallOrigin::Here).is_some()
+            }
             _ => false,
         };
         let is_inside = AtomicBool::new(is_inside);
@@ -399,6 +401,9 @@ impl HandleCall<'_> {
         Res: Message + Default + 'static,
         C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
+        if chain::is_output_held() {
+            return self.unary(request, codec);
+        }
         if let SlotTarget::Local(local) = &**self.target
             && local.has_budget()
             && let Some(service) = local.local_trait::<L>()
@@ -518,6 +523,7 @@ impl HandleCall<'_> {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.leave_uncounted();
+        chain::wait_until_durable().await?;
         if let Some(deadline) = self.context.deadline {
             deadline::write(deadline, request.metadata_mut().as_mut());
         }

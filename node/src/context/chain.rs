@@ -8,7 +8,7 @@ use std::cell::RefCell;
 
 use outpost_proto::{cluster::v1::entity_chain::Entity, shard::Key};
 
-use super::{CURRENT, CallContext, caller::BaggageGuard};
+use super::{CURRENT, CallContext, caller::BaggageGuard, error::CallError, pending_commit::PendingCommit};
 
 /// The outcome of committing an entity transaction.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +27,8 @@ pub(crate) struct EntityFrame {
     key: Key,
     guard: Option<BaggageGuard>,
     pub(crate) after_commit: Vec<AfterCommit>,
+    /// The commit of the state that the method started from, unless that state was already durable.
+    base: Option<Box<PendingCommit>>,
 }
 
 debug_fields!(EntityFrame { service, key });
@@ -37,8 +39,8 @@ thread_local! {
 
 impl EntityFrame {
     #[inline]
-    pub(crate) fn new(service: &'static str, key: Key) -> Option<Self> {
-        Some(Self { service, key, guard: None, after_commit: Vec::new() })
+    pub(crate) fn new(service: &'static str, key: Key, base: Option<PendingCommit>) -> Option<Self> {
+        Some(Self { service, key, guard: None, after_commit: Vec::new(), base: base.map(Box::new) })
     }
 
     /// Runs `body` with `frame` installed as the current entity.
@@ -60,6 +62,27 @@ impl EntityFrame {
 /// Returns `true` if called directly from an entity method, as opposed to from a call nested in one.
 pub(crate) fn is_in_entity() -> bool {
     CURRENT.get().in_entity
+}
+
+/// Returns `true` if called from an entity method whose output has to [`wait_until_durable`].
+#[inline]
+pub(crate) fn is_output_held() -> bool {
+    FRAME.with_borrow(|frame| {
+        let base = frame.as_ref().and_then(|frame| frame.base.as_ref());
+        base.is_some_and(|base| !base.is_confirmed())
+    })
+}
+
+/// Waits until the state that the current entity method started from has been committed (INV-12).
+///
+/// Anything that a method can use to reveal its state, or to read it from the store, must call this first. Outside of an
+/// entity method, this returns immediately. This function is cancel safe.
+pub(crate) async fn wait_until_durable() -> Result<(), CallError> {
+    match FRAME.with_borrow(|frame| frame.as_ref()?.base.clone()) {
+        // Boxed to keep the futures of all calls small.
+        Some(base) => Box::pin(base.wait()).await,
+        None => Ok(()),
+    }
 }
 
 /// Registers a callback to run after the current entity's transaction commits.

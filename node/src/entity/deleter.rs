@@ -9,6 +9,7 @@ use tonic::Status;
 
 use super::model::VisibleModels;
 use crate::{
+    context::chain,
     machine::ClusterClock,
     module::{FactoryInputs, Parameter, Requirements},
     store::{
@@ -100,6 +101,7 @@ impl PrefixDeleter {
     pub async fn delete(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
         let prefix = checked(prefix)?;
         let store = self.store()?;
+        chain::wait_until_durable().await?;
         let mut requested = BTreeSet::new();
         // A module that starts while we are recording the deletion shows up in the next round.
         loop {
@@ -185,6 +187,7 @@ impl PrefixDeleter {
     pub async fn release(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
         let prefix = checked(prefix)?;
         let store = self.store()?;
+        chain::wait_until_durable().await?;
         if let Some(pending) = self.deletions(&prefix).await?.iter().find(|it| it.state == DeletionState::Pending) {
             return Err(Status::failed_precondition(format!(
                 "cannot release prefix {prefix:?} because module `{}` is still deleting it",

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     call::shard::key_field,
-    context::chain::EntityFrame,
+    context::chain::{self, EntityFrame},
     module::{FactoryInputs, Parameter, Requirements, StateParameter},
 };
 
@@ -165,6 +165,7 @@ impl<T: EntityState> DurableMap<T> {
         // requires.
         if let Ok(loaded @ Some(entity)) = cell.entity.try_read().as_deref()
             && self.0.is_loaded(loaded)
+            && self.0.is_committed(&cell)
         {
             return Ok(f(&entity.state));
         }
@@ -233,7 +234,7 @@ impl<T: EntityState> DurableMap<T> {
         self.0.check_store()?;
         let mut transaction = self.0.begin(&cell).boxed().await?;
         // The frame collects the broadcasts that `edit` sends, so that they can be held back until the commit.
-        let mut frame = EntityFrame::new("", cell.key.clone());
+        let mut frame = EntityFrame::new("", cell.key.clone(), None);
         let result = EntityFrame::enter(&mut frame, || edit(&mut transaction.entity));
         if !commits(&result) {
             return result;
@@ -276,6 +277,7 @@ impl<T: EntityState> DurableMap<T> {
                     key_field::fault("key", "belongs to a different shard than the one handling the call").into()
                 );
             }
+            chain::wait_until_durable().await?;
             Ok(self.0.open_cell(key).await?)
         }
         .boxed()

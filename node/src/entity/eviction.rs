@@ -161,7 +161,9 @@ impl<T: EntityState> EntityRuntime<T> {
     /// Returns `false` if the cell is in use, or if the entity has reminders and there is no store to hold them.
     pub(super) fn evict(&self, cell: &Arc<EntityCell<T>>) -> bool {
         let Ok(entity) = cell.entity.try_write() else { return false };
-        let reminders = entity.as_ref().map_or(&[][..], Entity::reminders);
+        // After a failed commit, the store may have other reminders than the entity, so leave the schedule alone.
+        let committed = entity.as_ref().filter(|_| self.is_committed(cell));
+        let reminders = committed.map_or(&[][..], Entity::reminders);
         if self.storage.is_none() && !reminders.is_empty() {
             return false;
         }

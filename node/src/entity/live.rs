@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     BoxError,
-    context::error::CallError,
+    context::{error::CallError, pending_commit::PendingCommit},
     delivery::reminders::{ReminderEdit, ReminderOwner, reminder::SavedReminder},
     module::Context,
     state::snapshot::State,
@@ -54,11 +54,11 @@ impl<T> std::fmt::Debug for EntityRuntime<T> {
 }
 
 impl<T: EntityState> EntityRuntime<T> {
-    /// Acquires an entity's write lock, waiting for at most [`Entities::max_wait`](super::Entities::max_wait).
+    /// Acquires an entity's write lock and waits for its commits, for at most [`Entities::max_wait`](super::Entities::max_wait).
     ///
     /// This method is cancel safe.
     pub(super) async fn lock<'a>(&self, cell: &'a EntityCell<T>) -> Result<EntityWriteGuard<'a, T>, CallError> {
-        let locked = timeout(self.max_wait, cell.entity.write()).await;
+        let locked = timeout(self.max_wait, cell.lock_durable()).await;
         locked.map_err(|_| {
             self.outage_error().unwrap_or_else(|| {
                 CallError::EntityBusy(format!(
@@ -78,6 +78,19 @@ impl<T: EntityState> EntityRuntime<T> {
     #[inline]
     pub(super) fn is_loaded(&self, entity: &Option<Entity<T>>) -> bool {
         entity.is_some() && self.storage.as_ref().is_none_or(|storage| storage.is_cache_valid())
+    }
+
+    /// Returns `true` if a locked entity contains no uncommitted changes.
+    #[inline]
+    pub(super) fn is_committed(&self, cell: &EntityCell<T>) -> bool {
+        self.storage.is_none() || cell.output_gate.is_open()
+    }
+
+    /// Returns the commit that makes a locked entity durable, or `None` if it contains no uncommitted changes.
+    #[inline]
+    pub(super) fn last_commit(&self, cell: &EntityCell<T>) -> Option<PendingCommit> {
+        self.storage.as_ref()?;
+        cell.output_gate.last_commit()
     }
 
     /// Loads an entity from the store if it is not already in memory, and waits until it is known to be current.
@@ -193,6 +206,7 @@ impl<T: EntityState> EntityRuntime<T> {
         let cell = self.open_cell(key.clone()).await.ok()?;
         // Don't queue behind a call. If the entity is busy, a later round will probe it again.
         let mut locked = cell.entity.try_write().ok()?;
+        cell.wait_for_commits(&mut locked).await;
         self.load(&cell, &mut locked).await.ok()?;
         // `load` doesn't record a success if the entity was already in memory, which happens when only a dedupe lookup
         // failed.

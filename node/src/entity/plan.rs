@@ -12,6 +12,7 @@ use super::{
     page_token::{PageCursor, TokenKey},
 };
 use crate::{
+    context::chain,
     store::{
         batch::RowValue,
         engine::StoreError,
@@ -227,6 +228,8 @@ impl QueryPlan {
             Some(model) if self.has_stored_rows => model,
             _ => return Ok(RangePage::default()),
         };
+        // A method expects to find the rows that the methods before it have written.
+        chain::wait_until_durable().await.map_err(|_| QueryError::Store { subject: self.subject() })?;
         let started_at = Instant::now();
         let mut attempts = 0;
         loop {

@@ -32,13 +32,16 @@ use super::{
 };
 use crate::{
     BoxError,
-    context::{CallContext, error::CallError, panics::panic_text},
+    context::{CallContext, error::CallError, panics::panic_text, pending_commit::PendingCommit},
     delivery::{
         call::Call,
         events::{Dispatcher, StagedEntries},
         reminders::reminder::{SavedReminders, earliest_needed},
     },
-    machine::StoreLease,
+    machine::{
+        StoreLease,
+        probes::{self, SafetyRule},
+    },
     module::Context,
     state::{format::StateFormat, json},
     store::{
@@ -396,14 +399,27 @@ impl EntityStorage {
         request: impl Future<Output = Result<R, E>>,
     ) -> Result<R, StoreRequestError> {
         let limit = self.timeout;
-        let span = if CallContext::is_recorded() { span() } else { Span::none() };
-        let started = Instant::now();
-        let response = timeout(limit, request).instrument(span).await;
-        let metrics = &self.context.tasks.supervisor().info.observer.metrics;
-        metrics.store_us.fetch_add(started.elapsed().as_micros() as u64, Relaxed);
+        let response = self.measure(span, timeout(limit, request)).await;
         response
             .map_err(|_| StoreRequestError::Timeout(limit))?
             .map_err(|error| StoreRequestError::Failed(error.into()))
+    }
+
+    /// Waits for a commit that another call is in charge of. This method is cancel safe.
+    pub(super) async fn wait_for(&self, commit: PendingCommit) -> Result<(), CallError> {
+        if probes::is_broken(SafetyRule::ResponseWaitsForCommit) {
+            return Ok(());
+        }
+        self.measure(|| info_span!("store.save"), commit.wait()).await
+    }
+
+    async fn measure<F: Future>(&self, span: fn() -> Span, wait: F) -> F::Output {
+        let span = if CallContext::is_recorded() { span() } else { Span::none() };
+        let started = Instant::now();
+        let output = wait.instrument(span).await;
+        let metrics = &self.context.tasks.supervisor().info.observer.metrics;
+        metrics.store_us.fetch_add(started.elapsed().as_micros() as u64, Relaxed);
+        output
     }
 
     /// Reports store outages and growth, and restarts the shard if the store is restored or replaced. Never returns.

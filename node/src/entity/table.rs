@@ -17,10 +17,11 @@ use std::{
 use foldhash::fast::FixedState;
 use outpost_proto::shard::Key;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, RwLockWriteGuard};
 
 use super::{
     memory::{NodeMemory, ShardMemory},
+    output_gate::OutputGate,
     value::{Entity, EntityState},
     versions::Versions,
 };
@@ -60,6 +61,8 @@ pub(super) struct EntityCell<T> {
     pub(super) key: Key,
     /// The entity, or `None` if it is not loaded. The lock is fair, so readers cannot starve a writer.
     pub(super) entity: RwLock<Option<Entity<T>>>,
+    /// The changes in `entity` that have not been committed yet.
+    pub(super) output_gate: OutputGate,
     /// Value of [`EntityCells::uses`] when the entity was last accessed.
     pub(super) used: AtomicU64,
     bytes: AtomicU32,
@@ -80,6 +83,27 @@ impl<T> EntityCell<T> {
     /// Returns the entity's most recently measured size, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed).into()
+    }
+
+    /// Acquires the write lock, and waits until the entity contains no uncommitted changes. This method is cancel safe.
+    pub(super) async fn lock_durable(&self) -> RwLockWriteGuard<'_, Option<Entity<T>>> {
+        let mut entity = self.entity.write().await;
+        self.wait_for_commits(&mut entity).await;
+        entity
+    }
+
+    /// Waits until all of the entity's commits have ended, and unloads it if one of them has failed.
+    ///
+    /// This method is cancel safe.
+    pub(super) async fn wait_for_commits(&self, entity: &mut Option<Entity<T>>) {
+        let mut has_failed = false;
+        for commit in self.output_gate.commits() {
+            has_failed |= commit.wait().await.is_err();
+        }
+        if has_failed {
+            *entity = None;
+            self.output_gate.reset();
+        }
     }
 }
 
@@ -204,6 +228,7 @@ impl<T> EntityCells<T> {
         let cell = Arc::new(EntityCell {
             key,
             entity: RwLock::new(entity),
+            output_gate: OutputGate::default(),
             used: AtomicU64::new(self.uses),
             bytes: AtomicU32::new(0),
             is_changed: AtomicBool::new(false),

@@ -9,6 +9,7 @@ use tonic::Status;
 
 use super::{
     live::{EntityRuntime, EntityWriteGuard},
+    output_gate::{ChangeGroup, GroupRole},
     storage::EntityStorage,
     table::EntityCell,
     value::{Entity, EntityState},
@@ -39,11 +40,19 @@ pub(super) struct DedupeRecords {
     pub(super) taken: Option<OutboxReport>,
 }
 
+/// The point at which a commit releases the entity's lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unlock {
+    AfterCommit,
+    /// As soon as the change is queued. The caller must run to completion, since other calls may depend on it.
+    WhenQueued,
+}
+
 /// An in-progress update to one entity. The update is rolled back if this is dropped without being committed.
 pub(super) struct EntityTransaction<'a, T> {
     entities: &'a EntityRuntime<T>,
     cell: &'a EntityCell<T>,
-    committed: EntityWriteGuard<'a, T>,
+    locked: EntityWriteGuard<'a, T>,
     /// Working copy of the entity that the method modifies.
     pub(super) entity: Entity<T>,
 }
@@ -54,11 +63,10 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
     pub(super) fn begin(
         entities: &'a EntityRuntime<T>,
         cell: &'a EntityCell<T>,
-        committed: EntityWriteGuard<'a, T>,
+        locked: EntityWriteGuard<'a, T>,
     ) -> Self {
-        let entity =
-            committed.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
-        Self { entities, cell, committed, entity }
+        let entity = locked.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
+        Self { entities, cell, locked, entity }
     }
 
     /// Starts a transaction that overwrites an entity, including its collections. The existing entity does not need to
@@ -68,11 +76,11 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
     pub(super) async fn replace(
         entities: &'a EntityRuntime<T>,
         cell: &'a EntityCell<T>,
-        mut committed: EntityWriteGuard<'a, T>,
+        mut locked: EntityWriteGuard<'a, T>,
         mut entity: Entity<T>,
     ) -> Result<Self, CallError> {
         if let Some(storage) = &entities.storage {
-            entity.metadata = match committed.take() {
+            entity.metadata = match locked.take() {
                 Some(old) => old.metadata,
                 None => storage.load_metadata(&cell.key, entities.max_wait).boxed().await?,
             };
@@ -80,7 +88,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
             entity.discard_stored_rows();
         }
         entity.is_changed = true;
-        Ok(Self { entities, cell, committed, entity })
+        Ok(Self { entities, cell, locked, entity })
     }
 
     /// Commits the transaction and sends its broadcasts.
@@ -99,7 +107,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         dedupe_records: DedupeRecords,
         broadcasts: Vec<AfterCommit>,
     ) -> Result<(), CallError> {
-        self.try_commit(dedupe_records, broadcasts).await.map(drop)
+        self.try_commit(dedupe_records, broadcasts, Unlock::AfterCommit).await.map(drop)
     }
 
     /// Commits like [`EntityTransaction::commit`], but returns `false` if the call's outbox entry was already gone.
@@ -108,19 +116,24 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         mut self,
         dedupe_records: DedupeRecords,
         broadcasts: Vec<AfterCommit>,
+        unlock: Unlock,
     ) -> Result<bool, CallError> {
         // Even if the method changed nothing, a call from the outbox needs a commit to delete its entry.
         if self.entity.has_effect() || dedupe_records.taken.is_some() {
             self.entity.prepare_commit(|| self.entities.context.clock.now());
             if let Some(storage) = &self.entities.storage {
-                return self.save(storage, dedupe_records, broadcasts).boxed().await;
+                return self.save(storage, dedupe_records, broadcasts, unlock).boxed().await;
             }
-            let has_reminders = self.committed.iter().chain([&self.entity]).any(|it| !it.reminders().is_empty());
+            let has_reminders = self.locked.iter().chain([&self.entity]).any(|it| !it.reminders().is_empty());
             if has_reminders {
                 self.entities.table.schedule.set(&self.cell.key, self.entity.reminders());
             }
             self.entities.table.changed(self.cell);
-            *self.committed = Some(self.entity);
+            *self.locked = Some(self.entity);
+        } else if broadcasts.is_empty() {
+            return self.roll_back().await.map(|()| true);
+        } else if let Some(base) = self.entities.last_commit(self.cell) {
+            base.wait().boxed().await?;
         }
         // Send the broadcasts while still holding the lock, so that no reader can see the change before they are sent.
         for broadcast in broadcasts {
@@ -129,52 +142,102 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         Ok(true)
     }
 
+    /// Discards the working copy, and waits until the state that the transaction has seen is durable.
+    ///
+    /// This method is cancel safe.
+    #[inline]
+    pub(super) async fn roll_back(self) -> Result<(), CallError> {
+        let entities = self.entities;
+        let base = entities.last_commit(self.cell);
+        drop(self);
+        match (&entities.storage, base) {
+            (Some(storage), Some(base)) => storage.wait_for(base).boxed().await,
+            _ => Ok(()),
+        }
+    }
+
     async fn save(
         self,
         storage: &EntityStorage,
         dedupe_records: DedupeRecords,
         broadcasts: Vec<AfterCommit>,
+        unlock: Unlock,
     ) -> Result<bool, CallError> {
-        let Self { entities: EntityRuntime { table, .. }, cell, mut committed, mut entity } = self;
-        let DedupeRecords { response, taken } = dedupe_records;
+        let Self { entities, cell, mut locked, mut entity } = self;
+        let EntityRuntime { table, context, .. } = entities;
         let sent = entity.take_sent();
         if entity.exists || !sent.is_empty() {
             storage.check_not_deleted(&cell.key).await?;
         }
-        let mut prepared = storage.prepare(&mut entity, committed.as_ref(), &table.versions)?;
-        prepared.change.response = response;
-        prepared.change.taken = taken;
+        let mut prepared = storage.prepare(&mut entity, locked.as_ref(), &table.versions)?;
+        prepared.change.response = dedupe_records.response;
+        prepared.change.taken = dedupe_records.taken;
 
-        // Until the store responds, we don't know which version it holds. Unload the entity so that it is reloaded
-        // after a failure, and keep the reminders of both versions in the schedule.
-        let previous = committed.take();
-        let mut broadcasts = InDoubtBroadcasts(broadcasts);
+        // If the store may skip the change, it must neither share a commit with others nor be built upon.
+        let is_conditional = prepared.change.is_conditional();
+        if (is_conditional || cell.output_gate.is_full())
+            && let Some(base) = cell.output_gate.last_commit()
+        {
+            base.wait().await?;
+        }
+        let change = ChangeGroup { prepared, sent, broadcasts, reminders: entity.reminders().to_vec() };
+        let role = cell.output_gate.push(context.module(), change)?;
+        // Until the store responds, we don't know which version it holds, so schedule the reminders of both.
         table.schedule.add(&cell.key, entity.reminders());
         table.changed(cell);
-        let saved = storage.save(prepared, sent).await;
-        if matches!(saved, Err(CallError::UniqueViolation { .. })) {
-            // The store is known to be unchanged, so this is an ordinary rollback.
-            broadcasts.0.clear();
-            if let Some(previous) = previous {
-                table.schedule.set(&cell.key, committed.insert(previous).reminders());
-            }
-        }
-        let is_applied = saved?;
-        if !is_applied {
-            // The outbox entry was already gone. It could have been deleted by an earlier delivery, or by this very
-            // commit if the response was lost and the write was retried. Leave the entity unloaded so that the next
-            // call reads whichever version is stored.
-            return Ok(false);
-        }
-
-        table.schedule.set(&cell.key, entity.reminders());
+        let previous = locked.take();
         // Calls to a deleted key must fail, which they do when they try to load it.
         if entity.exists || !storage.rows.is_deleted(&cell.key) {
-            *committed = Some(entity);
+            *locked = Some(entity);
         }
+        if unlock == Unlock::WhenQueued && !is_conditional {
+            drop((locked, previous));
+            return entities.commit_group(storage, cell, role).await;
+        }
+
+        let saved = entities.commit_group(storage, cell, role).await;
+        if let (Err(CallError::UniqueViolation { .. }), Some(previous)) = (&saved, previous) {
+            // The store is known to be unchanged, so this is an ordinary rollback.
+            table.schedule.set(&cell.key, locked.insert(previous).reminders());
+            cell.output_gate.reset();
+        }
+        saved
+    }
+}
+
+impl<T: EntityState> EntityRuntime<T> {
+    /// Saves a group of changes, or waits for its leader to do so. Returns `false` if the store has skipped the change.
+    async fn commit_group(
+        &self,
+        storage: &EntityStorage,
+        cell: &EntityCell<T>,
+        role: GroupRole,
+    ) -> Result<bool, CallError> {
+        let (previous, confirmer) = match role {
+            GroupRole::Leader { previous, confirmer } => (previous, confirmer),
+            GroupRole::Follower(commit) => return storage.wait_for(commit).await.map(|()| true),
+        };
+        if let Some(previous) = previous {
+            previous.wait().await?;
+        }
+        let ChangeGroup { prepared, sent, broadcasts, reminders } = cell.output_gate.start_commit();
+        let mut broadcasts = InDoubtBroadcasts(broadcasts);
+        let saved = storage.save(prepared, sent).await;
+        if matches!(saved, Err(CallError::UniqueViolation { .. })) {
+            broadcasts.0.clear();
+        }
+        if !saved? {
+            // The outbox entry was already gone. It could have been deleted by an earlier delivery, or by this very
+            // commit if the response was lost and the write was retried. Don't confirm the commit, so that the next call
+            // reads whichever version is stored.
+            return Ok(false);
+        }
+        // Send the broadcasts before opening the gate, so that no reader can see the change before they are sent.
         for broadcast in broadcasts.0.drain(..) {
             broadcast(CommitOutcome::Succeeded);
         }
+        cell.output_gate.finish_commit(reminders, |reminders| self.table.schedule.set(&cell.key, reminders));
+        confirmer.confirm();
         Ok(true)
     }
 }

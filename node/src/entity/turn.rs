@@ -35,7 +35,7 @@ use super::{
     recall::IdentifiedCall,
     run_to_end::outlive_caller,
     table::EntityCell,
-    transaction::{DedupeRecords, EntityTransaction, commits},
+    transaction::{DedupeRecords, EntityTransaction, Unlock, commits},
     value::{Entity, EntityState},
 };
 use crate::{
@@ -136,6 +136,14 @@ fn reject_cycle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), Cal
     Err(CallError::EntityDeadlock(describe(chain[start..].iter().chain([&chain[start]]))))
 }
 
+/// Returns `true` if a call can start before the entity's earlier changes have been committed.
+///
+/// Deliveries and calls with an ID cannot, because an earlier attempt of the same call may be among those changes.
+fn can_run_ahead(metadata: &MetadataMap) -> bool {
+    let headers = metadata.as_ref();
+    !headers.contains_key(IDEMPOTENCY_KEY) && !headers.contains_key(CALL_ID) && !headers.contains_key(OUTBOX_ENTRY)
+}
+
 fn describe<'a>(chain: impl Iterator<Item = &'a entity_chain::Entity>) -> String {
     chain.map(|entity| format!("{} {:?}", entity.service, Key::new(&entity.key))).collect::<Vec<_>>().join(" -> ")
 }
@@ -155,7 +163,7 @@ impl<T: EntityState> EntityCall<'_, T> {
     /// This method is cancel safe.
     #[inline]
     pub async fn read(&self) -> Result<RwLockReadGuard<'_, Entity<T>>, Status> {
-        let entity = match self.cell.entity.try_read().ok().filter(|entity| self.entities.is_loaded(entity)) {
+        let entity = match self.cell.entity.try_read().ok().filter(|entity| self.can_read(entity)) {
             Some(entity) => entity,
             None => self.wait_to_read().await.map_err(CallError::into_sourced_status)?,
         };
@@ -168,9 +176,9 @@ impl<T: EntityState> EntityCall<'_, T> {
     /// This method is cancel safe.
     #[inline]
     pub async fn write(&self, metadata: &MetadataMap) -> Result<EntityTurn<'_, T>, Status> {
-        let locked = match self.cell.entity.try_write().ok().filter(|entity| self.entities.is_loaded(entity)) {
+        let locked = match self.cell.entity.try_write().ok().filter(|entity| self.can_read(entity)) {
             Some(locked) => locked,
-            None => self.wait_to_write().await.map_err(CallError::into_sourced_status)?,
+            None => self.wait_to_write(can_run_ahead(metadata)).await.map_err(CallError::into_sourced_status)?,
         };
         self.record_lock_holder();
         self.entities.check_store().map_err(CallError::into_sourced_status)?;
@@ -191,7 +199,8 @@ impl<T: EntityState> EntityCall<'_, T> {
     /// Runs `method` with this entity added to the call chain, so that nested calls can detect cycles.
     #[inline]
     pub fn run<F: Future>(&self, mut method: Pin<&mut F>) -> impl Future<Output = F::Output> {
-        let mut frame = EntityFrame::new(self.service.name, self.cell.key.clone());
+        let mut frame =
+            EntityFrame::new(self.service.name, self.cell.key.clone(), self.entities.last_commit(&self.cell));
         poll_fn(move |cx| {
             let polled = EntityFrame::enter(&mut frame, || method.as_mut().poll(cx));
             if let Some(frame) = frame.as_mut().filter(|frame| !frame.after_commit.is_empty()) {
@@ -219,21 +228,48 @@ impl<T: EntityState> EntityCall<'_, T> {
         self.cell.baggage.store(self.baggage.map_or(0, |id| id.0.get()), Relaxed);
     }
 
+    /// Returns `true` if the locked entity is loaded and durable.
+    #[inline]
+    fn can_read(&self, entity: &Option<Entity<T>>) -> bool {
+        self.entities.is_loaded(entity) && self.entities.is_committed(&self.cell)
+    }
+
     fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Option<Entity<T>>>, CallError>> {
+        let lock = async {
+            let mut entity = self.cell.entity.read().await;
+            // Wait without the lock at first. Readers then come back together, and only hold up the writers once.
+            if let Some(commit) = self.entities.last_commit(&self.cell) {
+                drop(entity);
+                let _ = commit.wait().await;
+                entity = self.cell.entity.read().await;
+            }
+            if let Some(commit) = self.entities.last_commit(&self.cell) {
+                let _ = commit.wait().await;
+            }
+            entity
+        };
         Box::pin(async move {
-            let entity = self.wait(self.cell.entity.read()).await?;
-            if self.entities.is_loaded(&entity) {
+            let entity = self.wait(lock).await?;
+            if self.can_read(&entity) {
                 return Ok(entity);
             }
-            // Loading the entity requires the write lock.
+            // Loading the entity requires the write lock, and so does discarding it after a failed commit.
             drop(entity);
-            Ok(self.wait_to_write().await?.downgrade())
+            Ok(self.wait_to_write(false).await?.downgrade())
         })
     }
 
-    fn wait_to_write(&self) -> BoxFuture<'_, Result<EntityWriteGuard<'_, T>, CallError>> {
+    /// Locks and loads the entity. If `runs_ahead` is set, it may contain changes that are still being committed.
+    fn wait_to_write(&self, runs_ahead: bool) -> BoxFuture<'_, Result<EntityWriteGuard<'_, T>, CallError>> {
+        let lock = async move {
+            let mut entity = self.cell.entity.write().await;
+            if !runs_ahead || entity.is_none() || self.cell.output_gate.has_failed() {
+                self.cell.wait_for_commits(&mut entity).await;
+            }
+            entity
+        };
         Box::pin(async move {
-            let mut entity = self.wait(self.cell.entity.write()).await?;
+            let mut entity = self.wait(lock).await?;
             self.record_lock_holder();
             self.entities.load(&self.cell, &mut entity).await?;
             Ok(entity)
@@ -396,6 +432,8 @@ impl<T: EntityState> EntityTurn<'_, T> {
         // The method has returned, so it can no longer be interrupted.
         running.0 = None;
         if !commits(&result) {
+            // An error can reveal the state just as well as a response can.
+            transaction.roll_back().await.map_err(CallError::into_sourced_status)?;
             // Nothing was committed, so the dedupe cache must not replay the error to a retry with the same key.
             if matches!(origin.as_deref(), Some(IdempotentCall::Identified(call)) if call.has_idempotency_key) {
                 return result.map(Response::new).map_err(retryable);
@@ -425,8 +463,8 @@ impl<T: EntityState> EntityTurn<'_, T> {
         }
         let taken = dedupe_records.taken.as_ref().map(|report| (report.id.nonce, report.id.has_reply()));
         let broadcasts = visit.broadcasts.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default();
-        let is_applied =
-            transaction.try_commit(dedupe_records, broadcasts).await.map_err(CallError::into_sourced_status)?;
+        let committed = transaction.try_commit(dedupe_records, broadcasts, Unlock::WhenQueued).await;
+        let is_applied = committed.map_err(CallError::into_sourced_status)?;
 
         let mut result = result.map(Response::new);
         if let Some((nonce, has_reply)) = taken {

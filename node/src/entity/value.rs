@@ -21,6 +21,7 @@ use super::{
     ordered::{IndexValue, MAX_VALUE_LEN},
 };
 use crate::{
+    context::chain,
     delivery::{
         call::Call,
         reminders::reminder::{EXPIRY, Reminder, SavedReminder},
@@ -80,7 +81,8 @@ impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> 
 /// return an error, use [`commit_anyway`](crate::commit_anyway).
 ///
 /// Calls made through a handle are not part of the transaction and are not rolled back. The same applies to changes
-/// made through interior mutability, such as an `Arc<Mutex<_>>` in the state.
+/// made through interior mutability, such as an `Arc<Mutex<_>>` in the state. If a method talks to an external system, see
+/// [`Entity::wait_until_durable`].
 ///
 /// # Examples
 ///
@@ -231,6 +233,39 @@ impl<T> Entity<T> {
     #[must_use]
     pub fn exists(&self) -> bool {
         self.exists
+    }
+
+    /// Waits until the state that the current method started from is durable.
+    ///
+    /// On a busy entity, a mutating method can start while the changes of earlier methods are still being committed.
+    /// Outpost holds back the method's response, and any calls that it makes through a handle, until they are. Call this
+    /// before any other side effect that depends on the state, such as an HTTP request or spawning a task.
+    ///
+    /// This does not commit the method's own changes. It returns immediately if there is nothing to wait for, which is
+    /// always the case in read-only methods and in those that run for a reminder, event or one-way call.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNAVAILABLE` if an earlier commit has failed. The current call then fails too, whatever it returns.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn print_shipping_label() {}
+    /// async fn ship(is_paid: &mut outpost::Entity<bool>) -> Result<(), tonic::Status> {
+    ///     is_paid.wait_until_durable().await?;
+    ///     if **is_paid {
+    ///         print_shipping_label().await;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn wait_until_durable(&self) -> Result<(), Status> {
+        Ok(chain::wait_until_durable().await?)
     }
 
     /// Schedules a [`Reminder`] that calls one of this entity's methods at a later time.

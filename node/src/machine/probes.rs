@@ -76,6 +76,8 @@ pub enum SafetyRule {
     FailureRemovesCall,
     /// A diskless node only serves durable entities while the store accepts its heartbeats.
     EntitiesNeedStoreLease,
+    /// A call only responds once the changes that it has made or seen are committed, even if another call commits them.
+    ResponseWaitsForCommit,
 }
 
 #[cfg(not(outpost_simulation))]

@@ -85,6 +85,22 @@ pub(crate) struct CollectionEdits {
     pub(crate) rows: Vec<RowEdit>,
 }
 
+impl CollectionEdits {
+    /// Adds the edits of the entity's next change.
+    pub(crate) fn merge(&mut self, later: Self) {
+        if later.is_new_id {
+            *self = later;
+            return;
+        }
+        for row in later.rows {
+            match self.rows.binary_search_by(|earlier| (earlier.name, &earlier.entry).cmp(&(row.name, &row.entry))) {
+                Ok(index) => self.rows[index] = row,
+                Err(index) => self.rows.insert(index, row),
+            }
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct RowEdit {
     /// Name of the collection.
@@ -149,6 +165,11 @@ impl EntityChange {
             index_edits: Vec::new(),
             collections: CollectionEdits::default(),
         }
+    }
+
+    /// Returns `true` if the store may skip the change. See [`SkipReason`].
+    pub(crate) fn is_conditional(&self) -> bool {
+        self.taken.is_some() || self.index_edits.iter().any(|edit| edit.action == IndexAction::Claim)
     }
 
     /// Returns the approximate size of the change in bytes.
@@ -262,6 +283,26 @@ impl CommitMarker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_collection_edits_replace_earlier_ones() {
+        let edits = |id: u8, is_new_id, rows: &[(u8, Option<i64>)]| {
+            let rows = rows.iter().map(|&(position, version)| {
+                let value = version.map(|version| RowValue { version, json: Bytes::new() });
+                RowEdit { name: "lines", entry: vec![position], value }
+            });
+            CollectionEdits { id: Some(vec![id]), is_new_id, rows: rows.collect() }
+        };
+        let rows = |edits: &CollectionEdits| -> Vec<(u8, Option<i64>)> {
+            edits.rows.iter().map(|row| (row.entry[0], row.value.as_ref().map(|value| value.version))).collect()
+        };
+        let mut merged = edits(1, true, &[(2, Some(1)), (4, Some(1))]);
+        merged.merge(edits(1, false, &[(1, Some(2)), (2, None), (5, Some(2))]));
+        assert_eq!(rows(&merged), [(1, Some(2)), (2, None), (4, Some(1)), (5, Some(2))]);
+        assert!(merged.is_new_id);
+        merged.merge(edits(2, true, &[(9, Some(3))]));
+        assert_eq!((rows(&merged), merged.id), (vec![(9, Some(3))], Some(vec![2])));
+    }
 
     #[test]
     fn instances_of_same_shard_use_separate_tokens() {

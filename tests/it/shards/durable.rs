@@ -4,6 +4,7 @@ mod events;
 mod failovers;
 mod growth;
 mod histories;
+mod hot_keys;
 mod idempotency;
 mod migrations;
 mod plans;
@@ -67,6 +68,18 @@ impl Engine {
             Ok((0..row.as_ref().column_count()).map(|index| text(row.get_unwrap(index))).collect::<Vec<_>>().join("|"))
         };
         sql.prepare(statements).unwrap().query_map((), columns).unwrap().map(Result::unwrap).collect()
+    }
+
+    /// Makes every commit fail that sets a counter to 13.
+    async fn reject_13(&self) {
+        let statement = match self {
+            Self::Sqlite(_) => {
+                "CREATE TRIGGER unlucky BEFORE INSERT ON outpost_entities WHEN NEW.state = '13' BEGIN SELECT \
+                 RAISE(ABORT, 'unlucky'); END"
+            }
+            Self::Postgres(_) => "ALTER TABLE outpost_entities ADD CONSTRAINT unlucky CHECK (state <> '13')",
+        };
+        self.sql(statement).await;
     }
 
     /// Copies the tables.
@@ -145,14 +158,7 @@ async fn crash_loses_no_change_and_no_response(engine: Engine) {
 
 async fn rejected_write_does_not_fail_its_batch(engine: Engine) {
     let (cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
-    let refusal = match engine {
-        Engine::Sqlite(_) => {
-            "CREATE TRIGGER unlucky BEFORE INSERT ON outpost_entities WHEN NEW.state = '13' BEGIN SELECT RAISE(ABORT, \
-             'unlucky'); END"
-        }
-        Engine::Postgres(_) => "ALTER TABLE outpost_entities ADD CONSTRAINT unlucky CHECK (state <> '13')",
-    };
-    engine.sql(refusal).await;
+    engine.reject_13().await;
     let added = join_all((0..64).map(|amount| counters.add(add(&format!("key-{amount}"), amount)))).await;
     let failed: Vec<_> =
         (0..).zip(&added).filter_map(|(amount, it)| Some((amount, outcome_and_reason(it.as_ref().err()?)))).collect();

@@ -24,7 +24,7 @@ use outpost_simulation::{
 use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
 
 /// Real time after which a run is considered hung.
-const LONGEST: Duration = Duration::from_secs(300);
+const LONGEST: Duration = Duration::from_secs(600);
 
 /// Runs a deterministic simulation of an Outpost cluster. Any run can be replayed from its seed.
 #[derive(Debug, Parser)]
@@ -158,6 +158,8 @@ enum Broken {
     LateEffect,
     /// Keep serving durable entities while heartbeats to the store are failing. Requires `--diskless`.
     NoStoreLease,
+    /// Respond to a call while the commit that it shares with others is still in flight.
+    OpenOutputGate,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -198,6 +200,7 @@ impl Options {
             Broken::LostReply => SafetyRule::CallEndsInReply,
             Broken::LateEffect => SafetyRule::FailureRemovesCall,
             Broken::NoStoreLease => SafetyRule::EntitiesNeedStoreLease,
+            Broken::OpenOutputGate => SafetyRule::ResponseWaitsForCommit,
         });
         let with = self.with.iter().map(|extra| match extra {
             Extra::Suspend => Fault::Suspend,

@@ -129,6 +129,8 @@ fn simulation_detects_each_broken_rule() {
         ("lost-reply", FEW, ["INV-25, lost reply"; 2]),
         ("late-effect", FEW, ["INV-26, late effect"; 2]),
         ("no-store-lease --diskless", SEEDS, ["INV-28, stale state"; 2]),
+        // This scenario reports every response that a later one contradicts as stale state.
+        ("open-output-gate --diskless", SEEDS, ["INV-28, stale state"; 2]),
     ];
     for (broken, seeds, noticed) in rules {
         let options: Vec<&str> = broken.split(' ').collect();
