@@ -1,19 +1,20 @@
 //! Lets the methods of a durable entity run ahead of its commits. This module performs no I/O.
 //!
-//! A method releases its entity as soon as its change is queued. The changes that arrive during a commit are merged into
-//! a group, which the first of them then saves on behalf of the others.
+//! A method releases its entity as soon as its change is queued. The changes that arrive during a commit are merged
+//! into a group, which the first of them then saves on behalf of the others.
 //!
 //! ```text
 //! methods:  1  2  3  4         5  6
 //! store:    ├─ commit 1 ────┼─ commit 2, 3, 4 ────┼─ commit 5, 6 ────┤
 //! ```
 //!
-//! The design follows the output gates of Cloudflare's Durable Objects (K. Varda, "Durable Objects: Easy, Fast, Correct:
-//! Choose three", 2021).
+//! The design follows the output gates of Cloudflare's Durable Objects (K. Varda, "Durable Objects: Easy, Fast,
+//! Correct: Choose three", 2021).
 //!
-//! **Invariant (INV-12):** while the gate is closed, the entity in memory is ahead of the store. Responses, reads, nested
-//! calls and broadcasts that could reveal it wait for the last commit. If a commit fails, so do all later ones, and the
-//! next holder of the lock discards the entity.
+//! **Invariant (INV-12):** while the gate is closed, the entity in memory is ahead of the store. Responses, reads,
+//! nested calls and broadcasts that could reveal it wait for the last commit. If a commit fails, so do all later ones,
+//! and the next holder of the lock discards the entity. A panic doesn't have to wait, because its caller gets no
+//! details.
 
 use outpost_proto::id::ModuleName;
 use parking_lot::Mutex;
@@ -44,6 +45,8 @@ debug_fields!(OutputGate {});
 struct Uncommitted {
     in_flight: Option<PendingCommit>,
     queued: Option<(PendingCommit, ChangeGroup)>,
+    /// Size of the queued group, in bytes.
+    queued_bytes: usize,
 }
 
 impl Uncommitted {
@@ -93,11 +96,10 @@ impl OutputGate {
         self.0.lock().as_ref().is_some_and(|uncommitted| uncommitted.commits().any(PendingCommit::has_failed))
     }
 
-    /// Returns `true` if the next change should wait for the gate to open, rather than make the queued group any larger.
+    /// Returns `true` if the next change should wait for the gate to open, rather than make the queued group any
+    /// larger.
     pub(super) fn is_full(&self) -> bool {
-        let gate = self.0.lock();
-        let queued = gate.as_ref().and_then(|uncommitted| uncommitted.queued.as_ref());
-        queued.is_some_and(|(_, group)| group.size() >= MAX_GROUP_BYTES)
+        self.0.lock().as_ref().is_some_and(|uncommitted| uncommitted.queued_bytes >= MAX_GROUP_BYTES)
     }
 
     /// Queues a change. If it is conditional or has a response to store, the gate must be open.
@@ -107,6 +109,7 @@ impl OutputGate {
         if uncommitted.commits().any(PendingCommit::has_failed) {
             return Err(CallError::CommitUnconfirmed { module: module.clone() });
         }
+        uncommitted.queued_bytes += change.size();
         if let Some((commit, group)) = &mut uncommitted.queued {
             group.merge(change);
             return Ok(GroupRole::Follower(commit.clone()));
@@ -130,6 +133,7 @@ impl OutputGate {
         let uncommitted = gate.as_mut().expect("the gate stays closed until every leader has finished");
         let (commit, group) = uncommitted.queued.take().expect("only its leader takes a group");
         uncommitted.in_flight = Some(commit);
+        uncommitted.queued_bytes = 0;
         group
     }
 
@@ -139,7 +143,7 @@ impl OutputGate {
     pub(super) fn finish_commit(&self, mut reminders: Vec<SavedReminder>, schedule: impl FnOnce(&[SavedReminder])) {
         let mut gate = self.0.lock();
         match gate.as_deref_mut() {
-            Some(Uncommitted { in_flight, queued: Some((_, group)) }) => {
+            Some(Uncommitted { in_flight, queued: Some((_, group)), .. }) => {
                 *in_flight = None;
                 reminders.retain(|saved| !group.reminders.iter().any(|queued| queued.is_same_firing(saved)));
                 reminders.extend_from_slice(&group.reminders);

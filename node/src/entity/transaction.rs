@@ -44,7 +44,8 @@ pub(super) struct DedupeRecords {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unlock {
     AfterCommit,
-    /// As soon as the change is queued. The caller must run to completion, since other calls may depend on it.
+    /// The lock is released as soon as the change is queued. The caller must then run to completion, since other calls
+    /// may depend on its commit.
     WhenQueued,
 }
 
@@ -157,19 +158,26 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
     }
 
     async fn save(
-        self,
+        mut self,
         storage: &EntityStorage,
         dedupe_records: DedupeRecords,
         broadcasts: Vec<AfterCommit>,
         unlock: Unlock,
     ) -> Result<bool, CallError> {
-        let Self { entities, cell, mut locked, mut entity } = self;
-        let EntityRuntime { table, context, .. } = entities;
-        let sent = entity.take_sent();
-        if entity.exists || !sent.is_empty() {
-            storage.check_not_deleted(&cell.key).await?;
+        let EntityRuntime { table, context, .. } = self.entities;
+        let sent = self.entity.take_sent();
+        if self.entity.exists || !sent.is_empty() {
+            storage.check_not_deleted(&self.cell.key).await?;
         }
-        let mut prepared = storage.prepare(&mut entity, locked.as_ref(), &table.versions)?;
+        let mut prepared = match storage.prepare(&mut self.entity, self.locked.as_ref(), &table.versions) {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                // The error describes the state, which may include changes that are still being committed.
+                self.roll_back().await?;
+                return Err(error);
+            }
+        };
+        let Self { entities, cell, mut locked, entity } = self;
         prepared.change.response = dedupe_records.response;
         prepared.change.taken = dedupe_records.taken;
 
@@ -228,8 +236,8 @@ impl<T: EntityState> EntityRuntime<T> {
         }
         if !saved? {
             // The outbox entry was already gone. It could have been deleted by an earlier delivery, or by this very
-            // commit if the response was lost and the write was retried. Don't confirm the commit, so that the next call
-            // reads whichever version is stored.
+            // commit if the response was lost and the write was retried. Don't confirm the commit, so that the next
+            // call reads whichever version is stored.
             return Ok(false);
         }
         // Send the broadcasts before opening the gate, so that no reader can see the change before they are sent.

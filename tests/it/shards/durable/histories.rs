@@ -1,5 +1,4 @@
-//! INV-12 in real processes: clients retry each call with the same ID until it succeeds, while nodes and the database
-//! fail.
+//! INV-12 in real processes: clients retry each call until it succeeds, while nodes and the database fail.
 //!
 //! Each call either increments or reads a key, so the responses for a key determine the only possible linearization.
 
@@ -18,8 +17,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-const KEYS: usize = 12;
-const CLIENTS: usize = 16;
+#[derive(Debug, Clone, Copy)]
+struct Workload {
+    keys: usize,
+    clients: usize,
+    /// Whether retries reuse a call ID. Without one, a failed attempt may also have taken effect.
+    has_ids: bool,
+}
+
+const EXACTLY_ONCE: Workload = Workload { keys: 12, clients: 16, has_ids: true };
+/// Only calls without an ID run ahead of their entity's commits.
+const HOT_KEYS: Workload = Workload { keys: 2, clients: 32, has_ids: false };
 
 /// A call that eventually succeeded.
 #[derive(Debug, Clone, Copy)]
@@ -33,16 +41,19 @@ struct Responded {
 }
 
 /// The calls of all clients.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct History {
+    workload: Workload,
     calls: Mutex<Vec<Responded>>,
+    /// The key of every failed attempt that may have incremented its counter.
+    in_doubt: Mutex<Vec<usize>>,
     repeats: AtomicUsize,
 }
 
 impl History {
     async fn client(&self, name: usize, nodes: &[tonic::transport::Channel], done: &CancellationToken) {
         for number in (0..).take_while(|_| !done.is_cancelled()) {
-            let key = rand::random_range(0..KEYS);
+            let key = rand::random_range(0..self.workload.keys);
             self.call(nodes, key, rand::random_ratio(3, 4), &format!("{name}-{number}")).await;
         }
     }
@@ -51,11 +62,20 @@ impl History {
         let sent = Instant::now();
         let value = loop {
             let mut node = CounterClient::new(nodes[rand::random_range(0..nodes.len())].clone());
-            let request = with_id(add(&key.to_string(), 1), id);
-            let call = async { if adds { node.add_once(request).await } else { node.get(request).await } };
+            let step = add(&key.to_string(), 1);
+            let call = async {
+                match (adds, self.workload.has_ids) {
+                    (true, true) => node.add_once(with_id(step, id)).await,
+                    (true, false) => node.add(step).await,
+                    (false, _) => node.get(step).await,
+                }
+            };
             match timeout(Duration::from_secs(2), call).await {
                 Ok(Ok(count)) => break count.get_ref().value,
                 failed => assert!(sent.elapsed() < 2 * START, "{id} of key {key}: {failed:?}"),
+            }
+            if adds && !self.workload.has_ids {
+                self.in_doubt.lock().unwrap().push(key);
             }
             self.repeats.fetch_add(1, SeqCst);
             sleep(Duration::from_millis(20)).await;
@@ -68,20 +88,34 @@ impl History {
         let before = self.calls.lock().unwrap().len();
         let has_changed =
             |key| self.calls.lock().unwrap()[before..].iter().filter(|it| it.key == key && it.adds).count() > 5;
-        until("updates to each key", async || (0..KEYS).all(has_changed).then_some(()).ok_or_else(String::new)).await;
+        until("updates to each key", async || {
+            (0..self.workload.keys).all(has_changed).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+    }
+
+    /// Waits until many more attempts have failed.
+    async fn fails_often(&self) {
+        let target = self.repeats.load(SeqCst) + 200;
+        until("failed calls", async || (self.repeats.load(SeqCst) >= target).then_some(()).ok_or_else(String::new))
+            .await;
     }
 
     fn check(&self) {
-        for key in 0..KEYS {
+        for key in 0..self.workload.keys {
             let mut calls: Vec<Responded> =
                 self.calls.lock().unwrap().iter().filter(|it| it.key == key).copied().collect();
             calls.sort_by_key(|call| (call.value, call.adds, call.sent));
+            let mut in_doubt = self.in_doubt.lock().unwrap().iter().filter(|it| **it == key).count() as i64;
             let mut value = 0;
             let mut last_sent = calls[0].sent;
             for call in calls {
-                assert_eq!(call.value, value, "key {key} lost or duplicated an update: {call:?}");
+                let skipped = call.value - value;
+                assert!(skipped >= 0, "key {key} lost an update: {call:?}");
+                assert!(skipped <= in_doubt, "key {key} duplicated an update: {call:?}");
+                in_doubt -= skipped;
                 assert!(call.responded >= last_sent, "key {key} violates real-time order: {call:?}");
-                value += i64::from(call.adds);
+                value = call.value + i64::from(call.adds);
                 last_sent = last_sent.max(call.sent);
             }
         }
@@ -90,7 +124,7 @@ impl History {
 
 /// Runs clients against three nodes while `faults` runs, and checks their history.
 #[expect(clippy::print_stdout, reason = "the test prints its results")]
-async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) {
+async fn check_under(url: &str, workload: Workload, faults: impl AsyncFnOnce(&mut Fleet, &History)) {
     let settings = [&format!("store.url={url}"), "cluster.lease_duration=2s", "store.timeout=1s"];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &settings);
     for index in 0..3 {
@@ -98,9 +132,9 @@ async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) 
     }
     fleet.start_all().await;
     let nodes: Vec<_> = fleet.nodes().iter().map(|node| node.channel()).collect();
-    let history = History::default();
+    let history = History { workload, calls: Mutex::default(), in_doubt: Mutex::default(), repeats: 0.into() };
     let done = CancellationToken::new();
-    tokio::join!(join_all((0..CLIENTS).map(|name| history.client(name, &nodes, &done))), async {
+    tokio::join!(join_all((0..workload.clients).map(|name| history.client(name, &nodes, &done))), async {
         history.goes_on().await;
         faults(&mut fleet, &history).await;
         history.goes_on().await;
@@ -111,7 +145,7 @@ async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) 
         fleet.kill(index).await;
     }
     fleet.start_all().await;
-    join_all((0..KEYS).map(|key| history.call(&nodes, key, false, "last"))).await;
+    join_all((0..workload.keys).map(|key| history.call(&nodes, key, false, "last"))).await;
     history.check();
     let view = fleet.settled(0, 3, START).await;
     assert_eq!(view.modules[0].state_loss, None);
@@ -133,14 +167,14 @@ async fn kill_and_split(fleet: &mut Fleet, history: &History) {
 #[ignore = "slow"]
 async fn sqlite_holds_through_kills_and_splits() {
     let engine = Engine::sqlite();
-    check_under(&engine.url(), kill_and_split).await;
+    check_under(&engine.url(), EXACTLY_ONCE, kill_and_split).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn postgres_holds_through_kills_splits_frozen_owners_and_its_own_crash() {
     let Some(mut server) = Postgres::start().await else { return };
-    check_under(&server.url(), async |fleet, history| {
+    check_under(&server.url(), EXACTLY_ONCE, async |fleet, history| {
         kill_and_split(fleet, history).await;
         for index in 0..3 {
             fleet.freeze(index);
@@ -157,6 +191,34 @@ async fn postgres_holds_through_kills_splits_frozen_owners_and_its_own_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn hot_keys_on_sqlite_hold_through_kills_splits_and_rejected_commits() {
+    let engine = Engine::sqlite();
+    check_under(&engine.url(), HOT_KEYS, async |fleet, history| {
+        let reject = "CREATE TRIGGER flaky BEFORE INSERT ON outpost_entities WHEN random() % 10 = 0 BEGIN \
+                      SELECT RAISE(ABORT, 'flaky'); END";
+        engine.sql(reject).await;
+        history.fails_often().await;
+        kill_and_split(fleet, history).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn hot_keys_on_postgres_hold_through_kills_splits_rejected_commits_and_its_own_crash() {
+    let Some(mut server) = Postgres::start().await else { return };
+    check_under(&server.url(), HOT_KEYS, async |fleet, history| {
+        server.sql("ALTER TABLE outpost_entities ADD CONSTRAINT flaky CHECK (random() > 0.1) NOT VALID").await;
+        history.fails_often().await;
+        kill_and_split(fleet, history).await;
+        server.crash();
+        server.resume().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn postgres_holds_through_the_promotion_of_a_synchronous_standby() {
     let Some(mut primary) = Postgres::start().await else { return };
     let standby = primary.standby().await;
@@ -165,7 +227,7 @@ async fn postgres_holds_through_the_promotion_of_a_synchronous_standby() {
     let is_synchronous = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'";
     until("a synchronous standby", async || primary.sql(is_synchronous).await.pop().ok_or_else(String::new)).await;
     let url = format!("postgres://shop@127.0.0.1:{},127.0.0.1:{}/shop", primary.port, standby.port);
-    check_under(&url, async |_, _| {
+    check_under(&url, EXACTLY_ONCE, async |_, _| {
         primary.crash();
         standby.sql("SELECT pg_promote()").await;
     })
@@ -185,7 +247,7 @@ async fn postgres_holds_through_a_thousand_connections_cut_around_the_commit() {
             relays.spawn(relay(node, server.port, Arc::clone(&cuts_left)));
         }
     };
-    let check = check_under(&url, async |_, _| {
+    let check = check_under(&url, EXACTLY_ONCE, async |_, _| {
         cuts_left.send_replace(1000);
         cuts_left.subscribe().wait_for(|left| *left == 0).await.unwrap();
     });
