@@ -1,39 +1,47 @@
-//! Lossless JSON encoding of state, with errors that identify the offending field.
-//!
-//! `serde_json` writes both non-finite floats and `Some(None)` as `null`, which is read back as `None`. To avoid
-//! silently changing the state, we first run it through a second serializer that produces no output and rejects such
-//! values. This module performs no I/O.
+//! Lossless JSON encoding of state, with errors that identify the offending field. This module performs no I/O.
 
-use serde::{
-    Serialize, Serializer,
-    de::DeserializeOwned,
-    ser::{self, Error as _},
-};
-use serde_json::{Error, Value, json};
+mod content_hash;
+
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
 
 use super::error::{JsonError, StateError};
+use content_hash::ContentHasher;
 
 /// Serializes `state` as JSON, failing if it contains a value that JSON cannot represent.
 pub(crate) fn encode(state: &impl Serialize) -> Result<Vec<u8>, StateError> {
-    state.serialize(NullCheck::TOP).and_then(|()| serde_json::to_vec(state)).map_err(|error| {
-        // Tracking the path allocates for every key, so we only do it in a second pass after a failure.
-        let again = serde_path_to_error::serialize(state, &mut serde_json::Serializer::new(Vec::new()))
-            .and_then(|()| serde_path_to_error::serialize(state, NullCheck::TOP));
-        StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
-    })
+    content_hash(state)?;
+    write(state)
 }
 
 /// Serializes `state` as JSON and verifies that it deserializes back to the same value.
 pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, StateError> {
-    let text = encode(state)?;
-    let again = encode(&parse::<T>(&text).map_err(StateError::ReadBack)?)?;
-    // Hash maps and sets can iterate in a different order after the round trip, so compare sorted values if the bytes
-    // differ.
-    let changed = if again == text { None } else { difference(&sorted(decode(&text)?), &sorted(decode(&again)?)) };
-    match changed {
+    let hash = content_hash(state)?;
+    let text = write(state)?;
+    let read_back = parse::<T>(&text).map_err(StateError::ReadBack)?;
+    if content_hash(&read_back)? == hash {
+        return Ok(text);
+    }
+    // Different values can still have the same JSON, and only that is stored.
+    match difference(&sorted(decode(&text)?), &sorted(decode(&write(&read_back)?)?)) {
         None => Ok(text),
         Some(path) => Err(StateError::ChangedField { field: dotted(&path) }),
     }
+}
+
+fn content_hash(state: &impl Serialize) -> Result<u64, StateError> {
+    state.serialize(ContentHasher::TOP).map_err(|error| {
+        // Tracking the path allocates for every key, so we only do it in a second pass after a failure.
+        let again = serde_path_to_error::serialize(state, ContentHasher::TOP);
+        StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
+    })
+}
+
+fn write(state: &impl Serialize) -> Result<Vec<u8>, StateError> {
+    serde_json::to_vec(state).map_err(|error| {
+        let again = serde_path_to_error::serialize(state, &mut serde_json::Serializer::new(Vec::new()));
+        StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
+    })
 }
 
 /// Returns the path of a field that would be lost: one that is present in `text`, ignored by `T`, and missing from the
@@ -121,144 +129,11 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, StateError> 
 
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
     serde_json::from_slice(text).map_err(|error| {
-        // As in `encode`, the path is only tracked in a second pass after a failure.
+        // As in `content_hash`, the path is only tracked in a second pass after a failure.
         let again = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text));
         again.err().map_or(JsonError::WithoutField(error), JsonError::InField)
     })
 }
-
-/// A serializer that produces no output and fails on any value that JSON would read back as `None`.
-#[derive(Clone, Copy)]
-struct NullCheck {
-    /// Whether the current value is directly inside a `Some`.
-    is_in_some: bool,
-}
-
-impl NullCheck {
-    const TOP: Self = Self { is_in_some: false };
-
-    fn null(self) -> Result<(), Error> {
-        if self.is_in_some {
-            Err(Error::custom("`Some` containing a null value would be deserialized as `None`"))
-        } else {
-            Ok(())
-        }
-    }
-}
-
-/// Defines `Serializer` methods that ignore their arguments and return `Ok($result)`.
-macro_rules! accept {
-    ($result:expr => $output:ty: $($method:ident($($parameter:ty),*)),* $(,)?) => {
-        $(fn $method(self, $(_: $parameter),*) -> Result<$output, Error> {
-            Ok($result)
-        })*
-    };
-}
-
-impl Serializer for NullCheck {
-    type Ok = ();
-    type Error = Error;
-    type SerializeSeq = Self;
-    type SerializeTuple = Self;
-    type SerializeTupleStruct = Self;
-    type SerializeTupleVariant = Self;
-    type SerializeMap = Self;
-    type SerializeStruct = Self;
-    type SerializeStructVariant = Self;
-
-    accept! { () => ():
-        serialize_bool(bool),
-        serialize_i8(i8),
-        serialize_i16(i16),
-        serialize_i32(i32),
-        serialize_i64(i64),
-        serialize_i128(i128),
-        serialize_u8(u8),
-        serialize_u16(u16),
-        serialize_u32(u32),
-        serialize_u64(u64),
-        serialize_u128(u128),
-        serialize_char(char),
-        serialize_str(&str),
-        serialize_bytes(&[u8]),
-        serialize_unit_variant(&'static str, u32, &'static str),
-    }
-
-    accept! { Self::TOP => Self:
-        serialize_seq(Option<usize>),
-        serialize_tuple(usize),
-        serialize_tuple_struct(&'static str, usize),
-        serialize_tuple_variant(&'static str, u32, &'static str, usize),
-        serialize_map(Option<usize>),
-        serialize_struct(&'static str, usize),
-        serialize_struct_variant(&'static str, u32, &'static str, usize),
-    }
-
-    fn serialize_f32(self, value: f32) -> Result<(), Error> {
-        self.serialize_f64(value.into())
-    }
-
-    fn serialize_f64(self, value: f64) -> Result<(), Error> {
-        if value.is_finite() { Ok(()) } else { Err(Error::custom(format_args!("{value} is not a valid JSON number"))) }
-    }
-
-    fn serialize_none(self) -> Result<(), Error> {
-        self.null()
-    }
-
-    fn serialize_unit(self) -> Result<(), Error> {
-        self.null()
-    }
-
-    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Error> {
-        self.null()
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
-        value.serialize(Self { is_in_some: true })
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Error> {
-        // A newtype struct is serialized as its contents, so `is_in_some` carries over.
-        value.serialize(self)
-    }
-
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(
-        self,
-        _: &'static str,
-        _: u32,
-        _: &'static str,
-        value: &T,
-    ) -> Result<(), Error> {
-        value.serialize(Self::TOP)
-    }
-}
-
-/// Implements one of serde's compound serializer traits by checking each member in turn.
-macro_rules! check_members {
-    ($name:ident: $($method:ident($($key:ty)?)),*) => {
-        impl ser::$name for NullCheck {
-            type Ok = ();
-            type Error = Error;
-
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $key,)? value: &T) -> Result<(), Error> {
-                value.serialize(*self)
-            })*
-
-            fn end(self) -> Result<(), Error> {
-                Ok(())
-            }
-        }
-    };
-}
-
-check_members!(SerializeSeq: serialize_element());
-check_members!(SerializeTuple: serialize_element());
-check_members!(SerializeTupleStruct: serialize_field());
-check_members!(SerializeTupleVariant: serialize_field());
-check_members!(SerializeMap: serialize_key(), serialize_value());
-check_members!(SerializeStruct: serialize_field(&'static str));
-check_members!(SerializeStructVariant: serialize_field(&'static str));
 
 #[cfg(test)]
 mod tests {
