@@ -172,6 +172,28 @@ impl EntityChange {
         self.taken.is_some() || self.index_edits.iter().any(|edit| edit.action == IndexAction::Claim)
     }
 
+    /// Returns `true` if the change consists of nothing but a new row for its entity.
+    #[cfg(feature = "postgres")]
+    fn only_writes_row(&self) -> bool {
+        // Name every field, so that a new kind of write can't be overlooked.
+        let Self {
+            key: _,
+            row,
+            keeps_row: _,
+            reminder_count: _,
+            due: _,
+            response,
+            sent,
+            taken,
+            index_edits,
+            collections,
+        } = self;
+        let CollectionEdits { id: _, is_new_id, rows } = collections;
+        let has_deliveries = !sent.is_empty() || taken.is_some();
+        let has_collection_edits = *is_new_id || !rows.is_empty();
+        row.is_some() && response.is_none() && index_edits.is_empty() && !has_deliveries && !has_collection_edits
+    }
+
     /// Returns the approximate size of the change in bytes.
     pub(crate) fn size(&self) -> usize {
         let row = self.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len());
@@ -236,6 +258,14 @@ pub(crate) struct BatchSlot {
 }
 
 impl WriteBatch {
+    /// Returns `true` if the batch inserts or updates entity rows, and does nothing else.
+    #[cfg(feature = "postgres")]
+    pub(super) fn only_writes_rows(&self) -> bool {
+        // An empty batch is a health check, which should fail if the node can't use the general function.
+        let changes = &self.changes;
+        !changes.is_empty() && self.reports.is_empty() && changes.iter().all(|(_, change)| change.only_writes_row())
+    }
+
     /// Adds a write to the batch under the given fencing token.
     pub(crate) fn add(
         &mut self,

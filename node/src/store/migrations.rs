@@ -6,7 +6,7 @@
 //! - Never change a migration that has been released.
 //! - Never drop or rename anything, and give new columns a default. Queries must name the columns that they insert,
 //!   because SQLite otherwise expects a value for each one.
-//! - To change a function, create another one whose name ends in the number of the new migration.
+//! - To change what a function does, create another one whose name ends in the number of the new migration.
 //! - Don't take locks that block reads or writes of an existing table.
 //!
 //! Migration 2 predates these rules.
@@ -14,13 +14,14 @@
 use super::dialect::{CREATE_FENCE_TABLE, Dialect};
 
 /// The SQLite and PostgreSQL scripts for each migration. A store's schema version is the number of applied migrations.
-const MIGRATIONS: [(&str, &str); 6] = [
+const MIGRATIONS: [(&str, &str); 7] = [
     (include_str!("migrations/001-sqlite.sql"), include_str!("migrations/001-postgres.sql")),
     (include_str!("migrations/002-sqlite.sql"), include_str!("migrations/002-postgres.sql")),
     (include_str!("migrations/003-sqlite.sql"), include_str!("migrations/003-postgres.sql")),
     (include_str!("migrations/004-sqlite.sql"), include_str!("migrations/004-postgres.sql")),
     (include_str!("migrations/005-sqlite.sql"), include_str!("migrations/005-postgres.sql")),
     (include_str!("migrations/006-sqlite.sql"), include_str!("migrations/006-postgres.sql")),
+    (include_str!("migrations/007-sqlite.sql"), include_str!("migrations/007-postgres.sql")),
 ];
 
 /// The oldest schema version that this version of Outpost can use.

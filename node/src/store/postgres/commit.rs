@@ -1,10 +1,10 @@
-//! Encodes a batch as arguments to the `outpost_commit_5` SQL function, using one array per column.
+//! Encodes a batch as arguments to one of the `outpost_commit` SQL functions, using one array per column.
 
-use std::{collections::BTreeMap, sync::LazyLock};
+use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
 
 use outpost_proto::shard::AsKey as _;
 use tokio_postgres::{
-    Client, Error,
+    Client, Error, Row,
     types::{ToSql, Type},
 };
 
@@ -14,13 +14,14 @@ use crate::store::{
     entry::{EntryId, OutboxEntry, OutboxReport},
 };
 
-/// Number of parameters that `outpost_commit_5` takes.
-const PARAMETERS: usize = 61;
+static COMMIT: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit_5", 61));
+/// A cheaper function for batches that only write entity rows. It takes the first arguments of the other one.
+static COMMIT_ROWS: LazyLock<String> = LazyLock::new(|| select_from("outpost_commit_rows_7", 18));
 
-static COMMIT: LazyLock<String> = LazyLock::new(|| {
-    let parameters: Vec<String> = (1..=PARAMETERS).map(|number| format!("${number}")).collect();
-    format!("SELECT * FROM outpost_commit_5({})", parameters.join(", "))
-});
+fn select_from(function: &str, parameter_count: usize) -> String {
+    let parameters: Vec<String> = (1..=parameter_count).map(|number| format!("${number}")).collect();
+    format!("SELECT * FROM {function}({})", parameters.join(", "))
+}
 
 /// The function arguments, in positional order.
 #[derive(Default)]
@@ -43,6 +44,14 @@ impl<'a> CommitArguments<'a> {
         self.column(Type::INT8_ARRAY, rows, |row| id(row).number);
         self.column(Type::INT8_ARRAY, rows, |row| id(row).nonce);
     }
+
+    async fn call(&self, client: &Client, statement: &str) -> Result<Row, Error> {
+        let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
+            self.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
+        // The server sends the result row before it commits. This method waits for the complete response, which
+        // includes the commit.
+        client.query_typed_one(statement, &parameters).await
+    }
 }
 
 /// An update to an outbox entry, caused either by a change that consumes the entry or by a delivery report.
@@ -55,6 +64,11 @@ struct OutboxEdit<'a> {
 /// Converts a zero-based index to a one-based SQL array index.
 fn sql_index(index: usize) -> i64 {
     index as i64 + 1
+}
+
+/// Equivalent to [`String::from_utf8_lossy`], but many times faster for valid input.
+fn text(json: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(json).map_or_else(|_| String::from_utf8_lossy(json), Cow::Borrowed)
 }
 
 pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitResult, Error> {
@@ -70,17 +84,26 @@ pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitRes
     arguments.column(Type::TEXT_ARRAY, &tokens, |fencing_token| fencing_token.shard.as_str());
     arguments.column(Type::TEXT_ARRAY, &tokens, |fencing_token| &fencing_token.token);
     add_changes(&mut arguments, batch);
-    add_sent(&mut arguments, batch);
-    add_edits(&mut arguments, batch);
-    add_index_edits(&mut arguments, batch);
-    add_collections(&mut arguments, batch);
-
-    let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
-        arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
-    // The server sends the result row before it commits. This method waits for the complete response, which includes
-    // the commit.
-    let row = client.query_typed_one(&COMMIT, &parameters).await?;
+    let (row, skipped) = if batch.only_writes_rows() {
+        (arguments.call(client, &COMMIT_ROWS).await?, BTreeMap::new())
+    } else {
+        add_responses(&mut arguments, batch);
+        add_sent(&mut arguments, batch);
+        add_edits(&mut arguments, batch);
+        add_index_edits(&mut arguments, batch);
+        add_collections(&mut arguments, batch);
+        let row = arguments.call(client, &COMMIT).await?;
+        let skipped = skipped_changes(&row)?;
+        (row, skipped)
+    };
     let held: Vec<i64> = row.try_get(0)?;
+    Ok(CommitResult {
+        held: (0..fencing_tokens.len()).map(|index| held.contains(&sql_index(index))).collect(),
+        skipped,
+    })
+}
+
+fn skipped_changes(row: &Row) -> Result<BTreeMap<usize, SkipReason>, Error> {
     let mut skipped = BTreeMap::new();
     for change in row.try_get::<_, Vec<i64>>(1)? {
         skipped.insert(change as usize - 1, SkipReason::Duplicate);
@@ -90,10 +113,7 @@ pub(super) async fn run(client: &Client, batch: &WriteBatch) -> Result<CommitRes
         let reason = if index.is_empty() { SkipReason::Contended } else { SkipReason::Conflict(index) };
         skipped.insert(change as usize - 1, reason);
     }
-    Ok(CommitResult {
-        held: (0..fencing_tokens.len()).map(|index| held.contains(&sql_index(index))).collect(),
-        skipped,
-    })
+    Ok(skipped)
 }
 
 fn add_changes<'a>(arguments: &mut CommitArguments<'a>, WriteBatch { fencing_tokens, changes, .. }: &'a WriteBatch) {
@@ -103,10 +123,14 @@ fn add_changes<'a>(arguments: &mut CommitArguments<'a>, WriteBatch { fencing_tok
     arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
     arguments.column(Type::INT8_ARRAY, &changes, version_column);
-    arguments.column(Type::TEXT_ARRAY, &changes, |it| Some(String::from_utf8_lossy(&it.row.as_ref()?.state)));
+    arguments.column(Type::TEXT_ARRAY, &changes, |it| Some(text(&it.row.as_ref()?.state)));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.row.as_ref()?.reminders));
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.reminder_count);
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.due.map(sql_time));
+}
+
+fn add_responses<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatch) {
+    let changes: Vec<&'a EntityChange> = batch.changes.iter().map(|(_, change)| &**change).collect();
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.response.as_ref()?.call[..]));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.response.as_ref()?.response.as_ref());
 }
@@ -197,5 +221,5 @@ fn add_collections<'a>(arguments: &mut CommitArguments<'a>, batch: &'a WriteBatc
     arguments.column(Type::TEXT_ARRAY, &rows, |(_, row)| row.name);
     arguments.column(Type::BYTEA_ARRAY, &rows, |(_, row)| &row.entry);
     arguments.column(Type::INT8_ARRAY, &rows, |(_, row)| Some(row.value.as_ref()?.version));
-    arguments.column(Type::TEXT_ARRAY, &rows, |(_, row)| Some(String::from_utf8_lossy(&row.value.as_ref()?.json)));
+    arguments.column(Type::TEXT_ARRAY, &rows, |(_, row)| Some(text(&row.value.as_ref()?.json)));
 }

@@ -1,0 +1,1 @@
+-- Only the commit functions in PostgreSQL have changed.
