@@ -10,7 +10,10 @@
 //! a shard, it therefore *sweeps* the shard and compares the stored entries with the ones that it computes. The index
 //! remains ready unless the sweep finds a difference.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use outpost_proto::shard::HashRange;
 
@@ -175,19 +178,24 @@ pub(super) struct StampUpdate {
     pub(super) range: HashRange,
     /// A number that increases with every update of the range, so that a request that arrives late has no effect.
     pub(super) serial: i64,
+    /// Whether a stored stamp may extend beyond `range`, as it does after a split. The rest of it belongs to siblings.
+    pub(super) has_wider_stamps: bool,
     pub(super) stamps: Vec<IndexStamp>,
 }
 
 /// Returns statements that apply the updates, and then work out which indexes are ready.
 ///
-/// Values are inlined for the reasons given in [`fence`](super::fence). None of them needs escaping.
+/// The number of statements depends on the number of modules, but not on the number of shards. Values are inlined for
+/// the reasons given in [`fence`](super::fence). None of them needs escaping.
 pub(super) fn script(dialect: Dialect, updates: &[StampUpdate]) -> String {
-    let mut statements = dialect.serialize();
+    let mut by_module: BTreeMap<&str, Vec<&StampUpdate>> = BTreeMap::new();
     for update in updates {
-        statements.extend(replace(update));
+        by_module.entry(update.fencing_token.shard.module()).or_default().push(update);
     }
-    let modules: BTreeSet<&str> = updates.iter().map(|update| update.fencing_token.shard.module()).collect();
-    for module in modules {
+    let mut statements = dialect.serialize();
+    statements.extend(dialect.force_index_scans());
+    for (module, updates) in by_module {
+        statements.extend(replace(module, &updates));
         let ranges = format!("outpost_index_ranges WHERE module = '{module}'");
         let ready = format!(
             "SELECT name, definition FROM {ranges} AND is_complete = 1 \
@@ -207,40 +215,71 @@ pub(super) fn script(dialect: Dialect, updates: &[StampUpdate]) -> String {
     statements.join("; ")
 }
 
-fn replace(StampUpdate { fencing_token, range, serial, stamps }: &StampUpdate) -> Vec<String> {
-    let FencingToken { shard, token, .. } = &**fencing_token;
-    let module = shard.module();
-    let first = i64::from(range.first());
-    let last = i64::from(range.last());
-    let is_owner = format!(
-        "EXISTS (SELECT 1 FROM outpost_fence WHERE shard = '{shard}' AND owner || ' ' || epoch || ' ' || holder = \
-         '{token}')"
+/// Returns statements that replace the stamps in each update's range, unless its shard has a new owner.
+fn replace(module: &str, updates: &[&StampUpdate]) -> Vec<String> {
+    let mut claims = Vec::new();
+    let mut stamps = Vec::new();
+    for (number, update) in updates.iter().enumerate() {
+        let FencingToken { shard, token, .. } = &*update.fencing_token;
+        let StampUpdate { range, serial, .. } = update;
+        claims.push(format!("({number}, '{shard}', '{token}', {}, {}, {serial})", range.first(), range.last()));
+        for IndexStamp { name, definition, is_complete, verified_by, replaced, swept_by, next_hash, .. } in
+            &update.stamps
+        {
+            let is_complete = u8::from(*is_complete);
+            stamps.push(format!(
+                "({number}, '{name}', '{definition}', {is_complete}, '{verified_by}', '{replaced}', '{swept_by}', \
+                 {next_hash})"
+            ));
+        }
+    }
+    let with_owned = format!(
+        "WITH claim(number, claimed_shard, token, low, high, new_serial) AS (VALUES {}), \
+         owned AS MATERIALIZED (SELECT * FROM claim WHERE EXISTS (SELECT 1 FROM outpost_fence \
+         WHERE shard = claimed_shard AND owner || ' ' || epoch || ' ' || holder = token))",
+        claims.join(", ")
     );
-    let owned = format!("module = '{module}' AND {is_owner}");
-    let insert = format!("INSERT INTO outpost_index_ranges (module, serial, {})", IndexStamp::COLUMNS);
-    let mut statements = vec![
-        // After a split, the parent's stamps extend beyond our range. Leave those parts to our siblings.
-        format!(
-            "{insert} SELECT module, serial, name, definition, {last} + 1, last_hash, is_complete, verified_by, \
-             replaced, swept_by, next_hash FROM outpost_index_ranges \
-             WHERE {owned} AND first_hash <= {last} AND last_hash > {last}"
-        ),
-        format!(
-            "UPDATE outpost_index_ranges SET last_hash = {first} - 1 \
-             WHERE {owned} AND first_hash < {first} AND last_hash >= {first}"
-        ),
-        format!(
-            "DELETE FROM outpost_index_ranges WHERE {owned} AND first_hash BETWEEN {first} AND {last} AND serial < {serial}"
-        ),
-    ];
-    for IndexStamp { name, definition, is_complete, verified_by, replaced, swept_by, next_hash, .. } in stamps {
+    let mut statements = Vec::new();
+    if updates.iter().any(|update| update.has_wider_stamps) {
+        statements.extend(cut_at_boundaries(module, &with_owned));
+    }
+    statements.push(format!(
+        "{with_owned} DELETE FROM outpost_index_ranges WHERE module = '{module}' AND (first_hash, name) IN ( \
+         SELECT first_hash, name FROM owned CROSS JOIN outpost_index_ranges \
+         WHERE module = '{module}' AND first_hash BETWEEN low AND high AND serial < new_serial)"
+    ));
+    if !stamps.is_empty() {
+        let insert = format!("INSERT INTO outpost_index_ranges (module, serial, {})", IndexStamp::COLUMNS);
+        // If a shard has several updates, the latest one is inserted first and wins.
         statements.push(format!(
-            "{insert} SELECT '{module}', {serial}, '{name}', '{definition}', {first}, {last}, {}, '{verified_by}', \
-             '{replaced}', '{swept_by}', {next_hash} WHERE {is_owner} ON CONFLICT DO NOTHING",
-            u8::from(*is_complete)
+            "{with_owned}, stamp(claim_number, name, definition, is_complete, verified_by, replaced, swept_by, \
+             next_hash) AS (VALUES {}) {insert} SELECT '{module}', new_serial, name, definition, low, high, \
+             is_complete, verified_by, replaced, swept_by, next_hash FROM stamp, owned WHERE claim_number = number \
+             ORDER BY new_serial DESC ON CONFLICT DO NOTHING",
+            stamps.join(", ")
         ));
     }
     statements
+}
+
+/// Returns statements that cut stamps into pieces, so that none of them crosses the boundary of an owned range.
+fn cut_at_boundaries(module: &str, with_owned: &str) -> [String; 2] {
+    let with_cuts =
+        format!("{with_owned}, cuts(cut) AS MATERIALIZED (SELECT low FROM owned UNION SELECT high + 1 FROM owned)");
+    let is_inside = "cut > first_hash AND cut <= last_hash";
+    // Add a copy that starts at each cut, and then end every piece at the next cut.
+    [
+        format!(
+            "{with_cuts} INSERT INTO outpost_index_ranges (module, serial, {}) SELECT module, serial, name, \
+             definition, cut, last_hash, is_complete, verified_by, replaced, swept_by, next_hash \
+             FROM outpost_index_ranges, cuts WHERE module = '{module}' AND {is_inside}",
+            IndexStamp::COLUMNS
+        ),
+        format!(
+            "{with_cuts} UPDATE outpost_index_ranges SET last_hash = (SELECT min(cut) FROM cuts WHERE {is_inside}) - 1 \
+             WHERE module = '{module}' AND EXISTS (SELECT 1 FROM cuts WHERE {is_inside})"
+        ),
+    ]
 }
 
 #[cfg(test)]
@@ -300,5 +339,39 @@ mod tests {
             HashRange::ALL.divide(2).flat_map(|it| stored.plan(it, &declared("x"), false)).collect();
         assert!(halves[0].is_complete);
         assert_eq!((halves[1].is_complete, halves[1].next_hash), (false, 0x9000));
+    }
+
+    #[cfg(feature = "sqlite")]
+    #[test]
+    fn updates_in_one_batch_only_replace_the_ranges_that_they_own() {
+        let sql = rusqlite::Connection::open_in_memory().unwrap();
+        sql.execute_batch(&crate::store::migrations::script(Dialect::Sqlite, 0)).unwrap();
+        sql.execute_batch(
+            "INSERT INTO outpost_fence (shard, module, owner, epoch, holder) VALUES ('m', 'm', 'c', 2, 'n')",
+        )
+        .unwrap();
+        let update = |token: &str, first, last, serial: i64| {
+            let shard = outpost_proto::id::ModuleName::parse("m").unwrap();
+            let fencing_token = Arc::new(FencingToken { shard, token: token.to_owned(), reset_count: 0 });
+            let range = HashRange::of(first).join(HashRange::of(last));
+            let stamps = vec![IndexStamp::unbuilt("open", "(string)", range, "v1")];
+            StampUpdate { fencing_token, range, serial, has_wider_stamps: true, stamps }
+        };
+        sql.execute_batch(&script(Dialect::Sqlite, &[update("c 2 n", 0, 1023, 5)])).unwrap();
+
+        let updates = [
+            update("c 2 n", 128, 255, 6),
+            update("c 2 n", 128, 255, 7),
+            update("c 2 n", 256, 511, 8),
+            // One update comes from a previous owner, and another one has arrived late.
+            update("c 1 n", 512, 767, 9),
+            update("c 2 n", 768, 1023, 4),
+        ];
+        sql.execute_batch(&script(Dialect::Sqlite, &updates)).unwrap();
+        let mut stored =
+            sql.prepare("SELECT first_hash, last_hash, serial FROM outpost_index_ranges ORDER BY 1").unwrap();
+        let rows = stored.query_map((), |row| <(i64, i64, i64)>::try_from(row)).unwrap();
+        let expected = [(0, 127, 5), (128, 255, 7), (256, 511, 8), (512, 767, 5), (768, 1023, 5)];
+        assert_eq!(rows.map(Result::unwrap).collect::<Vec<_>>(), expected);
     }
 }

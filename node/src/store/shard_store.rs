@@ -87,8 +87,11 @@ impl ShardStore {
         let numbers = raised.block * BLOCK_SIZE..(raised.block + 1) * BLOCK_SIZE;
         self.next_serial.store(numbers.start, SeqCst);
         let stamps = raised.stamps.plan(range, indexes, has_unsaved);
-        if stamps != raised.stamps.overlapping(range) {
-            self.write_stamps(Arc::clone(&fencing_token), range, stamps.clone()).await?;
+        let stored = raised.stamps.overlapping(range);
+        if stamps != stored {
+            let has_wider_stamps = stored.iter().any(|stamp| stamp.range.join(range) != range);
+            let update = self.stamp_update(Arc::clone(&fencing_token), range, stamps.clone());
+            self.node.stamps.submit(StampUpdate { has_wider_stamps, ..update }, 0).await?;
         }
         // Committing an empty batch verifies the token. It also advances our position, so we will notice if the store
         // later loses the fence update.
@@ -102,20 +105,15 @@ impl ShardStore {
     /// Replaces the shard's index stamps. This has no effect if the shard has a new owner.
     pub(crate) async fn save_stamps(&self, range: HashRange, stamps: Vec<IndexStamp>) -> Result<(), StoreError> {
         let fencing_token = self.fencing_token()?;
-        self.write_stamps(Arc::clone(&fencing_token), range, stamps).await?;
+        self.node.stamps.submit(self.stamp_update(Arc::clone(&fencing_token), range, stamps), 0).await?;
         // Advance our position, so that we notice if the store loses the update.
         let verify = WriteRequest { fencing_token: Some(fencing_token), ..WriteRequest::default() };
         self.node.commits.submit(verify, 0).await.map(drop)
     }
 
-    async fn write_stamps(
-        &self,
-        fencing_token: Arc<FencingToken>,
-        range: HashRange,
-        stamps: Vec<IndexStamp>,
-    ) -> Result<(), StoreError> {
+    fn stamp_update(&self, fencing_token: Arc<FencingToken>, range: HashRange, stamps: Vec<IndexStamp>) -> StampUpdate {
         let serial = self.next_serial.fetch_add(1, SeqCst);
-        self.node.stamps.submit(StampUpdate { fencing_token, range, serial, stamps }, 0).await
+        StampUpdate { fencing_token, range, serial, has_wider_stamps: false, stamps }
     }
 
     /// Records that the shard has removed everything that a deletion covers.
