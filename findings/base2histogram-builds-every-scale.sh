@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # base2histogram 0.2.4: the first histogram in a process allocates 25 MiB that is never freed.
 #
-# The crate builds lookup tables for all sixteen widths, regardless of which one is requested. openraft 0.10 creates a
-# histogram for each Raft node even without the `runtime-stats` feature, so every program that uses openraft pays this cost.
+# The crate builds lookup tables for all sixteen widths, regardless of which one is requested. openraft 0.10.2 only
+# creates histograms with its `runtime-stats` feature, so leave that off.
 # Observed: the first histogram adds 25 MiB of resident memory and the second adds nothing.
 set -euo pipefail
 folder=$(mktemp -d)

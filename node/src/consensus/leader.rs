@@ -60,6 +60,14 @@ pub(crate) struct PlacementPlanner {
     pub(crate) settled: watch::Sender<Option<u64>>,
 }
 
+/// The inputs that determine the scheduler's plan, as long as no pin has an expiry time.
+#[derive(Debug, PartialEq, Eq)]
+struct PlanInputs {
+    log_index: u64,
+    members: Arc<Members>,
+    leases: LeaseView,
+}
+
 impl PlacementPlanner {
     /// Runs the planning loop, which is idle unless this node is the leader.
     pub(crate) async fn run(self) {
@@ -71,6 +79,7 @@ impl PlacementPlanner {
         let mut moves = MoveTracker::default();
         // Owners whose failover proposals have an unknown outcome, along with the term they were proposed in.
         let mut unresolved: BTreeMap<Incarnation, u64> = BTreeMap::new();
+        let mut settled_inputs = None;
         let started = Instant::now();
         loop {
             let is_leader = leadership.borrow_and_update().is_me;
@@ -82,7 +91,7 @@ impl PlacementPlanner {
                     self.remove_crashed_node(&state).await;
                     self.release_store(&state).await;
                     self.resolve_failovers(&state, &mut unresolved).await;
-                    self.step(&state, &members, &mut moves, &mut unresolved).await;
+                    self.step(&state, &members, &mut moves, &mut unresolved, &mut settled_inputs).await;
                 }
             } else {
                 // Move timeouts and backoff are local to the leader, so they start over if we are elected again.
@@ -183,12 +192,16 @@ impl PlacementPlanner {
     }
 
     /// Runs the scheduler once and proposes the resulting changes.
+    ///
+    /// `settled_inputs` holds the last inputs for which there was nothing to do, so that an idle cluster isn't
+    /// replanned.
     async fn step(
         &self,
         state: &State,
-        members: &Members,
+        members: &Arc<Members>,
         moves: &mut MoveTracker,
         unresolved: &mut BTreeMap<Incarnation, u64>,
+        settled_inputs: &mut Option<PlanInputs>,
     ) {
         // The cluster has not been created yet.
         if state.cluster.is_empty() {
@@ -203,21 +216,29 @@ impl PlacementPlanner {
         // Do not plan until the clock has been checked against other nodes, since a wrong clock could expire a pin
         // early.
         let mut pins = spec.modules.values().filter_map(|rules| rules.pin.as_ref());
-        if self.log.clock().agreed().is_none() && pins.any(|pin| pin.expires.is_some()) {
+        let has_expiring_pin = pins.any(|pin| pin.expires.is_some());
+        if has_expiring_pin && self.log.clock().agreed().is_none() {
             return;
         }
-        let lease_view = lease_view(&self.log, state);
+        let inputs =
+            PlanInputs { log_index: state.index, members: Arc::clone(members), leases: lease_view(&self.log, state) };
+        if settled_inputs.as_ref() == Some(&inputs) {
+            return;
+        }
         let timed_out_moves = self.timed_out_moves(state, moves);
         let mut info = view::scheduling_info(
             state,
             spec,
             members,
-            &lease_view,
+            &inputs.leases,
             &self.versions,
             self.log.clock().now(),
             self.limits,
         );
         let Plan { mut changes, .. } = scheduler::plan(&info);
+        if changes.is_empty() && moves.seen.is_empty() && !has_expiring_pin {
+            *settled_inputs = Some(inputs);
+        }
         moves.redirect(&mut changes, &mut info, Instant::now());
         changes.retain(|planned| {
             // Backoff does not apply if the host is shutting down, because the module has to move before it exits.

@@ -17,7 +17,7 @@ use crate::membership::{InstanceStage, Lifecycle, Member, Members};
 const MAX_ROUNDS: usize = 1_000;
 
 /// A snapshot of the leader's lease table.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LeaseView {
     /// Incarnations that have requested a renewal within the last lease duration and may still be serving.
     pub(crate) renewing: BTreeSet<Incarnation>,

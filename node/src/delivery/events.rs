@@ -102,6 +102,8 @@ pub(crate) struct Dispatcher {
     lanes: Mutex<Lanes>,
     /// Wakes the dispatch loop when a delivery lane changes, since the next delivery may now be due sooner.
     changed: Notify,
+    /// Like `changed`, but for [`SupervisedSource::wait_for_work`].
+    may_have_work: Notify,
     deadlines: DeadlineWatch,
     awaited: AwaitedMethods,
     slow_keys: SlowKeys,
@@ -151,6 +153,7 @@ impl Dispatcher {
             }),
             routes,
             changed: Notify::new(),
+            may_have_work: Notify::new(),
             deadlines: DeadlineWatch::default(),
             awaited: AwaitedMethods::default(),
             slow_keys: SlowKeys::default(),
@@ -185,6 +188,7 @@ impl Dispatcher {
     fn update(&self, change: impl FnOnce(&mut Lanes, ShardTime)) {
         change(&mut self.lanes.lock(), self.shard_time());
         self.changed.notify_one();
+        self.may_have_work.notify_one();
     }
 
     /// Prepares the dispatcher for an instance that has raised its fence and may use the given sequence numbers.
@@ -347,6 +351,12 @@ impl SupervisedSource for Dispatcher {
             tokio::join!(self.dispatch(), self.watch_own_tables(), self.watch_pauses());
         } else {
             tokio::join!(self.dispatch(), self.enforce_deadlines(), self.watch_pauses());
+        }
+    }
+
+    async fn wait_for_work(&self) {
+        if self.backlogs().iter().all(|backlog| backlog.waiting == 0 && backlog.next_attempt_ms.is_none()) {
+            self.may_have_work.notified().await;
         }
     }
 

@@ -368,6 +368,9 @@ impl SupervisedSource for CronJob {
         }
     }
 
+    /// Returns immediately, because a job always has a next run.
+    async fn wait_for_work(&self) {}
+
     async fn change(self: Arc<Self>, selection: DeliverySelector, action: Action) -> CommandResult {
         let Some(record) = self.record() else { return Ok(0) };
         let is_failing = record.runner.is_none() && !record.attempts.error.is_empty();

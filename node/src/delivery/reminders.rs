@@ -31,7 +31,7 @@ use outpost_proto::{
 use parking_lot::Mutex;
 use tokio::{
     sync::Semaphore,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep_until},
 };
 
 use super::{attempt::DeliveryEngine, source::SupervisedSource};
@@ -53,8 +53,6 @@ use schedule::Schedule;
 const MAX_CONCURRENT_FIRINGS: usize = 32;
 /// Maximum number of entities that an operator command updates concurrently.
 const MAX_CONCURRENT_UPDATES: usize = 8;
-/// Maximum time to sleep before checking the wall clock again, in case it has jumped.
-const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// How far firings are allowed to run ahead of the rate limit, to compensate for limited timer resolution.
 const SLACK: Duration = Duration::from_millis(10);
 
@@ -174,7 +172,7 @@ impl Reminders {
                 }
                 Some(at) => tokio::select! {
                     () = self.schedule.changed.notified() => {}
-                    _ = timeout(MAX_SLEEP, clock.reaches(at)) => {}
+                    () = clock.reaches(at) => {}
                 },
             }
         }
@@ -221,6 +219,10 @@ impl SupervisedSource for Reminders {
             Some(rows) => drop(tokio::join!(fire, self.read_pages(rows))),
             None => fire.await,
         }
+    }
+
+    async fn wait_for_work(&self) {
+        self.schedule.wait_for_reminders().await;
     }
 
     /// Applies `action` to all matching reminders, stopping at the first entity that cannot be updated.

@@ -34,6 +34,9 @@ pub(super) trait SupervisedSource: DeliverySource + 'static {
     /// Attempts deliveries as they become due, until the module is moved or stopped.
     async fn deliver(self: Arc<Self>);
 
+    /// Returns immediately if the source has pending deliveries, and otherwise waits until it may have received some.
+    async fn wait_for_work(&self);
+
     /// Applies an operator command to the deliveries that match `selection`.
     async fn change(self: Arc<Self>, selection: DeliverySelector, action: Action) -> CommandResult;
 }
@@ -50,33 +53,40 @@ impl DeliveryEngine {
     }
 
     async fn serve(self, source: Arc<dyn SupervisedSource>) {
-        let commands = source
-            .commands()
-            .serve(|(selection, action)| Arc::clone(&source).change(selection, action).inspect(|_| self.report()));
+        let commands = source.commands().serve(|(selection, action)| {
+            Arc::clone(&source).change(selection, action).inspect(|_| {
+                self.report();
+            })
+        });
         tokio::select! {
             () = Arc::clone(&source).deliver() => {}
             () = commands => {}
-            () = self.report_loop() => {}
+            () = self.report_loop(&*source) => {}
         }
     }
 
-    async fn report_loop(&self) {
+    async fn report_loop(&self, source: &dyn SupervisedSource) {
         loop {
-            self.report();
+            let has_problem = self.report();
+            // A node can have hundreds of sources, so those that have nothing to report should not wake up.
+            if !has_problem {
+                source.wait_for_work().await;
+            }
             sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Updates the delivery problems reported for this instance.
+    /// Updates the delivery problems reported for this instance, and returns `true` if there are any.
     ///
     /// This considers all of the instance's sources together, because a shard reports at most one problem of each kind.
-    fn report(&self) {
+    fn report(&self) -> bool {
         let supervisor = self.context.tasks.supervisor();
         let shard = self.context.module();
         let module = shard.module();
         let backlogs = self.context.ownership.deliveries().backlogs();
 
-        match backlogs.iter().find(|backlog| backlog.dead_letters > 0) {
+        let dead_lettered = backlogs.iter().find(|backlog| backlog.dead_letters > 0);
+        match dead_lettered {
             Some(backlog) => {
                 let subject = subject(backlog);
                 // Operators find enqueued calls without naming the built-in module that holds them.
@@ -88,7 +98,8 @@ impl DeliveryEngine {
             }
             None => supervisor.resolve_problem(Problem::DeadLetters, shard),
         }
-        match backlogs.iter().find(|backlog| self.is_late(backlog)) {
+        let late = backlogs.iter().find(|backlog| self.is_late(backlog));
+        match late {
             Some(backlog) => {
                 let subject = subject(backlog);
                 let cause = self.cause_of_delay(backlog);
@@ -99,6 +110,7 @@ impl DeliveryEngine {
             }
             None => supervisor.resolve_problem(Problem::Backlog, shard),
         }
+        dead_lettered.is_some() || late.is_some()
     }
 
     fn cause_of_delay(&self, backlog: &Backlog) -> String {

@@ -21,7 +21,7 @@ use tokio::{
 use super::{
     live::EntityRuntime,
     table::{EntityCell, EntityCells},
-    value::{Entity, EntityState},
+    value::EntityState,
 };
 use crate::{
     context::error::CallError,
@@ -29,8 +29,10 @@ use crate::{
     state::format::write_message_pack,
 };
 
-/// Maximum interval between eviction sweeps.
+/// Maximum interval between eviction sweeps while a shard's entities are changing.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum extra delay before a sweep if no entity has changed since the last one.
+const QUIET_DELAY: Duration = Duration::from_secs(10);
 
 impl<T: EntityState> EntityRuntime<T> {
     /// Runs the eviction loop. Never returns.
@@ -40,11 +42,16 @@ impl<T: EntityState> EntityRuntime<T> {
         // counter periodically. A cell whose last use is no later than a sample has been idle since that sample was
         // taken.
         let mut samples: VecDeque<(Instant, u64)> = VecDeque::new();
+        let on_unmeasured = Arc::clone(&self.table.cells().on_unmeasured);
         loop {
-            if samples.back().is_none_or(|(at, _)| at.elapsed() >= idle / 4) {
+            if samples.back().is_none_or(|(at, _)| at.elapsed() >= idle / 8) {
                 samples.push_back((Instant::now(), self.table.cells().uses));
             }
-            sleep(SWEEP_INTERVAL.min(idle / 4).max(SWEEP_INTERVAL / 100)).await;
+            // A node can have hundreds of shards, so those that have nothing to do should rarely wake up.
+            if self.table.cells().unmeasured.is_empty() && !self.memory.is_full() {
+                let _ = timeout(QUIET_DELAY.min(idle / 32), on_unmeasured.notified()).await;
+            }
+            sleep(SWEEP_INTERVAL.min(idle / 32).max(SWEEP_INTERVAL / 100)).await;
             self.free_memory().await;
             if let Some((_, until)) = samples.pop_front_if(|(at, _)| at.elapsed() >= idle) {
                 let unused = EntityCells::lru_keys(self.table.cells(), until);
@@ -162,8 +169,10 @@ impl<T: EntityState> EntityRuntime<T> {
     pub(super) fn evict(&self, cell: &Arc<EntityCell<T>>) -> bool {
         let Ok(entity) = cell.entity.try_write() else { return false };
         // After a failed commit, the store may have other reminders than the entity, so leave the schedule alone.
-        let committed = entity.as_ref().filter(|_| self.is_committed(cell));
-        let reminders = committed.map_or(&[][..], Entity::reminders);
+        let reminders = match &*entity {
+            Some(entity) if self.is_committed(cell) => entity.reminders(),
+            _ => &[],
+        };
         if self.storage.is_none() && !reminders.is_empty() {
             return false;
         }

@@ -21,6 +21,10 @@ impl NodeMemory {
         Self { limit, bytes: AtomicU64::new(0), shards: AtomicU64::new(0) }
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes.load(Relaxed) >= self.limit
+    }
+
     fn share(&self) -> u64 {
         (self.limit / self.shards.load(Relaxed)).max(1)
     }
@@ -53,7 +57,7 @@ impl ShardMemory {
     /// Returns `true` if the shard has capacity for a new key.
     pub(super) fn has_capacity(&mut self, node: &Arc<NodeMemory>, has_store: bool) -> bool {
         self.join(node);
-        node.bytes.load(Relaxed) < node.limit || has_store && self.bytes < node.share()
+        !node.is_full() || has_store && self.bytes < node.share()
     }
 
     /// Returns the number of bytes that a full shard should evict.

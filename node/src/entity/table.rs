@@ -17,7 +17,7 @@ use std::{
 use foldhash::fast::FixedState;
 use outpost_proto::shard::Key;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{RwLock, RwLockWriteGuard};
+use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
 
 use super::{
     memory::{NodeMemory, ShardMemory},
@@ -51,6 +51,8 @@ pub(super) struct EntityCells<T> {
     pub(super) memory: ShardMemory,
     /// Keys whose size may have changed since it was last measured.
     pub(super) unmeasured: VecDeque<Key>,
+    /// Notified when `unmeasured` stops being empty.
+    pub(super) on_unmeasured: Arc<Notify>,
     /// Keys evicted since the pre-copy started, or `None` if changes are not being tracked.
     pub(super) removed: Option<Vec<Key>>,
 }
@@ -146,6 +148,7 @@ impl<T: EntityState> EntityTable<T> {
             uses: 0,
             memory: ShardMemory::default(),
             unmeasured: VecDeque::new(),
+            on_unmeasured: Arc::default(),
             removed: None,
         });
         Self {
@@ -245,6 +248,9 @@ impl<T> EntityCells<T> {
     /// Queues an entity to have its size measured.
     pub(super) fn queue_for_measuring(&mut self, cell: &EntityCell<T>) {
         cell.needs_measuring.store(true, Relaxed);
+        if self.unmeasured.is_empty() {
+            self.on_unmeasured.notify_one();
+        }
         self.unmeasured.push_back(cell.key.clone());
     }
 

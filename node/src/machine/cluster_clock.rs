@@ -13,13 +13,13 @@ use std::{
 };
 
 use outpost_proto::id::Timestamp;
-use tokio::{sync::watch, time::timeout};
+use tokio::{sync::watch, time::sleep};
 
 use super::clock;
 
 /// A clock is considered to have jumped if its origin changes by more than this many milliseconds.
 const JUMP_MS: u64 = 2_000;
-/// Maximum duration of a single sleep. Sleeps are capped because the clock may jump in the meantime.
+/// Maximum duration of a single sleep. Sleeps are capped because the clock may drift in the meantime.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 
 /// The result of comparing this node's clock with the clocks of other nodes.
@@ -35,6 +35,8 @@ pub(crate) struct ClockVerdict {
 pub(crate) struct ClusterClock {
     /// Result of the latest comparison, or `None` if there has not been one yet.
     verdict: watch::Sender<Option<ClockVerdict>>,
+    /// Notified when a comparison finds that the cluster time has jumped.
+    jumps: watch::Sender<()>,
     /// Artificial skew that tests apply to this node's clock, in milliseconds.
     skew: Arc<AtomicI64>,
     /// Milliseconds by which a test has advanced the time of the whole cluster. Ignored when nodes compare clocks.
@@ -59,11 +61,18 @@ impl ClusterClock {
         Duration::from_millis(*self.advanced.borrow())
     }
 
-    /// Sleeps for `time`, capped at [`MAX_SLEEP`], waking early if a test advances the clock. This method is cancel
-    /// safe.
+    /// Sleeps for `time`, capped at [`MAX_SLEEP`], waking early if the cluster time jumps or a test advances it. This
+    /// method is cancel safe.
     pub(crate) fn sleep(&self, time: Duration) -> impl Future<Output = ()> + use<> {
         let mut advances = self.advanced.subscribe();
-        async move { drop(timeout(time.min(MAX_SLEEP), advances.changed()).await) }
+        let mut jumps = self.jumps.subscribe();
+        async move {
+            tokio::select! {
+                () = sleep(time.min(MAX_SLEEP)) => {}
+                _ = advances.changed() => {}
+                _ = jumps.changed() => {}
+            }
+        }
     }
 
     /// Waits until the cluster time reaches `time`. This method is cancel safe.
@@ -114,7 +123,10 @@ impl ClusterClock {
     }
 
     pub(crate) fn set(&self, verdict: ClockVerdict) {
-        self.verdict.send_replace(Some(verdict));
+        let previous = self.verdict.send_replace(Some(verdict));
+        if previous.is_some_and(|previous| previous.origin.abs_diff(verdict.origin) > JUMP_MS) {
+            self.jumps.send_replace(());
+        }
     }
 }
 
@@ -142,5 +154,18 @@ mod tests {
         skew.store(3_600_000, Ordering::Relaxed);
         assert_eq!(clock.trusted(), None);
         assert!(clock.now().0.abs_diff(before.0) < 60_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sleep_ends_early_only_if_the_cluster_time_jumps() {
+        let clock = ClusterClock::default();
+        clock.set(ClockVerdict { origin: 0, is_trusted: true });
+        for (origin, expected) in [(100, MAX_SLEEP), (3_600_000, Duration::ZERO)] {
+            let started_at = tokio::time::Instant::now();
+            let sleeping = clock.sleep(MAX_SLEEP);
+            clock.set(ClockVerdict { origin, is_trusted: true });
+            sleeping.await;
+            assert_eq!(started_at.elapsed(), expected);
+        }
     }
 }

@@ -80,6 +80,8 @@ use program::LocalProgram;
 
 /// Interval at which the migration state machine is polled so that it can handle timeouts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Longer poll interval that applies while every local instance is serving and no module is moving.
+const SETTLED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Capacity of the channels that carry events from jobs to the driver.
 const QUEUE: usize = 64;
 /// How long to wait for calls to exit after they have been cancelled.
@@ -367,6 +369,7 @@ impl ModuleDriver {
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<DriverCommand>) {
         let mut poll_timer = interval(POLL_INTERVAL);
         poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polled_at = Instant::now();
         loop {
             let event = tokio::select! {
                 biased;
@@ -407,8 +410,12 @@ impl ModuleDriver {
                     MoveEvent::Reconcile
                 }
                 _ = poll_timer.tick() => {
-                    self.measure();
                     self.count_panics();
+                    if polled_at.elapsed() < SETTLED_POLL_INTERVAL && self.is_settled() {
+                        continue;
+                    }
+                    polled_at = Instant::now();
+                    self.measure();
                     MoveEvent::Reconcile
                 }
             };
@@ -433,6 +440,12 @@ impl ModuleDriver {
             // updated.
             self.deps.enforced_index.store(self.seen_index, Ordering::SeqCst);
         }
+    }
+
+    /// Returns `true` if no timeout can be pending, so that only an event can give the driver something to do.
+    fn is_settled(&self) -> bool {
+        let (_, moving) = &self.moving;
+        moving.is_empty() && self.hosting.borrow().values().all(|hosted| hosted.state == InstanceStage::Serving)
     }
 
     fn ready_event(&mut self) -> Option<MoveEvent> {

@@ -107,9 +107,11 @@ impl Monitor {
             ticks.tick().await;
             // A `JoinSet` retains finished tasks until they are joined, so reap them to keep it from growing.
             while jobs.try_join_next().is_some() {}
+            let busy_times = self.workers.busy_times();
+            let is_idle = busy_times.iter().all(Option::is_none);
             // Spawning the probe also wakes an idle worker, which then takes over polling I/O and timers from a blocked
-            // one.
-            let probed = self.lag.begin();
+            // one. If all of them are idle, there is no reason to wake any.
+            let probed = !is_idle && self.lag.begin();
             if probed {
                 let lag = Arc::clone(&self.lag);
                 jobs.spawn_on(async move { lag.probe().await }.boxed(), self.workers.handle());
@@ -117,7 +119,7 @@ impl Monitor {
             self.standby.hand_off_stalled(self.workers.handle());
             let mut holds = marks::sample(sample, |site| modules.contains_key(&site));
             // Ignore polls that have been moved off the shared workers, for example by `block_in_place`.
-            let horizon = stalls.horizon(sample, self.workers.busy_times());
+            let horizon = stalls.horizon(sample, busy_times);
             holds.retain(|hold| hold.since >= horizon || !uses_shared_threads(&modules, hold.site));
             let started_at =
                 holds.iter().any(|hold| hold.since + 1 == sample && uses_shared_threads(&modules, hold.site));
@@ -128,8 +130,8 @@ impl Monitor {
             for (module, stalls) in &by_module {
                 self.handle_stalls(modules[module], stalls, &mut jobs);
             }
-            // The workers are making progress if the previous probe has completed or a new poll has started.
-            let all_stuck = stalls.time_without_progress(sample, probed || started_at) >= stuck_after;
+            // The workers are making progress if they are idle, the last probe has completed or a new poll has started.
+            let all_stuck = stalls.time_without_progress(sample, is_idle || probed || started_at) >= stuck_after;
             if all_stuck {
                 let shared = by_module.keys().filter(|site| uses_shared_threads(&modules, **site));
                 let blamed = names(shared.map(|site| modules[site].module()));

@@ -13,7 +13,7 @@ use std::time::Duration;
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
 
-use super::{MAX_SLEEP, Reminders, reminder::SavedReminders};
+use super::{Reminders, reminder::SavedReminders};
 use crate::store::{
     scans::{DueCursor, DueEntity},
     shard_store::ShardStore,
@@ -26,6 +26,8 @@ const PREFETCH_WINDOW: Duration = Duration::from_secs(60);
 /// The next page is read when half a page remains, so at most one and a half pages of overdue reminders are held in
 /// memory.
 const PAGE_SIZE: usize = 64;
+/// Delay before retrying a failed query, or checking again whether the schedule has room for a page.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Reminders {
     /// Continuously loads upcoming reminders from the store into the schedule. Never returns.
@@ -42,7 +44,7 @@ impl Reminders {
             let page = rows.node.database.due(module, context.range(), &cursor, until, PAGE_SIZE).await;
             // No need to report the error, since the node's health probe already reports store failures.
             let Ok(page) = page else {
-                sleep(MAX_SLEEP).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             for entity in &page {
@@ -52,16 +54,13 @@ impl Reminders {
                 // The page was full, so there may be more. Let the schedule drain before reading on.
                 cursor = DueCursor::after_entity(last);
                 while schedule.has_waiting(PAGE_SIZE / 2, last.due) {
-                    let _ = timeout(MAX_SLEEP, schedule.taken.notified()).await;
+                    let _ = timeout(RETRY_DELAY, schedule.taken.notified()).await;
                 }
             } else {
-                // We have caught up. Wait in short steps, in case the wall clock jumps.
+                // We have caught up, so wait until the next window is needed.
                 cursor = DueCursor::after_time(until);
                 schedule.set_paged_until(until);
-                while timeout(MAX_SLEEP, context.clock.reaches(until.saturating_sub(PREFETCH_WINDOW / 2)))
-                    .await
-                    .is_err()
-                {}
+                context.clock.reaches(until.saturating_sub(PREFETCH_WINDOW / 2)).await;
             }
         }
     }

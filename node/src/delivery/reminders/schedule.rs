@@ -35,6 +35,8 @@ pub(crate) struct Schedule {
     pub(super) changed: Notify,
     /// Notified when a due alarm is checked out for firing.
     pub(super) taken: Notify,
+    /// Notified when a reminder is scheduled.
+    added: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +144,7 @@ impl Schedule {
         });
         if !reminders.is_empty() {
             self.changed.notify_one();
+            self.added.notify_one();
         }
     }
 
@@ -160,6 +163,7 @@ impl Schedule {
             }
         });
         self.changed.notify_one();
+        self.added.notify_one();
     }
 
     /// Removes the reminders of an evicted entity, provided that a later page will reload them from the store.
@@ -198,6 +202,13 @@ impl Schedule {
     /// Returns `true` if at least `count` keys are due at or before `until`.
     pub(super) fn has_waiting(&self, count: usize, until: Timestamp) -> bool {
         self.alarms.lock().queue.iter().nth(count - 1).is_some_and(|(at, _)| *at <= until)
+    }
+
+    /// If the schedule is empty, waits until a reminder may have been added. This method is cancel safe.
+    pub(super) async fn wait_for_reminders(&self) {
+        if self.alarms.lock().by_key.is_empty() {
+            self.added.notified().await;
+        }
     }
 
     pub(super) fn has_key(&self, key: &Key) -> bool {
