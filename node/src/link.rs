@@ -138,6 +138,7 @@ pub(crate) struct Link {
     /// link was created.
     last_read: Arc<AtomicU64>,
     created_at: Instant,
+    keepalive_interval: Duration,
     trust: Opaque<NodeTls>,
     /// The `:authority` sent with each request, which identifies the target node and its cluster.
     authority: Authority,
@@ -206,9 +207,9 @@ impl From<TrySendError<message::Request>> for SendError {
 }
 
 impl Link {
-    fn new(node: NodeId, address: SocketAddr, trust: NodeTls, cluster: &str) -> Arc<Self> {
+    fn new(node: NodeId, address: SocketAddr, links: &Links) -> Arc<Self> {
         Arc::new(Self {
-            authority: cluster_check::authority(&node, cluster),
+            authority: cluster_check::authority(&node, &links.cluster),
             node,
             address,
             streams: Opaque::new(ManagedConnection::new()),
@@ -219,7 +220,8 @@ impl Link {
             last_response: AtomicU64::new(0),
             last_read: Arc::default(),
             created_at: Instant::now(),
-            trust: Opaque::new(trust),
+            keepalive_interval: links.keepalive_interval,
+            trust: Opaque::new(links.trust.clone()),
         })
     }
 
@@ -774,7 +776,7 @@ async fn connect(
             .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             // By default, h2 closes the connection after 1,024 frames for streams that it no longer tracks.
             .max_local_error_reset_streams(None)
-            .keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_interval(link.keepalive_interval)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(CoalescedWrites::new(stream, turn)))
@@ -819,6 +821,7 @@ pub(crate) struct Links {
     trust: NodeTls,
     /// Cluster ID to include in requests, or an empty string to omit it.
     cluster: String,
+    keepalive_interval: Duration,
     open: Mutex<OpenLinks>,
 }
 
@@ -837,7 +840,17 @@ struct OpenLink {
 
 impl Links {
     pub(crate) fn new(trust: NodeTls, cluster: String) -> Self {
-        Self { trust, cluster, open: Mutex::default() }
+        Self { trust, cluster, keepalive_interval: KEEPALIVE_INTERVAL, open: Mutex::default() }
+    }
+
+    /// Returns a separate set of links that send keepalive pings less often.
+    ///
+    /// They are not suitable for module calls, which treat a short silence as a sign that the peer is down.
+    pub(crate) fn with_slow_keepalive(&self, interval: Duration) -> Self {
+        Self {
+            keepalive_interval: interval.max(KEEPALIVE_INTERVAL),
+            ..Self::new(self.trust.clone(), self.cluster.clone())
+        }
     }
 
     /// Returns the link to a node. A new link is created if none exists yet or if the node's address has changed.
@@ -848,7 +861,7 @@ impl Links {
         {
             return Arc::clone(link);
         }
-        let link = Link::new(node.clone(), address, self.trust.clone(), &self.cluster);
+        let link = Link::new(node.clone(), address, self);
         let task = tasks.spawn(Arc::clone(&link).keep_connected().boxed());
         // If the address has changed, this drops the previous link, which closes its connections.
         links.insert(node.clone(), OpenLink { link: Arc::clone(&link), task });

@@ -11,6 +11,7 @@
 mod core;
 mod discovery;
 mod duplicate_process;
+mod fanout;
 pub(crate) mod gossip;
 pub(crate) mod identity;
 pub(crate) mod own_address;

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Updates from other nodes are applied as they arrive. Liveness is refreshed every gossip round, and load is refreshed
-//! every four rounds. chitchat normally gossips with three nodes per round. Lifecycle changes are more urgent, so they
-//! are pushed to up to 64 nodes immediately.
+//! every four rounds. A node normally gossips with [up to three others](super::fanout) per round. Lifecycle changes are
+//! more urgent, so they are pushed to up to 64 nodes immediately.
 //!
 //! **Invariant:** there is exactly one member per node name. chitchat treats every process as a separate node and
 //! considers a dead process alive until its failure detector fires, so this module hides older processes as soon as a
@@ -45,6 +45,7 @@ use super::{
     core::{self, MalformedValue, SizeError},
     discovery::Seeds,
     duplicate_process::DuplicateProcess,
+    fanout::{FanoutLimiter, LimitedTransport},
 };
 use crate::{
     machine::{NetworkSwitch, SwitchedTransport, UdpTransport},
@@ -131,6 +132,7 @@ struct Inner {
     /// Cancelled when the [`SyncTask`] exits for any reason.
     gone: CancellationToken,
     chitchat: Arc<ChitchatHandle>,
+    limiter: FanoutLimiter,
     node: NodeId,
     own: Arc<watch::Sender<Member>>,
     members: watch::Receiver<Arc<Members>>,
@@ -154,7 +156,7 @@ fn encrypted_transport(_: GossipKeys, _: &ChitchatConfig) -> Box<dyn Transport> 
 }
 
 /// Binds the socket and starts gossiping the local node's initial state.
-async fn start_chitchat(options: &GossipOptions) -> Result<ChitchatHandle, GossipError> {
+async fn start_chitchat(options: &GossipOptions, limiter: FanoutLimiter) -> Result<ChitchatHandle, GossipError> {
     let GossipOptions { node, cluster, own, .. } = options;
     let GossipOptions { listen, interval, phi, .. } = *options;
     if own.address.port() == 0 || own.address.ip().is_unspecified() {
@@ -190,7 +192,7 @@ async fn start_chitchat(options: &GossipOptions) -> Result<ChitchatHandle, Gossi
         Some(switch) => Box::new(SwitchedTransport(transport, switch)),
         None => transport,
     };
-    spawn_chitchat(config, pairs, &*transport)
+    spawn_chitchat(config, pairs, &LimitedTransport { inner: transport, limiter })
         .await
         .map_err(|error| GossipError::Listen { listen, problem: error.root_cause().to_string() })
 }
@@ -204,7 +206,8 @@ impl Membership {
     /// Returns an error if the listen or advertise address is unusable, or if the cluster name or the node's state is
     /// too large to gossip.
     pub(crate) async fn start(options: GossipOptions) -> Result<Self, GossipError> {
-        let chitchat = Arc::new(start_chitchat(&options).await?);
+        let limiter = FanoutLimiter::default();
+        let chitchat = Arc::new(start_chitchat(&options, limiter.clone()).await?);
         let GossipOptions { node, listen, seeds, remembered, interval, phi, own, .. } = options;
 
         let updates = Arc::new(Notify::new());
@@ -231,6 +234,7 @@ impl Membership {
         let live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let mut run = SyncTask {
             chitchat: chitchat.clone(),
+            limiter: limiter.clone(),
             node: node.clone(),
             own: own.clone(),
             pushed_lifecycle: lifecycle,
@@ -256,8 +260,15 @@ impl Membership {
         if !seeds.is_empty() || !remembered.is_empty() {
             let (found, addresses) = watch::channel(Vec::new());
             seed_addresses = (!seeds.is_empty()).then(|| addresses.clone());
-            let contacting =
-                contact_seeds(chitchat.clone(), node.clone(), addresses, remembered, members.clone(), interval);
+            let contacting = contact_seeds(
+                chitchat.clone(),
+                limiter.clone(),
+                node.clone(),
+                addresses,
+                remembered,
+                members.clone(),
+                interval,
+            );
             tasks.spawn(stop.clone().run_until_cancelled_owned(join(seeds.watch(found), contacting)).map(drop));
         }
         debug!(node_id = %node, %listen, "gossip started");
@@ -266,6 +277,7 @@ impl Membership {
             stop,
             gone,
             chitchat,
+            limiter,
             node,
             own,
             members,
@@ -374,7 +386,7 @@ impl Membership {
     /// # Cancel safety
     /// If the future is dropped, the node remains marked as leaving but continues to gossip.
     pub(crate) async fn leave(&self) {
-        let Inner { chitchat, own, stop, node, members, .. } = &*self.inner;
+        let Inner { chitchat, limiter, own, stop, node, members, .. } = &*self.inner;
         if stop.is_cancelled() {
             return;
         }
@@ -391,7 +403,7 @@ impl Membership {
             // Each round continues where the previous one stopped, which reaches more nodes in a large cluster.
             let mut turn = peers.iter().cycle();
             for _ in 0..LEAVE_ROUNDS {
-                gossip_with(chitchat, turn.by_ref().take(each).copied());
+                gossip_with(chitchat, limiter, turn.by_ref().take(each).copied());
                 sleep(LEAVE_ROUND).await;
             }
         }
@@ -455,8 +467,9 @@ fn peers(node: &NodeId, members: &Members) -> Vec<SocketAddr> {
 }
 
 /// Starts a gossip handshake with each address, which exchanges updates in both directions.
-fn gossip_with(chitchat: &ChitchatHandle, addresses: impl Iterator<Item = SocketAddr>) {
+fn gossip_with(chitchat: &ChitchatHandle, limiter: &FanoutLimiter, addresses: impl Iterator<Item = SocketAddr>) {
     for address in addresses {
+        limiter.exempt(address);
         // This only fails if chitchat has stopped, which is reported by `ended`.
         let _ = chitchat.gossip(address);
     }
@@ -468,6 +481,7 @@ fn gossip_with(chitchat: &ChitchatHandle, addresses: impl Iterator<Item = Socket
 /// contacted every few rounds, which is enough to heal a partition.
 async fn contact_seeds(
     chitchat: Arc<ChitchatHandle>,
+    limiter: FanoutLimiter,
     node: NodeId,
     mut seeds: watch::Receiver<Vec<SocketAddr>>,
     remembered: Vec<SocketAddr>,
@@ -486,7 +500,7 @@ async fn contact_seeds(
             let candidates = all.into_iter().filter(|seed| Some(*seed) != own && !live_peers.contains(seed));
             candidates.sample(&mut rand::rng(), if alone { MAX_SEEDS_PER_ROUND } else { 1 })
         };
-        gossip_with(&chitchat, targets.into_iter());
+        gossip_with(&chitchat, &limiter, targets.into_iter());
         let pause = if alone { interval } else { interval * LOAD_ROUNDS };
         tokio::select! {
             () = sleep(pause) => {}
@@ -507,6 +521,7 @@ struct KnownProcess {
 /// state.
 struct SyncTask {
     chitchat: Arc<ChitchatHandle>,
+    limiter: FanoutLimiter,
     node: NodeId,
     own: Arc<watch::Sender<Member>>,
     /// The lifecycle stage that was most recently pushed to peers.
@@ -590,7 +605,7 @@ impl SyncTask {
             Ok(lifecycle) if lifecycle != self.pushed_lifecycle => {
                 self.pushed_lifecycle = lifecycle;
                 let peers = peers(&self.node, &self.members.borrow().clone());
-                gossip_with(&self.chitchat, peers.into_iter().take(PUSH_MAX));
+                gossip_with(&self.chitchat, &self.limiter, peers.into_iter().take(PUSH_MAX));
             }
             Ok(_) => {}
             Err(error) => warn!(node_id = %self.node, %error, "failed to publish node state to gossip"),
@@ -612,6 +627,7 @@ impl SyncTask {
                 live.filter_map(|id| Some((id.clone(), chitchat.node_state(id)?.heartbeat().into()))).collect()
             })
             .await;
+        self.limiter.set_live_nodes(alive.len());
         let own = self.chitchat.chitchat_id().clone();
         let cluster = self.own.borrow().cluster.clone();
         self.check_duplicates(now, &own, &alive, &cluster);

@@ -15,6 +15,10 @@ use crate::{
 
 /// Delay before reconnecting to a peer.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// Amount by which each peer increases the keepalive interval of new streams. Every node follows every other, so at a
+/// fixed interval, pings would dominate the CPU time and the traffic of a large cluster.
+const KEEPALIVE_INTERVAL_PER_PEER: Duration = Duration::from_millis(200);
+const MAX_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Exchanges broadcast messages and gap notifications with other nodes. Never returns.
 pub(super) async fn run(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>) {
@@ -36,8 +40,10 @@ async fn follow_all(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Link
         let state = Arc::clone(&states.borrow_and_update());
         let others = state.nodes.iter().filter(|(node, record)| **node != view.me && !record.left);
         let others: BTreeSet<NodeId> = others.map(|(node, _)| node.clone()).collect();
+        let keepalive_interval = MAX_KEEPALIVE_INTERVAL.min(KEEPALIVE_INTERVAL_PER_PEER * others.len() as u32);
         for node in others.difference(&followed) {
-            followers.spawn(node.clone(), follow(Arc::clone(&hub), view.clone(), Arc::clone(&links), node.clone()));
+            let links = links.with_slow_keepalive(keepalive_interval);
+            followers.spawn(node.clone(), follow(Arc::clone(&hub), view.clone(), links, node.clone()));
         }
         for node in followed.difference(&others) {
             followers.abort(node);
@@ -66,7 +72,7 @@ fn last_loss(state: &State) -> Option<u64> {
 }
 
 /// Receives broadcasts from a single peer, reconnecting whenever the stream ends. Never returns.
-async fn follow(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>, node: NodeId) {
+async fn follow(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Links, node: NodeId) {
     let mut may_send = hosts_modules(&view, &node);
     loop {
         let address = view.members.borrow().get(&node).map(|member| member.address);
