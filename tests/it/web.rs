@@ -95,6 +95,8 @@ pub(crate) fn router() -> Router {
             get(async || Sse::new(stream::iter([Ok(Event::default().data("a")), Err("no more")]))),
         )
         .route("/events", get(events).post(event_streams::finite))
+        .route("/finite-events", any(event_streams::finite))
+        .route("/flood", get(event_streams::flood))
         .route("/visits", get(visits))
         .layer(SessionManagerLayer::new(MemoryStore::default()))
         .layer(CompressionLayer::new())

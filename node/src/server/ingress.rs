@@ -9,6 +9,7 @@
 mod calls;
 mod client_admission;
 mod connection;
+mod detached_stream;
 mod early_response;
 mod forwarded;
 mod frontend;
@@ -35,6 +36,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -59,7 +61,7 @@ pub(crate) struct IngressServer {
     stopping: CancellationToken,
     /// Cancelled to abort the remaining calls and then close their connections.
     abort: CancellationToken,
-    /// Cancelled to abort only the streams in `proxied`.
+    /// Cancelled to abort only the streams in `proxied`, and detached event streams.
     abort_proxied: CancellationToken,
     /// Tracks response streams that are proxied from modules on other nodes.
     proxied: TaskTracker,
@@ -89,18 +91,18 @@ impl IngressServer {
         let proxied = TaskTracker::new();
         let connections = Arc::new(AtomicUsize::new(0));
         let io_count = Arc::new(AtomicUsize::new(0));
-        let connection = ConnectionContext {
+        let connection = Arc::new(ConnectionContext {
             io_count: Arc::clone(&io_count),
-            settings: Arc::new(settings.clone()),
+            settings: settings.clone(),
             tls,
-            frontend: frontend.clone(),
+            frontend: Arc::new(frontend.clone()),
             port_closed: CancellationToken::new(),
             abort: abort.clone(),
             abort_proxied: abort_proxied.clone(),
             proxied: proxied.clone(),
-            refusals: Arc::default(),
+            refusals: Mutex::default(),
             runtimes,
-        };
+        });
         let mut running = JoinSet::new();
         running.spawn(accept(incoming, connection, Arc::clone(&connections), stopping.clone()).boxed());
         Self { address, connections, io_count, frontend, stopping, abort, abort_proxied, proxied, running }

@@ -25,6 +25,11 @@ pub(super) async fn finite() -> impl IntoResponse {
     }))
 }
 
+/// Returns an endless stream that produces events as fast as they are accepted.
+pub(super) async fn flood() -> impl IntoResponse {
+    Sse::new(stream::repeat(Ok::<_, Infallible>(Event::default().data("a".repeat(1 << 20)))))
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Disruption {
     Move,
@@ -75,4 +80,30 @@ async fn endless_stream_breaks_at_a_move_or_a_stop() {
 #[tokio::test]
 async fn stream_of_a_post_arrives_whole_through_a_move_or_a_stop() {
     assert_outcomes("POST", Some(EVENTS)).await;
+}
+
+#[tokio::test]
+async fn stream_that_ends_by_itself_arrives_whole_and_only_a_get_closes_its_connection() {
+    let (_cluster, addresses) = start(nodes(1), |it| it).await;
+    let mut tasks = JoinSet::new();
+    for (verb, connection) in [("GET", Some("close")), ("POST", None)] {
+        let request = ask(verb, "/finite-events").version(Version::HTTP_11).body(Body::empty()).unwrap();
+        let response = send(addresses[0], request, &mut tasks).await;
+        assert_eq!(response.headers().get("connection").map(|it| it.to_str().unwrap()), connection, "{verb}");
+        let body = within("the end of the stream", response.collect()).await.unwrap().to_bytes();
+        assert_eq!(body, "data: a\n\n".repeat(EVENTS), "{verb}");
+    }
+}
+
+#[tokio::test]
+async fn subscriber_that_has_stopped_reading_does_not_hold_up_a_shutdown() {
+    // The write timeout must not be what ends the stream.
+    let setup = nodes(1).set("cluster.stream_grace_period", "50ms").set("ingress.keepalive_timeout", "1m");
+    let (mut cluster, addresses) = start(setup.set("node.stop_timeout", "10s"), |it| it).await;
+    cluster.move_module("site", "n1").await;
+    cluster.stop("n2").await;
+    let mut tasks = JoinSet::new();
+    let request = ask("GET", "/flood").version(Version::HTTP_11).body(Body::empty()).unwrap();
+    let _unread = send(addresses[0], request, &mut tasks).await;
+    assert_eq!(cluster.stop("n1").await.calls_cancelled, 0);
 }

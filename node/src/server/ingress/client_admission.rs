@@ -69,7 +69,7 @@ impl EvictionCandidates {
 
 /// Enforces the `max_connections` limit on newly accepted connections.
 struct ConnectionLimiter<'a> {
-    connection: &'a ConnectionContext,
+    connection: &'a Arc<ConnectionContext>,
     candidates: EvictionCandidates,
     refusals: LogThrottle,
     /// Sequence number of the most recently admitted connection.
@@ -77,7 +77,7 @@ struct ConnectionLimiter<'a> {
 }
 
 impl<'a> ConnectionLimiter<'a> {
-    fn new(connection: &'a ConnectionContext) -> Self {
+    fn new(connection: &'a Arc<ConnectionContext>) -> Self {
         Self { connection, candidates: EvictionCandidates::default(), refusals: LogThrottle::default(), number: 0 }
     }
 
@@ -92,7 +92,7 @@ impl<'a> ConnectionLimiter<'a> {
                 ConnectionActivity::new(Arc::clone(&connection.frontend.responses), connection.proxied.clone());
             self.candidates.add(&activity, open.len());
             self.number = self.number.wrapping_add(1);
-            open.spawn(connection.clone().serve(stream, self.number, activity).boxed());
+            open.spawn(Arc::clone(connection).serve(stream, self.number, activity).boxed());
             return;
         }
         // Close the connection instead of leaving it in the backlog, so that the client can fail over to another node
@@ -109,7 +109,7 @@ impl<'a> ConnectionLimiter<'a> {
 /// At most `max_connections` are served at a time, not counting evicted connections, which close within a second.
 pub(super) async fn accept(
     incoming: Incoming,
-    connection: ConnectionContext,
+    connection: Arc<ConnectionContext>,
     connections: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) {

@@ -23,6 +23,7 @@ use tonic::transport::server::Connected;
 
 use super::{
     calls::{CallPeer, CallerKind, network},
+    detached_stream::{BodyHandoff, BodySender, DetachableSocket},
     frontend::{ConnectionService, Frontend},
     head_timer::HeadTimer,
     idle_stream::WatchedStream,
@@ -88,22 +89,21 @@ fn http(
     http
 }
 
-/// Configuration and shared state that is cloned for each accepted connection.
-#[derive(Clone)]
+/// Configuration and state that is shared by all connections of a listener.
 pub(super) struct ConnectionContext {
-    pub(super) settings: Arc<IngressSettings>,
+    pub(super) settings: IngressSettings,
     pub(super) tls: Option<Acceptor>,
-    pub(super) frontend: Frontend,
+    pub(super) frontend: Arc<Frontend>,
     /// Number of socket reads and writes across all connections.
     pub(super) io_count: Arc<AtomicUsize>,
     /// Cancelled once the listening socket is closed. Clients are not asked to disconnect until then. Otherwise, they
     /// could reconnect just before the socket closes and have the new connection reset.
     pub(super) port_closed: CancellationToken,
     pub(super) abort: CancellationToken,
-    /// Cancelled to abort response streams that are proxied from other nodes.
+    /// Cancelled to abort response streams that are proxied from other nodes or detached from their connection.
     pub(super) abort_proxied: CancellationToken,
     pub(super) proxied: TaskTracker,
-    pub(super) refusals: Arc<Mutex<LogThrottle>>,
+    pub(super) refusals: Mutex<LogThrottle>,
     /// The node's runtimes. Only set if connections start out on the control threads.
     pub(super) runtimes: Option<Runtimes>,
 }
@@ -116,7 +116,7 @@ struct RemoteClient {
 
 impl ConnectionContext {
     /// Serves a connection until it closes. `number` is its sequence number on this listener.
-    pub(super) async fn serve(self, stream: TcpStream, number: u32, activity: Arc<ConnectionActivity>) {
+    pub(super) async fn serve(self: Arc<Self>, stream: TcpStream, number: u32, activity: Arc<ConnectionActivity>) {
         // Disable Nagle's algorithm so that responses are not delayed. This only fails if the peer has already
         // disconnected.
         if stream.set_nodelay(true).is_err() {
@@ -126,20 +126,53 @@ impl ConnectionContext {
         let stream = MovableStream::new(stream, relocation.clone());
         let streams = StreamExecutor::following(relocation.clone());
         let standby = Arc::clone(&self.frontend.standby);
-        let serving = standby.run(self.serve_tls(stream, streams.clone(), number, activity).boxed(), streams);
+        let serving = standby.run(self.serve_stages(stream, streams.clone(), number, activity).boxed(), streams);
         match relocation {
             Some(relocation) => relocation.run(serving).await,
             None => serving.await,
         }
     }
 
-    async fn serve_tls(
-        self,
+    /// Serves requests, and then the detached response if there is one.
+    async fn serve_stages(
+        self: Arc<Self>,
         stream: MovableStream,
         streams: StreamExecutor,
         number: u32,
         activity: Arc<ConnectionActivity>,
     ) {
+        // Box the first stage, so that its memory is released before the second one begins.
+        let serving = self.serve_tls(stream, streams, number, activity).boxed();
+        let Some((mut sender, mut lifecycle)) = serving.await else { return };
+        // There is no way to send an error status at this point, so an abort doesn't have to wait for the call.
+        let idle = usize::MAX;
+        loop {
+            let step = tokio::select! {
+                biased;
+                sent = &mut sender => {
+                    if let Err(error) = sent {
+                        tracing::debug!(%error, "event stream closed with error");
+                    }
+                    return;
+                }
+                // The body would have ended by now on its own, but it isn't polled while the client isn't reading.
+                () = self.abort_proxied.cancelled() => return,
+                step = lifecycle.next(idle) => step,
+            };
+            // A graceful shutdown needs no action, since the connection closes when the response ends.
+            if matches!(step, LifecycleAction::Close) {
+                return;
+            }
+        }
+    }
+
+    async fn serve_tls(
+        &self,
+        stream: MovableStream,
+        streams: StreamExecutor,
+        number: u32,
+        activity: Arc<ConnectionActivity>,
+    ) -> Option<(BodySender, ConnectionLifecycle)> {
         let peer_address = stream.connect_info().remote_addr();
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
         let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
@@ -152,7 +185,7 @@ impl ConnectionContext {
         // slot.
         match self.abort.run_until_cancelled(activity.displaced.run_until_cancelled(handshake)).await.flatten() {
             Some(Ok(Ok((stream, accepted, until)))) => {
-                self.serve_http(stream, streams, client, activity, accepted, until).await
+                return self.serve_http(stream, streams, client, activity, accepted, until).await;
             }
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let may_log = self.refusals.lock().may_log();
@@ -165,24 +198,28 @@ impl ConnectionContext {
             Some(Err(_)) => tracing::debug!("TLS handshake timed out"),
             None => {}
         }
+        None
     }
 
+    /// Serves requests until the connection closes, or until a response is [detached](super::detached_stream) from it.
     async fn serve_http<S>(
-        self,
+        &self,
         stream: S,
         streams: StreamExecutor,
         RemoteClient { requester, remote }: RemoteClient,
         activity: Arc<ConnectionActivity>,
         accepted: Option<RemoteEnd>,
         until: ConnectionLifetime,
-    ) where
+    ) -> Option<(BodySender, ConnectionLifecycle)>
+    where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     {
         let lifetime = accepted.is_some().then(|| Arc::new(until.clone()));
-        let mut lifecycle = ConnectionLifecycle::new(&self, Arc::clone(&activity), until);
+        let mut lifecycle = ConnectionLifecycle::new(self, Arc::clone(&activity), until);
         let turn = streams.turn().clone();
+        let handoff = BodyHandoff::default();
         let service = ConnectionService {
-            frontend: self.frontend.clone(),
+            frontend: Arc::clone(&self.frontend),
             info: stream.connect_info(),
             accepted,
             ending: lifecycle.ending.clone(),
@@ -193,12 +230,16 @@ impl ConnectionContext {
                 lifetime,
             },
             streams: streams.clone(),
+            handoff: handoff.clone(),
         };
         // No calls have started yet, so this is the baseline against which in-flight calls are detected.
         let idle = lifecycle.calls.ref_count();
-        let stream = WatchedStream::new(stream, &self.settings, self.io_count, lifecycle.preface_received.clone());
+        let io_count = Arc::clone(&self.io_count);
+        let stream = WatchedStream::new(stream, &self.settings, io_count, lifecycle.preface_received.clone());
         let head_timer = HeadTimer { has_read: stream.has_read(), head_timeout: self.settings.preface_timeout.get() };
-        let stream = TokioIo::new(CoalescedWrites::new(stream, Some(turn)));
+        let (stream, detached) = DetachableSocket::new(CoalescedWrites::new(stream, Some(turn)), handoff);
+        let mut detached = detached.fuse();
+        let stream = TokioIo::new(stream);
         let http = http(&self.settings, &self.frontend, streams.clone(), head_timer);
         let mut connection = ConnectionTask::new(http.serve_connection_with_upgrades(stream, service), streams);
         loop {
@@ -210,14 +251,18 @@ impl ConnectionContext {
                     if let Err(error) = ended {
                         tracing::debug!(%error, "connection closed with error");
                     }
-                    return;
+                    return None;
+                }
+                Ok(sender) = &mut detached => {
+                    drop(steps);
+                    return Some((sender, lifecycle));
                 }
                 step = steps.next() => step,
             };
             match (step, connection.connection()) {
                 (Some(LifecycleAction::Shutdown), Some(connection)) => connection.graceful_shutdown(),
                 (Some(LifecycleAction::Shutdown), None) => {}
-                (Some(LifecycleAction::Close) | None, _) => return,
+                (Some(LifecycleAction::Close) | None, _) => return None,
             }
         }
     }

@@ -15,6 +15,7 @@ use tower_http::cors::{CorsLayer, ExposeHeaders};
 
 use super::{
     calls::{CallPeer, CallRouter, CallerKind},
+    detached_stream::BodyHandoff,
     early_response::{self, RequestProgress},
     intake::Intake,
     json::{self, JsonIngress},
@@ -261,7 +262,7 @@ pub(crate) type DrainSignal = Arc<OnceSignal>;
 /// The hyper service for a single connection.
 #[derive(Clone)]
 pub(super) struct ConnectionService<I> {
-    pub(super) frontend: Frontend,
+    pub(super) frontend: Arc<Frontend>,
     /// Connection info that tonic exposes through `Request::remote_addr`.
     pub(super) info: I,
     /// Identity of the remote end, if it presented a certificate.
@@ -270,6 +271,7 @@ pub(super) struct ConnectionService<I> {
     pub(super) ending: DrainSignal,
     pub(super) web_client: WebClient,
     pub(super) streams: StreamExecutor,
+    pub(super) handoff: BodyHandoff,
 }
 
 impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>> for ConnectionService<I> {
@@ -311,10 +313,15 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
         let is_head = request.method() == Method::HEAD;
         let exchange = ClientExchange { progress, connection: Arc::clone(&self.web_client.activity), is_head };
         if let Some((web_ingress, site)) = self.site(&request) {
-            return Arc::clone(web_ingress)
-                .serve(site, request, self.web_client.clone())
-                .map(|response| Ok(exchange.finish(response)))
-                .boxed();
+            let handoff = BodyHandoff::supports(&request).then(|| self.handoff.clone());
+            let response = Arc::clone(web_ingress).serve(site, request, self.web_client.clone());
+            return Box::pin(response.map(|response| {
+                let response = exchange.finish(response);
+                Ok(match handoff {
+                    Some(handoff) => handoff.detach_event_stream(response),
+                    None => response,
+                })
+            }));
         }
         request.extensions_mut().insert(self.info.clone());
         self.respond(request).map_ok(|response| exchange.finish(response)).boxed()
