@@ -98,7 +98,7 @@ pub(crate) struct EntityListArgs {
     /// Continue after the page that printed this token.
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, requires = "prefix", conflicts_with = "after")]
     pub(crate) page_token: Option<String>,
-    /// Maximum number of entities to list.
+    /// Maximum number of entities to list. A page of large entities can be shorter, even if it is not the last one.
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = value_parser!(u32).range(1..=1000))]
     pub(crate) limit: u32,
     #[command(flatten)]
