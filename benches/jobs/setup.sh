@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the peers of the `jobs` benchmark into target/peers. Requires Node.js 22.18 or later, or else micromamba,
-# which is used to install Node.js from conda-forge.
+# Installs the peers of the `jobs` and `counter` benchmarks into target/peers. Requires Node.js 22.18 or later, or else
+# micromamba, which is used to install Node.js from conda-forge.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$here/../../target/peers
