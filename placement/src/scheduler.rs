@@ -273,8 +273,11 @@ fn mark_cut_off_nodes(state: &State, now: Timestamp, nodes: &mut BTreeMap<NodeId
     let users = state.store_users().filter(|user| nodes[&user.node].condition.is_up());
     let Some(reachable_since) = users.map(|user| state.nodes[&user.node].store_since).min() else { return };
     for (node, info) in nodes.iter_mut().filter(|(_, info)| info.store_problem.is_some()) {
-        let cut_off_since = reachable_since.max(state.nodes[node].store_since);
-        info.must_release_store |= now.millis_since(cut_off_since) >= STORE_GRACE_MS;
+        let record = &state.nodes[node];
+        let cut_off_since = reachable_since.max(record.store_since);
+        // A node that is connected to another instance may just be the first to have noticed a failover.
+        let grace_ms = if matches!(record.store, Some(Ok(_))) { FAILOVER_GRACE_MS } else { STORE_GRACE_MS };
+        info.must_release_store |= now.millis_since(cut_off_since) >= grace_ms;
     }
 }
 

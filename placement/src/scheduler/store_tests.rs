@@ -83,6 +83,32 @@ fn node_gets_more_time_to_follow_a_failover() {
     assert_ne!(host_after(&mut world, 1), "n1");
 }
 
+#[test]
+fn first_node_to_follow_a_failover_keeps_its_modules_even_if_a_witness_still_reaches_the_old_primary() {
+    let mut world = world();
+    connect(&mut world, "n1", "promoted");
+    world.command(Command::RejectStoreCopy { witness: world.incarnation("n2"), instance: "promoted".to_owned() });
+    assert_eq!(host_after(&mut world, FAILOVER_GRACE_MS - 1), "n1");
+    assert_ne!(host_after(&mut world, 1), "n1");
+}
+
+#[test]
+fn node_that_is_routed_to_the_former_primary_keeps_its_modules_at_first() {
+    let mut world = world();
+    connect_all(&mut world, "promoted");
+    connect(&mut world, "n1", "first");
+    assert_eq!(host_after(&mut world, FAILOVER_GRACE_MS - 1), "n1");
+    assert_ne!(host_after(&mut world, 1), "n1");
+}
+
+#[test]
+fn modules_leave_a_node_at_once_if_its_url_names_a_copy() {
+    let mut world = world();
+    connect(&mut world, "n1", "copy");
+    world.command(Command::RejectStoreCopy { witness: world.incarnation("n2"), instance: "copy".to_owned() });
+    assert_ne!(host_after(&mut world, 0), "n1");
+}
+
 /// INV-20.
 #[test]
 fn cluster_follows_a_failover_once_no_node_uses_the_old_primary() {

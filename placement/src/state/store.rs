@@ -103,9 +103,13 @@ impl State {
     }
 
     /// Returns `true` if the node's store problem cannot go away without an operator.
+    ///
+    /// A copy at the same location as the original doesn't count. During a failover, a load balancer can route to both
+    /// servers for a few seconds, and the node will soon be joined by the others or follow them.
     pub(crate) fn has_wrong_store(&self, node: &Node) -> bool {
         let Some((own, recorded)) = node.connected_store().zip(self.store.as_ref()) else { return false };
-        own.id != recorded.id || (!own.is_same_as(recorded) && self.is_store_copy(own))
+        let is_elsewhere = self.store_copies.iter().any(|copy| copy.place.as_ref() == Some(&own.place));
+        own.id != recorded.id || (!own.is_same_as(recorded) && is_elsewhere)
     }
 
     fn is_store_copy(&self, store: &KnownStore) -> bool {
