@@ -258,6 +258,13 @@ pub struct PlacementProblem {
     pub reasons: Vec<String>,
 }
 
+/// Returns `true` if the plan can change just because time passes, since a pin or a grace period may expire.
+pub fn depends_on_time(info: &SchedulingInfo<'_>) -> bool {
+    let mut pins = info.spec.modules.values().filter_map(|rules| rules.pin.as_ref());
+    let mut nodes = info.nodes.values().filter(|node| node.condition != NodeCondition::Left);
+    pins.any(|pin| pin.expires.is_some()) || nodes.any(|node| node.store_problem.is_some() && !node.must_release_store)
+}
+
 /// How long a node must have been without the store, while another node had it, before its modules are moved.
 ///
 /// Nodes notice an outage or a recovery of the database at different times, and that must not move anything.

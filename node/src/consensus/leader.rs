@@ -60,7 +60,7 @@ pub(crate) struct PlacementPlanner {
     pub(crate) settled: watch::Sender<Option<u64>>,
 }
 
-/// The inputs that determine the scheduler's plan, as long as no pin has an expiry time.
+/// The inputs that determine the scheduler's plan, unless it [depends on the time](scheduler::depends_on_time).
 #[derive(Debug, PartialEq, Eq)]
 struct PlanInputs {
     log_index: u64,
@@ -216,8 +216,7 @@ impl PlacementPlanner {
         // Do not plan until the clock has been checked against other nodes, since a wrong clock could expire a pin
         // early.
         let mut pins = spec.modules.values().filter_map(|rules| rules.pin.as_ref());
-        let has_expiring_pin = pins.any(|pin| pin.expires.is_some());
-        if has_expiring_pin && self.log.clock().agreed().is_none() {
+        if self.log.clock().agreed().is_none() && pins.any(|pin| pin.expires.is_some()) {
             return;
         }
         let inputs =
@@ -236,7 +235,7 @@ impl PlacementPlanner {
             self.limits,
         );
         let Plan { mut changes, .. } = scheduler::plan(&info);
-        if changes.is_empty() && moves.seen.is_empty() && !has_expiring_pin {
+        if changes.is_empty() && moves.seen.is_empty() && !scheduler::depends_on_time(&info) {
             *settled_inputs = Some(inputs);
         }
         moves.redirect(&mut changes, &mut info, Instant::now());

@@ -38,8 +38,11 @@ fn disconnect(world: &mut SchedulerWorld, name: &str) {
 }
 
 fn host_after(world: &mut SchedulerWorld, ms: u64) -> String {
-    world.now.0 += ms;
     world.settle();
+    let may_change = depends_on_time(&world.info());
+    world.now.0 += ms;
+    let changes = world.settle();
+    assert!(may_change || changes.is_empty(), "the leader would not have planned {changes:?}");
     world.hosts("cart")
 }
 
