@@ -23,6 +23,7 @@
 pub(crate) mod autopilot;
 mod bootstrap;
 mod clocks;
+mod confirmation;
 mod contact;
 mod election;
 mod follow;
@@ -252,7 +253,7 @@ impl Log {
             autopilot: watch::Sender::default(),
             lost: watch::Sender::default(),
             maybe_lost: AtomicBool::new(false),
-            confirmed: AsyncMutex::new(None),
+            confirmations: confirmation::ConfirmationQueue::default(),
             last_grant: watch::Sender::new(None),
             store_lease,
             stop: CancellationToken::new(),
@@ -504,6 +505,7 @@ fn spawn_tasks(shared: &Arc<SharedState>) -> JoinSet<()> {
         follow::run(shared.clone()).boxed(),
         autopilot::run(shared.clone()).boxed(),
         clocks::run(shared.clone()).boxed(),
+        confirmation::run(shared.clone()).boxed(),
     ];
     if shared.is_diskless() {
         shared.bootstrap_status.send_replace("found a cluster in the store; waiting to hear from its nodes".to_owned());

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use openraft::{
-    ReadPolicy,
-    errors::{ClientWriteError, ForwardReason, RaftError},
-};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use outpost_placement::{Command, Proposal, ProposalResult, Registration};
 use outpost_proto::{
     cluster::v1 as wire,
@@ -239,7 +236,8 @@ impl SharedState {
     /// Handles a lease request on the leader. Returns `None` if this node is not the leader.
     pub(crate) async fn grant(&self, incarnation: &Incarnation, applied: u64) -> Option<LeaseResponse> {
         let requested_at = Instant::now();
-        if !self.leadership.borrow().is_me || !self.confirm(requested_at).await {
+        // Nothing serves the confirmation queue once the log has been stopped.
+        if !self.leadership.borrow().is_me || !self.stop.run_until_cancelled(self.confirmations.confirm()).await? {
             return None;
         }
         match self.states.borrow().nodes.get(&incarnation.node) {
@@ -260,26 +258,5 @@ impl SharedState {
         // Read the index after updating the lease table, so that it covers every failover that completed before this
         // grant.
         Some(LeaseResponse::Granted { must_apply: self.states.borrow().index })
-    }
-
-    /// Returns `true` if a quorum confirms this node's leadership at some point after `requested_at`.
-    ///
-    /// On success, this node has also applied all previously committed entries. Concurrent callers share a single
-    /// confirmation round.
-    async fn confirm(&self, requested_at: Instant) -> bool {
-        // Callers queue on this lock. A round that started after our request also confirms leadership for us.
-        let mut confirmed = self.confirmed.lock().await;
-        if confirmed.is_some_and(|at| at >= requested_at) {
-            return true;
-        }
-        let started = Instant::now();
-        // This node is part of the quorum, so its own confirmation counts as a leader contact.
-        self.contact.record(started);
-        let confirms = timeout(self.timing.election_min, self.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await;
-        let is_confirmed = matches!(confirms, Ok(Ok(_)));
-        if is_confirmed {
-            *confirmed = Some(started);
-        }
-        is_confirmed
     }
 }

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::{
+    confirmation::ConfirmationQueue,
     contact::LeaderContact,
     leadership::{Leadership, RaftRole},
     lease_table::LeaseTable,
@@ -89,8 +90,7 @@ pub(crate) struct SharedState {
     /// Whether the log is suspected to be permanently lost.
     pub(super) maybe_lost: AtomicBool,
     pub(super) leases: Mutex<LeaseTable>,
-    /// Start time of the most recent successful leadership confirmation.
-    pub(super) confirmed: AsyncMutex<Option<Instant>>,
+    pub(super) confirmations: ConfirmationQueue,
     /// Time at which this node requested the last lease that it was granted.
     pub(super) last_grant: watch::Sender<Option<Instant>>,
     /// The node's store lease, or `None` if the cluster is not diskless.
