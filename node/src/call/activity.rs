@@ -19,8 +19,8 @@ pub(crate) struct ConnectionActivity {
     last_call: Mutex<Instant>,
     /// Memory limit for unread response data, shared by all connections on the listener.
     responses: Arc<MemoryLimit>,
-    /// Tracks the response streams that the listener is proxying from other processes.
-    pub(super) proxied: TaskTracker,
+    /// Tracks the listener's response streams that may never end.
+    pub(super) long_lived: TaskTracker,
     /// Cancelled when the connection should be closed to free up capacity or memory for other clients.
     pub(crate) displaced: CancellationToken,
 }
@@ -30,13 +30,13 @@ pub(crate) struct ConnectionActivity {
 pub(crate) struct RunningCall(Arc<ConnectionActivity>);
 
 impl ConnectionActivity {
-    pub(crate) fn new(responses: Arc<MemoryLimit>, proxied: TaskTracker) -> Arc<Self> {
+    pub(crate) fn new(responses: Arc<MemoryLimit>, long_lived: TaskTracker) -> Arc<Self> {
         let last_call = Mutex::new(Instant::now());
         Arc::new(Self {
             running: AtomicUsize::new(0),
             last_call,
             responses,
-            proxied,
+            long_lived,
             displaced: CancellationToken::new(),
         })
     }

@@ -126,13 +126,14 @@ pub(crate) struct InFlight {
     canceller: CallCanceller,
     wait: CancelWaiter,
     running: Option<RunningCall>,
-    /// Token that counts the call as a proxied stream.
-    proxied: Option<TaskTrackerToken>,
+    /// Token that counts the call as a long-lived response stream.
+    long_lived: Option<TaskTrackerToken>,
+    is_proxied: bool,
 }
 
 impl InFlight {
     pub(crate) fn new(counted: Option<TaskTrackerToken>, canceller: CallCanceller) -> Self {
-        Self { counted, canceller, wait: CancelWaiter::default(), running: None, proxied: None }
+        Self { counted, canceller, wait: CancelWaiter::default(), running: None, long_lived: None, is_proxied: false }
     }
 
     /// Returns the client connection, if this is a module call with its own stream on that connection.
@@ -145,13 +146,15 @@ impl InFlight {
         self.running = self.connection().map(ConnectionActivity::run);
     }
 
-    /// Marks the call as a response stream proxied from another process. Such streams are closed early during shutdown.
-    pub(crate) fn mark_proxied(&mut self) {
-        self.proxied = self.connection().map(|connection| connection.proxied.token());
+    /// Marks the call as a response stream that may never end. Such streams are closed early during shutdown: by the
+    /// listener if they are proxied from another process, and otherwise by their module.
+    pub(crate) fn mark_long_lived(&mut self, is_proxied: bool) {
+        self.long_lived = self.connection().map(|connection| connection.long_lived.token());
+        self.is_proxied = is_proxied && self.long_lived.is_some();
     }
 
     pub(crate) fn is_proxied(&self) -> bool {
-        self.proxied.is_some()
+        self.is_proxied
     }
 
     pub(crate) fn is_cancelled(&self) -> bool {

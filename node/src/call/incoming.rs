@@ -238,11 +238,11 @@ impl IncomingCall {
         let is_framework_error = headers::is_framework_error(response.headers());
         let may_be_long_lived = read_head(&slot, response.headers_mut(), &mut recorder);
         let is_proxied_stream = from.is_some() && !method.unary;
-        if is_proxied_stream
+        if !method.unary
             && may_be_long_lived
             && let Some(in_flight) = &mut self.in_flight
         {
-            in_flight.mark_proxied();
+            in_flight.mark_long_lived(is_proxied_stream);
         }
         let response = response.map(|body| {
             let mut body = CallBody::new(body, slot, path, context);

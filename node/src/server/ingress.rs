@@ -61,10 +61,11 @@ pub(crate) struct IngressServer {
     stopping: CancellationToken,
     /// Cancelled to abort the remaining calls and then close their connections.
     abort: CancellationToken,
-    /// Cancelled to abort only the streams in `proxied`, and detached event streams.
+    /// Cancelled when the grace period for `long_lived` streams ends. This aborts those that are proxied from other
+    /// nodes, while local modules abort their own.
     abort_proxied: CancellationToken,
-    /// Tracks response streams that are proxied from modules on other nodes.
-    proxied: TaskTracker,
+    /// Tracks response streams that may never end.
+    long_lived: TaskTracker,
     /// The accept loop, which owns the connection tasks. Dropping the server aborts all of them.
     running: JoinSet<()>,
 }
@@ -88,7 +89,7 @@ impl IngressServer {
         let stopping = CancellationToken::new();
         let abort = CancellationToken::new();
         let abort_proxied = CancellationToken::new();
-        let proxied = TaskTracker::new();
+        let long_lived = TaskTracker::new();
         let connections = Arc::new(AtomicUsize::new(0));
         let io_count = Arc::new(AtomicUsize::new(0));
         let connection = Arc::new(ConnectionContext {
@@ -99,13 +100,13 @@ impl IngressServer {
             port_closed: CancellationToken::new(),
             abort: abort.clone(),
             abort_proxied: abort_proxied.clone(),
-            proxied: proxied.clone(),
+            long_lived: long_lived.clone(),
             refusals: Mutex::default(),
             runtimes,
         });
         let mut running = JoinSet::new();
         running.spawn(accept(incoming, connection, Arc::clone(&connections), stopping.clone()).boxed());
-        Self { address, connections, io_count, frontend, stopping, abort, abort_proxied, proxied, running }
+        Self { address, connections, io_count, frontend, stopping, abort, abort_proxied, long_lived, running }
     }
 
     /// Gracefully shuts down the server and returns the number of calls that were cancelled.
@@ -135,7 +136,7 @@ impl IngressServer {
             }
             let before = std::mem::replace(&mut io_count, self.io_count.load(Ordering::Relaxed));
             // A cancelled stream stays tracked for as long as its client is not reading, so don't wait for it.
-            let ended = if self.abort_proxied.is_cancelled() { self.proxied.len() } else { 0 };
+            let ended = if self.abort_proxied.is_cancelled() { self.long_lived.len() } else { 0 };
             let left = calls.len().saturating_sub(ended);
             if Instant::now() >= deadline || (left == 0 && io_count == before) {
                 return left;

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use axum::{
-    body::Body,
+    body::{Body, Bytes},
     response::{IntoResponse, Sse, sse::Event},
 };
 use futures_util::{StreamExt as _, future::join_all, stream};
@@ -25,9 +25,10 @@ pub(super) async fn finite() -> impl IntoResponse {
     }))
 }
 
-/// Returns an endless stream that produces events as fast as they are accepted.
+/// Returns an endless stream of events, each of which is larger than the socket buffers and flow control windows.
 pub(super) async fn flood() -> impl IntoResponse {
-    Sse::new(stream::repeat(Ok::<_, Infallible>(Event::default().data("a".repeat(1 << 20)))))
+    let event = Bytes::from(format!("data: {}\n\n", "a".repeat(16 << 20)));
+    ([("content-type", "text/event-stream")], Body::from_stream(stream::repeat(Ok::<_, Infallible>(event))))
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -103,7 +104,13 @@ async fn subscriber_that_has_stopped_reading_does_not_hold_up_a_shutdown() {
     cluster.move_module("site", "n1").await;
     cluster.stop("n2").await;
     let mut tasks = JoinSet::new();
-    let request = ask("GET", "/flood").version(Version::HTTP_11).body(Body::empty()).unwrap();
-    let _unread = send(addresses[0], request, &mut tasks).await;
+    let mut stalled = Vec::new();
+    for version in [Version::HTTP_10, Version::HTTP_11, Version::HTTP_2] {
+        let request = ask("GET", "/flood").version(version).body(Body::empty()).unwrap();
+        let mut response = send(addresses[0], request, &mut tasks).await;
+        // Once the first event starts to arrive, the node is stuck writing it and won't poll the stream again.
+        within("the first event", response.frame()).await.unwrap().unwrap();
+        stalled.push(response);
+    }
     assert_eq!(cluster.stop("n1").await.calls_cancelled, 0);
 }

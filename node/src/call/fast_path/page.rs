@@ -88,6 +88,9 @@ impl WebCall<'_> {
         let page = WebResponseInfo::of_response(&head, &verb, route.as_deref());
         recorder.responded(page, |route| slot.service.route(route));
         recorder.close(web::error::code_of(page.status));
+        if page.is_endless {
+            self.in_flight.mark_long_lived(false);
+        }
         let mut body = CallBody::new(body, Arc::clone(slot), path.clone(), context);
         body.may_be_long_lived = page.is_endless;
         body.pass = Some(pass);

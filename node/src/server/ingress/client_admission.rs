@@ -89,7 +89,7 @@ impl<'a> ConnectionLimiter<'a> {
         // evict.
         if open.len() < max || connection.frontend.has_clients() && self.candidates.displace() {
             let activity =
-                ConnectionActivity::new(Arc::clone(&connection.frontend.responses), connection.proxied.clone());
+                ConnectionActivity::new(Arc::clone(&connection.frontend.responses), connection.long_lived.clone());
             self.candidates.add(&activity, open.len());
             self.number = self.number.wrapping_add(1);
             open.spawn(Arc::clone(connection).serve(stream, self.number, activity).boxed());

@@ -100,9 +100,9 @@ pub(super) struct ConnectionContext {
     /// could reconnect just before the socket closes and have the new connection reset.
     pub(super) port_closed: CancellationToken,
     pub(super) abort: CancellationToken,
-    /// Cancelled to abort response streams that are proxied from other nodes or detached from their connection.
+    /// Cancelled to abort response streams that are proxied from other nodes.
     pub(super) abort_proxied: CancellationToken,
-    pub(super) proxied: TaskTracker,
+    pub(super) long_lived: TaskTracker,
     pub(super) refusals: Mutex<LogThrottle>,
     /// The node's runtimes. Only set if connections start out on the control threads.
     pub(super) runtimes: Option<Runtimes>,
@@ -144,7 +144,7 @@ impl ConnectionContext {
         // Box the first stage, so that its memory is released before the second one begins.
         let serving = self.serve_tls(stream, streams, number, activity).boxed();
         let Some((mut sender, mut lifecycle)) = serving.await else { return };
-        // There is no way to send an error status at this point, so an abort doesn't have to wait for the call.
+        // The response head has been sent, so an abort doesn't have to wait for the call to send an error status.
         let idle = usize::MAX;
         loop {
             let step = tokio::select! {
@@ -155,8 +155,6 @@ impl ConnectionContext {
                     }
                     return;
                 }
-                // The body would have ended by now on its own, but it isn't polled while the client isn't reading.
-                () = self.abort_proxied.cancelled() => return,
                 step = lifecycle.next(idle) => step,
             };
             // A graceful shutdown needs no action, since the connection closes when the response ends.
