@@ -105,6 +105,41 @@ async fn concurrent_sessions_apply_each_migration_once() {
     assert_eq!(server.sql(rows).await, ["1|1"]);
 }
 
+/// INV-12 and INV-20: a batch must pass the same checks, whichever function commits it.
+#[tokio::test]
+async fn commit_functions_agree_on_fences_positions_and_instances() {
+    let Some(server) = Postgres::start().await else { return };
+    let client = session(&server).await;
+    client.batch_execute(&script(&[]).await).await.unwrap();
+    for (function, unused_arguments) in [("outpost_commit_rows_7", 0), ("outpost_commit_5", 43)] {
+        let reset = "TRUNCATE outpost_entities, outpost_positions, outpost_fence; \
+                     INSERT INTO outpost_positions VALUES ('writer', 1, 10); \
+                     INSERT INTO outpost_fence VALUES ('ours', 'm', 'c', 2, 'n1'), ('taken', 'm', 'c', 3, 'n2')";
+        server.sql(reset).await;
+        // Writes one entity in each of the two shards.
+        let commit = async |instance: &str, confirmed: u32, position: u32| {
+            let call = format!(
+                "SELECT _held FROM {function}({instance}, 'writer', 1, {confirmed}, 1, {position}, 0, '{{taken,ours}}', \
+                 '{{c 2 n1,c 2 n1}}', '{{1,2}}', '{{m,m}}', '{{1,2}}', '{{ada,bob}}', '{{{position},{position}}}', \
+                 '{{1,2}}', '{{a,b}}', '{{0,0}}', '{{NULL,NULL}}'{})",
+                ", '{}'".repeat(unused_arguments)
+            );
+            match client.query_one(&call, &[]).await {
+                Ok(row) => format!("held {:?}", row.get::<_, Vec<i64>>(0)),
+                Err(error) => error.code().unwrap().code().to_owned(),
+            }
+        };
+        let own = "outpost_instance_3()";
+        assert_eq!(commit(own, 10, 11).await, "held [2]", "{function}");
+        assert_eq!(commit(own, 11, 13).await, "held [2]", "{function}");
+        assert_eq!(commit(own, 11, 12).await, "OP001", "{function} accepted a batch that arrived late");
+        assert_eq!(commit(own, 14, 15).await, "OP001", "{function} didn't notice a lost batch");
+        assert_eq!(commit("'other'", 13, 16).await, "OP001", "{function} committed to the wrong instance");
+        let rows = server.sql("SELECT convert_from(key, 'UTF8'), version, state FROM outpost_entities").await;
+        assert_eq!(rows, ["bob|13|2"], "{function}");
+    }
+}
+
 #[tokio::test]
 async fn migration_neither_waits_for_writers_nor_blocks_them() {
     const VERSION_2: [&str; 3] = [
