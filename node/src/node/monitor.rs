@@ -110,7 +110,7 @@ impl Monitor {
             let busy_times = self.workers.busy_times();
             let is_idle = busy_times.iter().all(Option::is_none);
             // Spawning the probe also wakes an idle worker, which then takes over polling I/O and timers from a blocked
-            // one. If all of them are idle, there is no reason to wake any.
+            // one. Skip the probe if all workers are idle, since none of them can be blocked.
             let probed = !is_idle && self.lag.begin();
             if probed {
                 let lag = Arc::clone(&self.lag);

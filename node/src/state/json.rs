@@ -129,7 +129,7 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, StateError> 
 
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
     serde_json::from_slice(text).map_err(|error| {
-        // As in `content_hash`, the path is only tracked in a second pass after a failure.
+        // As in `content_hash`, we only track the path in a second pass after a failure.
         let again = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text));
         again.err().map_or(JsonError::WithoutField(error), JsonError::InField)
     })
