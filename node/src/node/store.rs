@@ -152,6 +152,7 @@ async fn follow_cluster(store: &NodeStore, log: &Log) {
         // If another node has lost the store, this one must not claim to have it without checking. It could be given
         // that node's modules, or keep the cluster from following a failover.
         store.set_probes_writes(state.next_store().is_some() || has_store_outage(&state));
+        store.set_cluster_size(state.store_users().count() as u32);
         if state.store_losses != losses {
             losses = state.store_losses;
             store.record_foreign_loss();

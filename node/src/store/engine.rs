@@ -166,6 +166,9 @@ pub(crate) trait StoreEngine: fmt::Debug + Send + Sync {
     /// Asks the engine to check, in the background, whether another server has taken over from its current one.
     fn search_for_primary(&self) {}
 
+    /// Tells the engine how many nodes use its database, so that they can share the work of watching for a failover.
+    fn set_cluster_size(&self, _nodes: u32) {}
+
     /// Checkpoints as much of SQLite's write-ahead log as is possible without waiting for other connections.
     ///
     /// Returns the size of the log in bytes if part of it remains, or 0 otherwise.

@@ -148,6 +148,11 @@ impl NodeStore {
         }
     }
 
+    /// Sets the number of nodes that are using the cluster's database.
+    pub(crate) fn set_cluster_size(&self, nodes: u32) {
+        self.database.engine.set_cluster_size(nodes);
+    }
+
     /// Sets the modules whose outbox entries some node may deliver. Entries of other modules are reported as abandoned.
     pub(crate) fn set_senders(&self, senders: BTreeSet<String>) {
         *self.senders.lock() = senders;

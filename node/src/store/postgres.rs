@@ -152,7 +152,11 @@ impl StoreEngine for PostgresEngine {
     }
 
     fn search_for_primary(&self) {
-        self.primary.search();
+        self.primary.search_repeatedly();
+    }
+
+    fn set_cluster_size(&self, nodes: u32) {
+        self.primary.set_cluster_size(nodes);
     }
 
     async fn schema_version(&self) -> Result<i64, StoreError> {

@@ -11,7 +11,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
+        atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -40,6 +40,12 @@ const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Additional delay between searches while the current server works.
 const IDLE_SEARCH_INTERVAL: Duration = Duration::from_secs(4);
+/// Number of searches after another node has seen a failover. One isn't enough, because a load balancer can route to
+/// both the old and the new primary for a few seconds.
+const SEARCHES_AFTER_REPORT: usize = 5;
+/// Expected number of nodes that take part in each idle search of a large cluster. New connections are expensive for
+/// the server, and the first node to see a failover tells the others.
+const IDLE_SEARCHERS: u32 = 12;
 
 /// Opens connections to the primary.
 #[derive(Debug)]
@@ -62,6 +68,9 @@ struct HostList {
     /// The latest timeline that any writable server has been on. Receivers are only notified of promotions.
     latest: watch::Sender<Option<Timeline>>,
     search_now: Notify,
+    /// Number of upcoming searches that shouldn't wait for the idle interval.
+    urgent_searches: AtomicUsize,
+    cluster_size: AtomicU32,
     /// One throttle per host. Their times are relative to `created_at`.
     throttles: Vec<Mutex<ConnectThrottle>>,
     created_at: Instant,
@@ -77,6 +86,8 @@ impl Primary {
             preferred: AtomicUsize::new(0),
             latest: watch::Sender::default(),
             search_now: Notify::new(),
+            urgent_searches: AtomicUsize::new(0),
+            cluster_size: AtomicU32::new(1),
         };
         Self { hosts: Arc::new(hosts), generation: AtomicU64::new(0), scout: OnceCell::new(), timeout }
     }
@@ -124,6 +135,16 @@ impl Primary {
     /// Asks the scout to look for a promoted standby.
     pub(super) fn search(&self) {
         self.hosts.search_now.notify_one();
+    }
+
+    /// Like [`Primary::search`], but keeps looking for a few seconds.
+    pub(super) fn search_repeatedly(&self) {
+        self.hosts.urgent_searches.store(SEARCHES_AFTER_REPORT, SeqCst);
+        self.search();
+    }
+
+    pub(super) fn set_cluster_size(&self, nodes: u32) {
+        self.hosts.cluster_size.store(nodes, SeqCst);
     }
 
     /// Runs a request that should be fast. Searches for a promoted standby while the request is slow, and abandons the
@@ -233,13 +254,25 @@ impl HostList {
         // Attempts overlap, so that a frozen server doesn't delay the next round. The timeout limits their number.
         let mut attempts = JoinSet::new();
         loop {
-            let _ = timeout(IDLE_SEARCH_INTERVAL, self.search_now.notified()).await;
+            self.wait_for_next_search().await;
             while attempts.try_join_next().is_some() {}
             for host in 0..self.server.hosts() {
                 let hosts = Arc::clone(&self);
                 attempts.spawn(async move { drop(hosts.connect(host).await) });
             }
             sleep(SEARCH_INTERVAL).await;
+        }
+    }
+
+    async fn wait_for_next_search(&self) {
+        if self.urgent_searches.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+            return;
+        }
+        while timeout(IDLE_SEARCH_INTERVAL, self.search_now.notified()).await.is_err() {
+            let nodes = self.cluster_size.load(SeqCst);
+            if nodes <= IDLE_SEARCHERS || rand::random_ratio(IDLE_SEARCHERS, nodes) {
+                return;
+            }
         }
     }
 }
