@@ -10,6 +10,8 @@ local requests = {}
 local seconds, max_requests, started_at, main_thread
 -- wrk asks for one request that it only validates.
 local sent = -1
+-- Only a response sets this. If the time could run out between a response and the next request, nothing would stop wrk.
+local is_time_up = false
 responses, failed, elapsed = 0, 0, 0
 
 local function now()
@@ -18,7 +20,7 @@ local function now()
 end
 
 local function is_over()
-  return sent >= max_requests or now() - started_at >= seconds
+  return sent >= max_requests or is_time_up
 end
 
 function setup(thread)
@@ -44,6 +46,7 @@ end
 function response(status)
   responses = responses + 1
   if status ~= 200 then failed = failed + 1 end
+  is_time_up = now() - started_at >= seconds
   if responses == sent and is_over() then
     elapsed = now() - started_at
     wrk.thread:stop()
