@@ -66,6 +66,14 @@ async fn messages_are_ordered_and_sent_only_to_subscribed_nodes() {
 }
 
 #[tokio::test]
+async fn first_subscription_on_a_node_starts_without_a_gap() {
+    let cluster = start(2).await;
+    let mut subscription = cluster.node("n2").broadcast::<Balance>().subscribe("ada").await;
+    cluster.node("n1").broadcast().send("ada", balance(7)).unwrap();
+    assert_eq!(within("a message", subscription.recv()).await.unwrap().free, 7);
+}
+
+#[tokio::test]
 async fn subscription_reports_gap_and_survives_crash() {
     let mut cluster = start(2).await;
     let mut subscription = connected_subscription(&cluster, "n1", "n2").await;

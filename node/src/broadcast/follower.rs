@@ -10,7 +10,10 @@ use outpost_proto::{
 };
 use tonic::Status;
 
-use super::{hub::BroadcastHub, source::FollowedPeer};
+use super::{
+    hub::{BroadcastHub, ConnectAttempt},
+    source::FollowedPeer,
+};
 use crate::{
     context::{arrival::ForwardedContext, message::prepared},
     link::Link,
@@ -18,11 +21,16 @@ use crate::{
 
 /// Receives broadcasts from a peer until the stream closes.
 ///
-/// Local subscribers are notified of a gap once the stream is established, and again when it closes.
+/// Local subscribers are notified of a gap once the stream is established, and again when it closes. `attempt` is
+/// dropped after the first of those notifications.
 ///
 /// # Cancel safety
 /// Dropping the future closes the stream and notifies subscribers of the gap.
-pub(crate) async fn follow(hub: &BroadcastHub, link: Arc<Link>) -> Result<(), Status> {
+pub(crate) async fn follow(
+    hub: &BroadcastHub,
+    link: Arc<Link>,
+    mut attempt: Option<ConnectAttempt>,
+) -> Result<(), Status> {
     let source = Arc::new(FollowedPeer::default());
     let requests = stream::unfold(Arc::clone(&source), |source| async move {
         Some((FollowRequest { interests: source.interests.next().await? }, source))
@@ -58,6 +66,7 @@ pub(crate) async fn follow(hub: &BroadcastHub, link: Arc<Link>) -> Result<(), St
                     if first.is_some_and(|first| number >= first) {
                         first = None;
                         hub.notify_gap();
+                        drop(attempt.take());
                     }
                     source.confirm(number);
                 }

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use outpost_proto::{cluster::v1::interest::Step, shard::Key};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, watch},
-    time::{Instant, sleep, timeout_at},
+    sync::{Notify, OnceCell, watch},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +20,8 @@ use super::{
 
 /// How long to wait for a peer to acknowledge a sync before closing its stream.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the node's first subscription waits for the streams from all peers to open.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between invalidation announcements. This coalesces the bursts of changes caused by an import.
 const INVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,10 +39,20 @@ pub(crate) struct BroadcastHub {
     invalidated: Notify,
     /// Signals every outgoing feed to notify its peer that messages may have been missed for all keys.
     pub(super) invalidations: watch::Sender<()>,
-    /// Cancelled when a local module first opens a topic. The node does not subscribe to any peers before then.
-    pub(crate) used: CancellationToken,
+    /// Cancelled by the first call to [`BroadcastHub::connect`]. The node does not follow any peers before then.
+    pub(crate) wanted: CancellationToken,
+    /// Has one receiver for each [`ConnectAttempt`].
+    attempts: watch::Sender<()>,
+    /// Set once the first connection attempts have finished or timed out.
+    connected: OnceCell<()>,
     /// Cancelled on shutdown, which closes all outgoing feeds.
     pub(crate) closed: CancellationToken,
+}
+
+/// Makes [`BroadcastHub::connect`] wait until this guard is dropped.
+#[derive(Debug)]
+pub(crate) struct ConnectAttempt {
+    _pending: watch::Receiver<()>,
 }
 
 /// A subscription to one key of a topic. Dropping it unsubscribes.
@@ -58,7 +70,6 @@ impl BroadcastHub {
     pub(crate) fn open<M: prost::Name + Default + 'static>(&self) -> Arc<BroadcastTopic> {
         let topic = self.topic(&M::full_name());
         topic.decode.get_or_init(|| |encoded| Some(Arc::new(M::decode(encoded).ok()?) as ErasedMessage));
-        self.used.cancel();
         topic
     }
 
@@ -79,6 +90,22 @@ impl BroadcastHub {
 
     pub(crate) fn topics(&self) -> Vec<Arc<BroadcastTopic>> {
         self.topics.lock().values().cloned().collect()
+    }
+
+    pub(crate) fn begin_attempt(&self) -> ConnectAttempt {
+        ConnectAttempt { _pending: self.attempts.subscribe() }
+    }
+
+    /// Makes the node follow its peers, and waits until it has tried to reach each of them once.
+    ///
+    /// A stream that opens later is reported to subscribers as a gap. This method is cancel safe.
+    pub(crate) async fn connect(&self) {
+        self.connected
+            .get_or_init(async || {
+                self.wanted.cancel();
+                let _ = timeout(CONNECT_TIMEOUT, self.attempts.closed()).await;
+            })
+            .await;
     }
 
     /// Subscribes to a key. Call [`BroadcastHub::sync`] to wait until peers have registered the subscription.
@@ -105,6 +132,7 @@ impl BroadcastHub {
     /// If a peer is disconnected or too slow to respond, subscribers are notified of a gap instead. This method is
     /// cancel safe.
     pub(crate) async fn sync(&self) {
+        self.connect().await;
         // Request all syncs before waiting for any, so that the round trips overlap and share one deadline.
         let pending: Vec<_> =
             self.sources.lock().iter().map(|source| (Arc::clone(source), source.request_sync())).collect();
@@ -208,5 +236,39 @@ impl TopicSubscriber {
 impl Drop for TopicSubscriber {
     fn drop(&mut self) {
         self.topic.remove_inbox(&self.key, self.number, |key| self.hub.send_interest(&Step::Remove(key)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn peers_are_only_wanted_once_a_subscriber_syncs() {
+        let hub = BroadcastHub::default();
+        hub.open::<String>();
+        assert!(!hub.wanted.is_cancelled(), "a node that only publishes shouldn't follow its peers");
+
+        let attempt = hub.begin_attempt();
+        let started_at = Instant::now();
+        let connect_to_peer = async {
+            hub.wanted.cancelled().await;
+            sleep(CONNECT_TIMEOUT / 4).await;
+            drop(attempt);
+        };
+        let (waited, ()) = tokio::join!(hub.sync().map(|()| started_at.elapsed()), connect_to_peer);
+        assert_eq!(waited, CONNECT_TIMEOUT / 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frozen_peer_only_delays_the_first_subscription() {
+        let hub = BroadcastHub::default();
+        let _attempt = hub.begin_attempt();
+        let started_at = Instant::now();
+        hub.sync().await;
+        hub.sync().await;
+        assert_eq!(started_at.elapsed(), CONNECT_TIMEOUT);
     }
 }

@@ -72,10 +72,6 @@ impl prost::Name for ChangeNotice {
     const PACKAGE: &str = "outpost.entity";
 }
 
-pub(super) fn open(hub: &BroadcastHub) -> Arc<BroadcastTopic> {
-    hub.open::<ChangeNotice>()
-}
-
 /// Returns the broadcast key for a part of a module. A hash collision only causes an unnecessary read.
 fn channel(module: &str, parts: &[&[u8]]) -> Key {
     let mut hash = XxHash3_64::oneshot(module.as_bytes());
@@ -184,7 +180,7 @@ impl ChangeListener {
     ///
     /// Call [`BroadcastHub::sync`] before reading from the store.
     pub(super) fn new(hub: &Arc<BroadcastHub>, read: &RangeRead, prefix: &[u8]) -> Self {
-        let topic = open(hub);
+        let topic = hub.open::<ChangeNotice>();
         let mut hash = None;
         let changes = match &read.source {
             RangeSource::Index { .. } => index_channel(&read.module, read.name, first_component(prefix)),

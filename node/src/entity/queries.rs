@@ -12,7 +12,6 @@ use super::{
     follow,
     index::Index,
     model::{EntityModel, VisibleModels},
-    notices,
     ordered::{self, IndexValue},
     page::RowDecoder,
     plan::QueryPlan,
@@ -229,8 +228,6 @@ impl<T: EntityState> Parameter for Queries<T> {
 
     fn take(inputs: &mut FactoryInputs) -> Self {
         let models = inputs.context.shared.get::<VisibleModels>().unwrap_or_default();
-        // Connect to the other nodes now, rather than when the first live query starts.
-        notices::open(&inputs.topics);
         Self { model: models.readable::<T>().map(|model| model.attach(&inputs.topics)), _state: PhantomData }
     }
 }

@@ -145,11 +145,14 @@ impl<M: Name + Default + 'static> Broadcast<M> {
     /// Subscribes to `key`.
     ///
     /// Once this method returns, every message sent from any node is either delivered or reported as a [`Gap`].
-    /// Establishing the subscription requires a round trip to the other nodes, which takes at most two seconds.
+    /// Establishing the subscription requires a round trip to the other nodes, which takes at most two seconds. The
+    /// first subscription on a node also connects to them, which can take up to two more.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn subscribe(&self, key: &(impl AsKey + ?Sized)) -> Subscription<M> {
+        // Connect before subscribing, because existing subscribers see every new stream as a gap.
+        self.hub.connect().boxed().await;
         // Subscribe before syncing, so that the other nodes know about the subscription by the time we return.
         let subscriber = self.hub.subscribe(&self.topic, bounded_key(key), Retention::All);
         self.hub.sync().boxed().await;

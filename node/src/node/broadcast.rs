@@ -8,7 +8,10 @@ use tokio::time::sleep;
 use tokio_util::task::JoinMap;
 
 use crate::{
-    broadcast::{follower, hub::BroadcastHub},
+    broadcast::{
+        follower,
+        hub::{BroadcastHub, ConnectAttempt},
+    },
     link::Links,
     server::ClusterHandle,
 };
@@ -30,8 +33,10 @@ pub(super) async fn run(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<
 /// Peers are taken from the placement log, because a node is always registered there before its modules can send
 /// broadcasts.
 async fn follow_all(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Links>) {
-    // Don't open any streams until the program uses broadcasts, which is signaled by cancelling this token.
-    hub.used.cancelled().await;
+    // Keeps the first subscriber waiting until every follower below has an attempt of its own.
+    let mut spawning = Some(hub.begin_attempt());
+    // The number of streams grows with the square of the cluster size, so a node without subscribers opens none.
+    hub.wanted.cancelled().await;
     let mut states = view.log.state();
     let mut followers = JoinMap::new();
     let mut followed = BTreeSet::new();
@@ -43,8 +48,10 @@ async fn follow_all(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Arc<Link
         let keepalive_interval = MAX_KEEPALIVE_INTERVAL.min(KEEPALIVE_INTERVAL_PER_PEER * others.len() as u32);
         for node in others.difference(&followed) {
             let links = links.with_slow_keepalive(keepalive_interval);
-            followers.spawn(node.clone(), follow(Arc::clone(&hub), view.clone(), links, node.clone()));
+            let attempt = hub.begin_attempt();
+            followers.spawn(node.clone(), follow(Arc::clone(&hub), view.clone(), links, node.clone(), attempt));
         }
+        drop(spawning.take());
         for node in followed.difference(&others) {
             followers.abort(node);
             // The peer's last calls may have broadcast messages after its stream was closed.
@@ -72,15 +79,18 @@ fn last_loss(state: &State) -> Option<u64> {
 }
 
 /// Receives broadcasts from a single peer, reconnecting whenever the stream ends. Never returns.
-async fn follow(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Links, node: NodeId) {
+async fn follow(hub: Arc<BroadcastHub>, view: ClusterHandle, links: Links, node: NodeId, attempt: ConnectAttempt) {
+    let mut first_attempt = Some(attempt);
     let mut may_send = hosts_modules(&view, &node);
     loop {
         let address = view.members.borrow().get(&node).map(|member| member.address);
         if let Some(address) = address
-            && let Err(status) = follower::follow(&hub, links.to(&node, address)).await
+            && let Err(status) = follower::follow(&hub, links.to(&node, address), first_attempt.take()).await
         {
             tracing::debug!(peer_node_id = %node, error = status.message(), "failed to subscribe to peer's broadcasts");
         }
+        // Don't keep subscribers waiting for a peer whose address is unknown.
+        first_attempt = None;
         // An unreachable peer can keep broadcasting until it loses its modules, and it may never reconnect to report
         // what we missed. Report the gap ourselves at that point.
         if std::mem::replace(&mut may_send, hosts_modules(&view, &node)) && !may_send {
