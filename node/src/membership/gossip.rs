@@ -7,9 +7,9 @@
 //!                                     └─▶ other nodes, over UDP
 //! ```
 //!
-//! Updates from other nodes are applied as they arrive. Liveness is refreshed every gossip round, and load is refreshed
-//! every four rounds. A node normally gossips with [up to three others](super::fanout) per round. Lifecycle changes are
-//! more urgent, so they are pushed to up to 64 nodes immediately.
+//! Updates from other nodes are applied in [batches](refresh_interval). Liveness is refreshed every gossip round, and
+//! load is refreshed every four rounds. A node normally gossips with [up to three others](super::fanout) per round.
+//! Lifecycle changes are more urgent, so they are pushed to up to 64 nodes.
 //!
 //! **Invariant:** there is exactly one member per node name. chitchat treats every process as a separate node and
 //! considers a dead process alive until its failure detector fires, so this module hides older processes as soon as a
@@ -64,8 +64,12 @@ const WINDOW: usize = 200;
 const LOAD_ROUNDS: u32 = 4;
 /// Minimum interval between reads of chitchat's state.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
+/// A cluster of this size rebuilds its member lists at most once per gossip round, and a larger one less often.
+const NODES_PER_REFRESH_ROUND: u32 = 50;
 /// Maximum number of nodes that a change is pushed to directly. The rest receive it through regular gossip.
 const PUSH_MAX: usize = 64;
+/// Like [`PUSH_MAX`], but for a node becoming ready. That is less urgent, and many nodes may be starting at once.
+const READY_PUSH_MAX: usize = 16;
 /// Maximum number of seeds contacted per round while the node has no live peers.
 const MAX_SEEDS_PER_ROUND: usize = 8;
 /// Number of times a leave announcement is pushed, since datagrams are unacknowledged and can be lost.
@@ -181,7 +185,9 @@ async fn start_chitchat(options: &GossipOptions, limiter: FanoutLimiter) -> Resu
         },
         marked_for_deletion_grace_period: DEAD_NODE_GRACE_PERIOD,
         catchup_callback: None,
-        extra_liveness_predicate: None,
+        // The predicate only filters `live_nodes_watcher`, which we use as a change signal. Without it, chitchat clones
+        // the state of every node in each round in which any value has changed.
+        extra_liveness_predicate: Some(Box::new(|_| false)),
         protocol_version: ProtocolVersion::V1,
     };
     let transport: Box<dyn Transport> = match options.gossip_keys.clone() {
@@ -509,6 +515,15 @@ async fn contact_seeds(
     }
 }
 
+/// Returns the minimum interval between rebuilds of the member list.
+///
+/// A rebuild takes time in proportion to the size of the cluster, and a larger cluster also has more updates. At a fixed
+/// interval, an overloaded cluster would stay overloaded just from gossiping about its lost leases.
+fn refresh_interval(round: Duration, nodes: usize) -> Duration {
+    let scaled = round * nodes as u32 / NODES_PER_REFRESH_ROUND;
+    scaled.clamp(MIN_INTERVAL.min(round / 4), round * LOAD_ROUNDS)
+}
+
 /// Cached state of a process, as last read from chitchat.
 struct KnownProcess {
     /// chitchat's version of the state, which changes whenever a value does.
@@ -570,8 +585,7 @@ impl SyncTask {
                 self.publish_local(with_load).await;
             }
             self.refresh_members(with_load).await;
-            // Rate-limit the loop so that a burst of updates is handled in one pass.
-            sleep(MIN_INTERVAL.min(self.interval / 4)).await;
+            sleep(refresh_interval(self.interval, self.known.len())).await;
         }
     }
 
@@ -605,7 +619,8 @@ impl SyncTask {
             Ok(lifecycle) if lifecycle != self.pushed_lifecycle => {
                 self.pushed_lifecycle = lifecycle;
                 let peers = peers(&self.node, &self.members.borrow().clone());
-                gossip_with(&self.chitchat, &self.limiter, peers.into_iter().take(PUSH_MAX));
+                let limit = if lifecycle == Lifecycle::Ready { READY_PUSH_MAX } else { PUSH_MAX };
+                gossip_with(&self.chitchat, &self.limiter, peers.into_iter().take(limit));
             }
             Ok(_) => {}
             Err(error) => warn!(node_id = %self.node, %error, "failed to publish node state to gossip"),

@@ -567,3 +567,9 @@ async fn garbage_datagrams_do_not_stop_gossip() {
     })
     .await;
 }
+
+#[test]
+fn only_large_clusters_delay_their_member_lists() {
+    let intervals = [1, 5, 100, 1000].map(|nodes| refresh_interval(Duration::from_millis(500), nodes).as_millis());
+    assert_eq!(intervals, [50, 50, 1000, 2000]);
+}
