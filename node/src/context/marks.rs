@@ -10,10 +10,11 @@
 
 use std::sync::{
     Arc, Weak,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 const STAMP_BITS: u32 = 24;
 const STAMP: u64 = (1 << STAMP_BITS) - 1;
@@ -57,8 +58,29 @@ impl PollSite {
             }
         }
         let _restore = Restore(replace(self.0));
+        if HAS_IDLE_SAMPLERS.load(Ordering::Relaxed) {
+            wake_samplers();
+        }
         body()
     }
+}
+
+static HAS_IDLE_SAMPLERS: AtomicBool = AtomicBool::new(false);
+static POLL_STARTED: Notify = Notify::const_new();
+
+/// Returns a future that completes when any thread enters a [`PollSite`] after this call.
+///
+/// A poll that starts at the same moment can be missed, so the caller must also use a timeout.
+pub(crate) fn next_poll() -> impl Future<Output = ()> {
+    let started = POLL_STARTED.notified();
+    HAS_IDLE_SAMPLERS.store(true, Ordering::SeqCst);
+    started
+}
+
+#[cold]
+fn wake_samplers() {
+    HAS_IDLE_SAMPLERS.store(false, Ordering::SeqCst);
+    POLL_STARTED.notify_waiters();
 }
 
 #[cold]
@@ -160,6 +182,13 @@ mod tests {
             assert_eq!(held(module, STAMP + 3), [(site, STAMP - 2)]);
         });
         assert_eq!(held(module, STAMP + 4), []);
+    }
+
+    #[test]
+    fn poll_wakes_every_idle_sampler() {
+        let samplers = [next_poll(), next_poll()];
+        PollSite::new().enter(|| {});
+        assert_eq!(samplers.map(futures_util::FutureExt::now_or_never), [Some(()), Some(())]);
     }
 
     #[test]

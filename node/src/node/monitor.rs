@@ -15,7 +15,7 @@ use outpost_proto::{id::ModuleName, text::names};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
 use super::stuck::{self, Evacuation};
@@ -103,7 +103,9 @@ impl Monitor {
         let mut rejections: Vec<RejectionTrackers> =
             self.info.supervisors().map(|_| RejectionTrackers::default()).collect();
         let started = Instant::now();
-        for sample in 0.. {
+        let mut sample = 0;
+        let mut publish_at = 0;
+        loop {
             ticks.tick().await;
             // A `JoinSet` retains finished tasks until they are joined, so reap them to keep it from growing.
             while jobs.try_join_next().is_some() {}
@@ -138,14 +140,32 @@ impl Monitor {
                 stuck::handle_blocked_workers(&self.view, &blamed, self.evacuation.is_some(), reported);
             }
             reported = all_stuck;
-            if sample % PUBLISH_EVERY == 0 {
+            let mut elapsed_samples = 1;
+            if sample >= publish_at {
+                publish_at = sample + PUBLISH_EVERY;
                 let health = lease.sample(started.elapsed(), self.lease.valid_term());
                 let is_failing = self.view.log.store_lease().is_some_and(|store_lease| store_lease.is_failing());
                 self.membership.set_lease(if is_failing { LeaseHealth::NoHeartbeat } else { health });
                 self.report_poison_calls(&mut suspects);
                 self.publish(&mut have_run, &suspects, &mut rejections, started.elapsed());
+                elapsed_samples = self.wait_while_idle().await.max(1);
             }
+            sample += elapsed_samples;
         }
+    }
+
+    /// Pauses sampling until a module runs or it is time to publish again. Returns the number of sample intervals that
+    /// have passed.
+    async fn wait_while_idle(&self) -> u64 {
+        // Register first, so that a poll that starts during the check below isn't missed.
+        let next_poll = marks::next_poll();
+        if self.workers.busy_times().iter().any(Option::is_some) {
+            return 0;
+        }
+        let since = Instant::now();
+        let _ = timeout(SAMPLE_INTERVAL * PUBLISH_EVERY as u32, next_poll).await;
+        // Cap the result, because no module is to blame if the whole process was suspended.
+        PUBLISH_EVERY.min(since.elapsed().div_duration_f64(SAMPLE_INTERVAL) as u64)
     }
 
     /// Handles the ongoing stalls of one module, escalating if the module is stuck.
