@@ -698,6 +698,8 @@ impl ModuleDriver {
         id: InstanceId,
         work: impl Future<Output = MoveEvent> + Send + 'static,
     ) {
+        // The task would otherwise reserve space for two copies of the future, and all shards start at the same time.
+        let work = work.boxed();
         let work = self.jobs.spawn(async move {
             match AssertUnwindSafe(work).catch_unwind().await {
                 Ok(event) => JobResult::Event(event),

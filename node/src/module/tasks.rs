@@ -362,7 +362,11 @@ impl Tasks {
         let this = self.clone();
         let entry = TaskEntry::new(self, name, restart.as_str());
         let end = self.0.activation_tasks.lock().as_ref().unwrap_or(&self.0.end).clone();
-        self.0.tracker.spawn(async move { end.run_until_cancelled(this.supervise_loop(entry, restart, start)).await });
+        self.0.tracker.spawn(async move {
+            // Passing the future by value would double the size of the task, and every shard has several of these.
+            let supervising = pin!(this.supervise_loop(entry, restart, start));
+            end.run_until_cancelled(supervising).await
+        });
     }
 
     async fn supervise_loop(
@@ -457,7 +461,7 @@ impl Tasks {
             ended.filter(|ended| ended.is_err() || !period.ending.is_cancelled())
         };
         // Catch panics here as well, because dropping an interrupted task runs the module's destructors.
-        let ended = AssertUnwindSafe(self.execute(name, self.own_context(), inside)).catch_unwind().await;
+        let ended = AssertUnwindSafe(self.execute(name, self.own_context(), inside.boxed())).catch_unwind().await;
         ended.unwrap_or_else(|panic| Some(Err(panicked(&*panic))))
     }
 
