@@ -3,6 +3,7 @@
 //! A connection that works proves little, because a former primary keeps responding until somebody stops it. What
 //! identifies the real primary is its timeline, which PostgreSQL increments whenever a standby is promoted. A scout
 //! therefore opens a new connection to every host now and then, and once a second while requests are slow or failing.
+//! It backs off from a host that is slow to accept connections.
 //!
 //! **Invariant:** once the node has seen a writable server, it never uses a server with the same origin and an earlier
 //! timeline.
@@ -104,7 +105,9 @@ impl Primary {
         // keep starting attempts until one of them completes.
         let mut attempts = FuturesUnordered::new();
         let (host, mut session) = loop {
-            attempts.push(self.hosts.connect_to_any());
+            if attempts.is_empty() || !self.hosts.is_busy(self.hosts.preferred.load(SeqCst)) {
+                attempts.push(self.hosts.connect_to_any());
+            }
             if let Ok(Some(result)) = timeout(SEARCH_INTERVAL, attempts.next()).await {
                 break result?;
             }
@@ -176,12 +179,14 @@ impl HostList {
     async fn connect(&self, host: usize) -> Result<(usize, PgSession), StoreError> {
         let limit = self.connect_timeout;
         // Waiting for the throttle must not use up the time that the attempt itself needs.
-        let result = match timeout(limit, self.throttle(host)).await {
+        let throttled = timeout(limit, self.throttle(host)).await;
+        let started_at = Instant::now();
+        let result = match throttled {
             Ok(()) => timeout(limit, self.connect_by_name(host)).await,
             Err(elapsed) => Err(elapsed),
         };
         if result.is_ok() {
-            self.throttles[host].lock().responded();
+            self.throttles[host].lock().responded(started_at.elapsed());
         }
         let error = match result {
             Ok(Ok(session)) => return Ok((host, session)),
@@ -192,6 +197,10 @@ impl HostList {
             return Err(StoreError::Unavailable(error));
         }
         Err(StoreError::Unavailable(format!("{}: {error}", self.server.display_host(host))))
+    }
+
+    fn is_busy(&self, host: usize) -> bool {
+        self.throttles[host].lock().is_busy(self.created_at.elapsed())
     }
 
     /// Waits until another connection attempt to the host may start.
@@ -212,6 +221,9 @@ impl HostList {
         self.latest.send_if_modified(|latest| match *latest {
             Some(known) if known.supersedes(timeline) => false,
             Some(known) if timeline.supersedes(known) => {
+                // The search is over, and the new primary is about to get several connections from every node.
+                self.urgent_searches.store(0, SeqCst);
+                self.preferred.store(host, SeqCst);
                 let server = self.server.display_host(host);
                 tracing::warn!(
                     server,
@@ -229,8 +241,8 @@ impl HostList {
         });
         if self.is_superseded(&session) {
             return Err(StoreError::Unavailable(format!(
-                "the server is a former primary (timeline {}), and one of its standbys has been promoted since; to use \
-                 it anyway and lose the changes made on that standby, restart the node",
+                "not using this server, because it is a former primary (timeline {}) and one of its standbys has been \
+                 promoted since",
                 timeline.number
             )));
         }
@@ -256,7 +268,7 @@ impl HostList {
         loop {
             self.wait_for_next_search().await;
             while attempts.try_join_next().is_some() {}
-            for host in 0..self.server.hosts() {
+            for host in (0..self.server.hosts()).filter(|host| !self.is_busy(*host)) {
                 let hosts = Arc::clone(&self);
                 attempts.spawn(async move { drop(hosts.connect(host).await) });
             }
@@ -306,6 +318,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::config::{Secret, StoreSettings};
 
     async fn attempt(delay_ms: u64, result: Result<u8, &str>) -> Result<u8, StoreError> {
         sleep(Duration::from_millis(delay_ms)).await;
@@ -318,6 +331,28 @@ mod tests {
         let servers = [attempt(60_000, Ok(1)), attempt(10, Err("standby")), attempt(20, Ok(3)), attempt(0, Ok(4))];
         assert_eq!(race(servers.into_iter()).await, Ok(3));
         assert_eq!(started_at.elapsed(), CONNECT_STAGGER + Duration::from_millis(30));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_cluster_shares_idle_searches_but_not_urgent_ones() {
+        let settings = StoreSettings { url: Secret::new("postgres://localhost/outpost"), ..StoreSettings::default() };
+        let primary = Primary::new(PgServer::new(&settings).unwrap(), Duration::from_secs(1));
+        for (nodes, expected_rounds) in [(IDLE_SEARCHERS, 1000..1001), (10 * IDLE_SEARCHERS, 7000..13_000)] {
+            primary.set_cluster_size(nodes);
+            let started_at = Instant::now();
+            for _ in 0..1000 {
+                primary.hosts.wait_for_next_search().await;
+            }
+            let rounds = started_at.elapsed().as_secs() / IDLE_SEARCH_INTERVAL.as_secs();
+            assert!(expected_rounds.contains(&rounds), "{nodes} nodes: 1000 searches took {rounds} rounds");
+        }
+
+        let started_at = Instant::now();
+        primary.search_repeatedly();
+        for _ in 0..SEARCHES_AFTER_REPORT {
+            primary.hosts.wait_for_next_search().await;
+        }
+        assert_eq!(started_at.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
