@@ -145,6 +145,8 @@ thread_local! {
     static WATCH: Cell<Option<ProbeHooks>> = const { Cell::new(None) };
     static MACHINE: RefCell<Option<Arc<dyn Machine>>> = const { RefCell::new(None) };
     static BROKEN: Cell<Option<SafetyRule>> = const { Cell::new(None) };
+    /// Total size of the gossip sent by all nodes, or `None` if it isn't being counted.
+    pub(super) static GOSSIP_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
     /// The object store shared by all simulated nodes.
     static OBJECTS: Arc<InMemory> = Arc::default();
 }
@@ -162,6 +164,15 @@ pub(crate) fn machine() -> Arc<dyn Machine> {
     MACHINE
         .with_borrow(|machine| machine.clone())
         .expect("a node built with `--cfg outpost_simulation` must run inside a simulation")
+}
+
+/// Runs `act` and returns the number of bytes that all nodes gossiped in the meantime, along with its result.
+///
+/// Messages are only encoded while this function is running.
+pub fn count_gossip_bytes<T>(act: impl FnOnce() -> T) -> (usize, T) {
+    GOSSIP_BYTES.set(Some(0));
+    let result = act();
+    (GOSSIP_BYTES.take().unwrap_or_default(), result)
 }
 
 /// Disables a safety rule on this thread. Pass `None` to enforce all rules.

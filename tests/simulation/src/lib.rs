@@ -26,6 +26,7 @@ pub mod book;
 pub mod chaos;
 pub mod clients;
 mod couriers;
+pub mod idle;
 mod index_checks;
 mod indexes;
 pub mod interpose;

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     io::{self, Write as _},
+    path::Path,
     process::{Child, Command, ExitCode, Stdio},
     thread,
     time::{Duration, Instant},
@@ -14,6 +15,7 @@ use outpost::simulation::SafetyRule;
 use outpost_simulation::{
     book::Calls,
     chaos::{Fault, NOT_YET},
+    idle::{self, Progress},
     machine::turn,
     paths::Hops,
     reply_checks::ReplyStats,
@@ -37,6 +39,7 @@ const LONGEST: Duration = Duration::from_secs(600);
   outpost-simulation replay 42 --trace             # Also print the logs
   outpost-simulation run --only store-rollback     # Inject a single kind of fault
   outpost-simulation run --break no-lease-check    # Disable a safety rule and expect a violation
+  outpost-simulation idle --nodes 300              # Measure the traffic and CPU usage of 300 idle nodes
 
 Exit codes: 0 if all invariants held, 1 if an invariant was violated, 2 on invalid arguments."
 )]
@@ -76,6 +79,12 @@ enum CliCommand {
         json: bool,
         #[command(flatten)]
         options: Options,
+    },
+    /// Measure the traffic and CPU usage of an idle cluster.
+    Idle {
+        /// Number of nodes.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(3..))]
+        nodes: u16,
     },
 }
 
@@ -248,6 +257,7 @@ fn main() -> ExitCode {
             many(from, if minutes.is_some() { u64::MAX } else { seeds }, minutes, jobs.max(1), &options)
         }
         CliCommand::Replay { seed, trace, json, options } => one(options.plan(seed), trace, json),
+        CliCommand::Idle { nodes } => measure_idle(nodes.into()),
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -270,6 +280,28 @@ impl FormatTime for SimulatedTime {
     }
 }
 
+/// Runs a simulation with a temporary directory for the nodes' data.
+fn simulate<T: Send>(simulation: impl FnOnce(&Path) -> T + Send) -> io::Result<T> {
+    // Use a RAM disk if available, since disk latency is simulated anyway.
+    let memory = Path::new("/dev/shm");
+    let data = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };
+    // Run on a fresh thread, because earlier activity on this one would affect the random numbers.
+    thread::scope(|scope| {
+        let running = thread::Builder::new().stack_size(16 << 20).spawn_scoped(scope, || simulation(data.path()))?;
+        running.join().map_err(|_| io::Error::other("the simulation itself panicked"))
+    })
+}
+
+fn measure_idle(nodes: usize) -> io::Result<bool> {
+    let cost = simulate(|data| {
+        idle::measure(nodes, data, |Progress { seconds, leased, log_index }| {
+            eprintln!("{seconds:>4} s: {leased} of {nodes} nodes hold a lease, log index {log_index}");
+        })
+    })??;
+    writeln!(io::stdout(), "{cost}")?;
+    Ok(true)
+}
+
 fn one(plan: Plan, trace: bool, json: bool) -> io::Result<bool> {
     if trace {
         let filter = std::env::var("OUTPOST_LOG").unwrap_or_else(|_| "info,openraft=warn,chitchat=warn".to_owned());
@@ -280,13 +312,7 @@ fn one(plan: Plan, trace: bool, json: bool) -> io::Result<bool> {
             .with_writer(io::stderr)
             .init();
     }
-    // Use a RAM disk if available, since disk latency is simulated anyway.
-    let memory = std::path::Path::new("/dev/shm");
-    let data = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };
-    let path = data.path().to_owned();
-    // Run on a fresh thread, because earlier activity on this one would affect the random numbers.
-    let report = thread::Builder::new().stack_size(16 << 20).spawn(move || run(&plan, &path))?;
-    let report = report.join().map_err(|_| io::Error::other("the simulation itself panicked"))?;
+    let report = simulate(|data| run(&plan, data))?;
     let mut out = io::stdout().lock();
     match json {
         true => writeln!(out, "{}", serde_json::to_string(&report)?)?,

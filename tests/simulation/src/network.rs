@@ -123,6 +123,8 @@ pub struct Counts {
     pub segments: u64,
     /// Number of connection resets.
     pub resets: u64,
+    /// Number of payload bytes delivered over connections.
+    pub stream_bytes: u64,
 }
 
 /// The state of the simulated network.
@@ -433,7 +435,10 @@ impl Network {
         match segment {
             Segment::Open => {}
             Segment::Opened => *opened = true,
-            Segment::Data(bytes) => directions[to].arrived.push_back(bytes),
+            Segment::Data(bytes) => {
+                self.counts.stream_bytes += bytes.len() as u64;
+                directions[to].arrived.push_back(bytes);
+            }
             Segment::End => directions[to].ended = true,
             Segment::Reset => {
                 self.counts.resets += 1;

@@ -4,12 +4,12 @@ use std::{
     cell::RefCell,
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     rc::Rc,
     time::Duration,
 };
 
-use outpost::{ConfigSources, NodeFailure, simulation::NodeInspector};
+use outpost::{App, ConfigSources, NodeFailure, simulation::NodeInspector};
 use outpost_proto::admin::v1::{
     AbortMoveRequest, ApplyRequest, Document, MoveRequest, SplitRequest, admin_client::AdminClient,
 };
@@ -21,7 +21,7 @@ use crate::{
     clients,
     machine::{Machine, Names},
     network::{MS, NetworkHandle},
-    shards, succession,
+    shards,
 };
 
 /// The ingress port.
@@ -89,8 +89,10 @@ pub struct SimNode {
     pub changes_address: bool,
     /// Whether the data directory will be wiped on restart.
     pub loses_data: bool,
-    /// Whether the node has no data directory, and runs the application from the `succession` module.
+    /// Whether the node has no data directory.
     pub is_diskless: bool,
+    /// Builds the application from the path of the data directory.
+    pub app: fn(&Path) -> App,
     /// End time and kind of the current pause, if any.
     pub pause: Option<(u64, PauseKind)>,
     running: Rc<Running>,
@@ -108,7 +110,8 @@ impl fmt::Debug for SimNode {
 }
 
 fn address(index: usize, subnet: u8) -> IpAddr {
-    Ipv4Addr::new(10, 0, subnet, u8::try_from(index + 1).unwrap_or(u8::MAX)).into()
+    let [high, low] = u16::try_from(index + 1).unwrap_or(u16::MAX).to_be_bytes();
+    Ipv4Addr::new(10, high, subnet, low).into()
 }
 
 impl SimNode {
@@ -118,7 +121,7 @@ impl SimNode {
         index: usize,
         network: &NetworkHandle,
         names: &Names,
-        data: &std::path::Path,
+        data: &Path,
         settings: &[(String, String)],
     ) -> Self {
         let name = format!("n{}", index + 1);
@@ -134,6 +137,7 @@ impl SimNode {
             changes_address: false,
             loses_data: false,
             is_diskless: false,
+            app: app::app,
             pause: None,
             running: Rc::default(),
             address_changes: 0,
@@ -180,7 +184,7 @@ impl SimNode {
         book::begins(&self.name);
         let running = Rc::clone(&self.running);
         let sources = self.sources();
-        let app = if self.is_diskless { succession::app() } else { app::app(&self.data_dir) };
+        let app = (self.app)(&self.data_dir);
         self.machine.start(move || async move {
             let node = match app.start(&sources).await {
                 Ok(node) => node,

@@ -67,11 +67,10 @@ const FAULTS: [(Fault, u32); 6] = [
 ];
 
 /// Returns an application with a single durable module.
-pub(crate) fn app() -> App {
+pub(crate) fn app(shards: Shards) -> App {
     let tally =
         async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
-    App::new("register", "1.0.0")
-        .add(Module::new("tally", tally).public_methods(["Append"]).durable().sharded(Shards::new(4)))
+    App::new("register", "1.0.0").add(Module::new("tally", tally).public_methods(["Append"]).durable().sharded(shards))
 }
 
 struct Shard(Context);
@@ -173,6 +172,7 @@ impl World {
         for index in 0..random.random_range(1..=KEYS as usize) {
             let mut node = SimNode::new(index, &network, &names, data, &settings);
             node.is_diskless = true;
+            node.app = |_| app(Shards::new(4));
             node.machine.set_rate(random.random_range(0.98..1.02));
             clients.spawn(call(Arc::clone(&clients.board), node.ingress(), index as u32, Rc::clone(&history)));
             nodes.push(node);

@@ -13,12 +13,12 @@ use std::{
 use async_trait::async_trait;
 use chitchat::{
     ChitchatEnvelope,
-    transport::{RecvOutcome, SendOutcome, Socket, Transport},
+    transport::{ChannelTransport, RecvOutcome, SendOutcome, Socket, Transport},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use crate::machine::simulated::{Datagrams, Listener, Stream, machine};
+use crate::machine::simulated::{Datagrams, GOSSIP_BYTES, Listener, Stream, machine};
 
 pub(crate) struct TcpStream(Box<dyn Stream>);
 
@@ -145,7 +145,14 @@ impl Socket for UdpSocket {
         Ok(self.0.address())
     }
 
-    async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
+    async fn send(&mut self, to: SocketAddr, mut envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
+        if GOSSIP_BYTES.get().is_some() {
+            // chitchat's codec is private, but its in-memory transport reports the encoded size of a message.
+            let mut loopback = ChannelTransport::default().open(to).await?;
+            let size = loopback.send(to, envelope).await?.num_bytes_sent;
+            envelope = loopback.recv().await?.envelope;
+            GOSSIP_BYTES.set(GOSSIP_BYTES.get().map(|total| total + size));
+        }
         self.0.send(to, Box::new(envelope));
         Ok(SendOutcome { num_bytes_sent: SIZE })
     }
