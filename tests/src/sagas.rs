@@ -47,6 +47,8 @@ const PREVIOUS_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pr
 
 /// Number of consecutive orders that share a set of accounts, which keeps the history of each account short.
 const ORDERS_PER_GROUP: u64 = 256;
+/// Time by which a blocking step misses its deadline, which is enough for the sender to commit the failure.
+const OVERRUN: Duration = Duration::from_millis(150);
 
 /// Returns the current version of the application.
 #[must_use]
@@ -120,10 +122,15 @@ impl Plan {
 impl Action {
     /// Waits until about the time of the call's deadline if this is the racing step.
     async fn race(&self) {
-        if self.is_racing()
-            && let Some(remaining) = outpost::remaining()
-        {
-            // A late attempt wins until the failure is committed, so the range extends well past the deadline.
+        if !self.is_racing() {
+            return;
+        }
+        let Some(remaining) = outpost::remaining() else { return };
+        if rand::random_ratio(1, 8) {
+            // A method that yields is cancelled at its deadline, so it only finishes late if two timers happen to race.
+            // One that blocks cannot be cancelled, and tries to commit after a remote sender has given up.
+            tokio::task::block_in_place(|| std::thread::sleep(remaining + OVERRUN));
+        } else {
             tokio::time::sleep(remaining.mul_f64(rand::random_range(0.75..1.75))).await;
         }
     }
