@@ -369,7 +369,10 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
     within("the call to start", entered.notified()).await;
     cluster.start_move("outer", "n2").await.unwrap();
     let stuck = |view: &admin::Cluster| match module(view, "outer")?.active_move.as_ref() {
-        Some(movement) if movement.closed_ms > 0 && movement.calls > 0 => Ok(movement.waits_for.clone()),
+        // Each node gossips its own progress, so the target can still appear to be starting after the gate has closed.
+        Some(movement) if movement.closed_ms > 0 && movement.calls > 0 && movement.phase != "activating" => {
+            Ok(movement.waits_for.clone())
+        }
         movement => Err(format!("{movement:?}")),
     };
     assert_eq!(cluster.wait_until("the gate to be closed", stuck).await, "1 call to finish on n1");
