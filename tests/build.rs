@@ -15,6 +15,7 @@ fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/delivery/v1/delivery.proto"])?;
     outpost_build::compile(&["proto/steps/v1/steps.proto"])?;
     outpost_build::compile(&["proto/trips/v1/trips.proto"])?;
+    outpost_build::compile(&["proto/notes/v1/notes.proto"])?;
     compile_release("next", "proto/trips/next/trips.proto")?;
     compile_sagas()?;
     outpost_build::compile(&["proto/awkward/type/v1/awkward.proto"])?;
@@ -31,11 +32,7 @@ fn main() -> Result<(), outpost_build::Error> {
 
 /// Generates both versions of the saga application.
 fn compile_sagas() -> Result<(), outpost_build::Error> {
-    outpost_build::configure()
-        .prost(|prost| {
-            prost.message_attribute(".saga.common", "#[derive(serde::Serialize, serde::Deserialize)]");
-        })
-        .compile(&["proto/saga/common/common.proto", "proto/saga/v1/saga.proto"])?;
+    outpost_build::compile(&["proto/saga/common/common.proto", "proto/saga/v1/saga.proto"])?;
     compile_release("previous", "proto/saga/previous/saga.proto")
 }
 

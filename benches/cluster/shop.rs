@@ -79,7 +79,7 @@ async fn service(name: &str, others: &[&str]) {
         others.iter().map(|other| other.split_once('=').expect("expected NAME=ADDRESS")).collect();
     let channel = async |name: &str| connect(others[name]).await;
     match name {
-        "catalog" => listen(shop::catalog::new().await.expect("failed to build service")).await,
+        "catalog" => listen(shop::catalog::new(detached("catalog")).await.expect("failed to build service")).await,
         "pricing" => {
             listen(shop::pricing::new(Config::new(Default::default())).await.expect("failed to build service")).await
         }
@@ -102,7 +102,8 @@ async fn service(name: &str, others: &[&str]) {
             let config = Config::new(Default::default());
             let state = State::new(Default::default());
             let catalog = Handle::over(channel("catalog").await);
-            listen(shop::cart::new(config, state, catalog).await.expect("failed to build service")).await;
+            listen(shop::cart::new(detached("cart"), config, state, catalog).await.expect("failed to build service"))
+                .await;
         }
         "checkout" => {
             let orders = Module::new("orders", shop::orders::new).durable().index(shop::orders::BY_USER);
@@ -357,4 +358,9 @@ fn table(shops: &[Shop], which: usize, load: &str, report: &mut Report) {
         "RSS (MiB)",
     ];
     report.table(load, &columns, rows.collect());
+}
+
+/// Returns a context for a service that runs without a node.
+fn detached(module: &str) -> outpost::Context {
+    outpost::Context::detached(outpost::ModuleName::parse(module).expect("the name is valid"))
 }

@@ -96,7 +96,7 @@ fn peak_per_second(arrivals: &[Instant]) -> u32 {
 }
 
 fn app(receiver: Receiver) -> App {
-    let senders = Module::new("senders", async |senders: Entities<u32>, outbox: Outbox, _: LimitedHandle| {
+    let senders = Module::new("senders", async |senders: Entities<u32>, outbox: Outbox<LimitedHandle>| {
         Ok::<_, BoxError>(SendersServer::new(senders.serve(Sender { outbox })))
     });
     let limited = Module::new("limited", move || {
@@ -110,7 +110,7 @@ fn app(receiver: Receiver) -> App {
 }
 
 struct Sender {
-    outbox: Outbox,
+    outbox: Outbox<LimitedHandle>,
 }
 
 impl KeyedSenders for Sender {

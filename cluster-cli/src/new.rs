@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Destination path and contents of each template file.
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 14] = [
     (".dockerignore", concat!(include_str!("../template/gitignore.in"), "/.git\n")),
     (".gitignore", include_str!("../template/gitignore.in")),
     ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
@@ -23,6 +23,7 @@ const FILES: [(&str, &str); 13] = [
     ("proto/app.proto", include_str!("../template/proto/app.proto")),
     ("src/counter.rs", include_str!("../template/src/counter.rs")),
     ("src/main.rs", include_str!("../template/src/main.rs")),
+    ("src/page.html", include_str!("../template/src/page.html")),
     ("src/site.rs", include_str!("../template/src/site.rs")),
     ("src/tests.rs", include_str!("../template/src/tests.rs")),
 ];

@@ -132,7 +132,7 @@ impl ArchitectureRules {
             found.extend(check_limit("max_fan_in", self.max_fan_in, from, "is called by", callers.collect()));
             for to in callees {
                 let mut add = |rule, problem: String, or: String| {
-                    let remedy = format!("remove the `{to}` handle from the `{from}` factory, or {or}");
+                    let remedy = format!("remove the dependency on `{to}` from `{from}`, or {or}");
                     found.push(CheckFinding::new(rule, format!("{from} -> {to}"), problem, remedy));
                 };
                 // Layers are numbered from the top, so a larger index means a lower layer.

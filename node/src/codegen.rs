@@ -6,6 +6,7 @@
 pub use bytes::Bytes;
 pub use inventory;
 pub use outpost_proto::v1::Reply as ReplyMessage;
+pub use serde;
 
 pub use crate::{
     call::route::{Route, box_stream},
@@ -13,10 +14,11 @@ pub use crate::{
         descriptors::ServiceDescriptors,
         direct_response::{BoxStream, CallFuture},
     },
-    entity::EntityService,
+    entity::{EntityServer, EntityService, GeneratedServers, HasMethod},
     host::{
         encoded::{EncodedFuture, EncodedService, call_encoded, unknown_method},
         local::Direct,
     },
     module::{DirectAccess, Limits, built},
+    state::time_text,
 };

@@ -45,10 +45,8 @@
 //! Then implement the service. Each counter is an entity, so its value survives both moves and crashes:
 //!
 //! ```no_run
-//! use outpost::{App, BoxError, Entities, Entity, KeyedService, Module, Shards};
-//! use tonic::Status;
-//! use v1::counter_server::{CounterServer, KeyedCounter};
-//! use v1::{Count, Name};
+//! use outpost::prelude::*;
+//! use v1::{Count, KeyedCounter, Name};
 //!
 //! # use outpost_docs::v1;
 //! # #[cfg(any())]
@@ -59,25 +57,21 @@
 //! struct Counter;
 //!
 //! impl KeyedCounter for Counter {
-//!     type State = u32;
+//!     type State = Count;
 //!
-//!     async fn get(&self, count: &Entity<u32>, _: Name) -> Result<Count, Status> {
-//!         Ok(Count { value: **count })
+//!     async fn get(&self, count: &Entity<Count>, _: Name) -> Result<Count, Status> {
+//!         Ok(**count)
 //!     }
 //!
-//!     async fn add(&self, count: &mut Entity<u32>, _: Name) -> Result<Count, Status> {
-//!         **count += 1;
-//!         Ok(Count { value: **count })
+//!     async fn add(&self, count: &mut Entity<Count>, _: Name) -> Result<Count, Status> {
+//!         count.value += 1;
+//!         Ok(**count)
 //!     }
-//! }
-//!
-//! async fn counter(counts: Entities<u32>) -> Result<CounterServer<KeyedService<Counter, u32>>, BoxError> {
-//!     Ok(CounterServer::new(counts.serve(Counter)))
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let counter = Module::new("counter", counter).sharded(Shards::default()).durable();
-//!     App::new("app", "1.0.0").add(counter.public_methods(["Get", "Add"])).main()
+//!     let counter = Module::entities("counter", || Counter).public_methods(["Get", "Add"]);
+//!     App::new("app", "1.0.0").add(counter).main()
 //! }
 //! ```
 //!
@@ -105,6 +99,7 @@
 //!
 //! | Name | Description | Default |
 //! |---|---|---|
+//! | `axum` | Lets axum handlers return [`web::Error`], and enables `web::sse` | Yes |
 //! | `sqlite` | Enables storing durable state in SQLite | Yes |
 //! | `postgres` | Enables storing durable state in PostgreSQL | Yes |
 //! | `otlp` | Enables exporting traces to an OpenTelemetry collector | Yes |
@@ -182,7 +177,7 @@ pub use delivery::{
 pub use entity::{
     AsComponent, Collection, CollectionValue, Component, DeletionProgress, DetachedEntity, Durable, DurableMap,
     Entities, Entity, EntityState, Index, IndexValue, JobQueue, KeyedService, Outbox, Page, PrefixDeleter, Publication,
-    Queries, Query, Topic, Versions,
+    Queries, Query, Receivers, Receives, Topic, Versions,
 };
 pub use module::{
     Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Rate, Resource,
@@ -204,12 +199,24 @@ pub use prometheus_client;
 pub use security::{ClientIdentity, Token, TrustError};
 pub use state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
 
+/// The items that most modules use, for importing with `use outpost::prelude::*;`.
+pub mod prelude {
+    pub use tonic::Status;
+
+    pub use crate::{
+        App, BoxError, Broadcast, Collection, Config, Context, Entity, Index, JobQueue, Module, Outbox, Outcome,
+        Queries, Reply, Shards, Topic, web,
+    };
+}
+
 /// Types and middleware for the HTTP router of a [web module](Module::web).
 pub mod web {
+    #[cfg(feature = "axum")]
+    pub use crate::context::web::sse::sse;
     pub use crate::{
         context::web::{
             ConnectionInfo,
-            error_page::error,
+            error_page::{Error, Result},
             route::{Route, RouteLayer, RouteService, routes},
         },
         host::web::{Body, WebService},

@@ -168,6 +168,8 @@ impl Module {
     /// - [`Resource`], for a value shared by all modules on a node.
     /// - [`Context`], for background tasks, shutdown signals and the current epoch.
     ///
+    /// For an entity service, [`Module::entities`] is shorter.
+    ///
     /// The factory returns a tonic server. To return more than one, combine them with [`services`].
     ///
     /// The registration is validated when the application starts. Startup fails if the name is invalid or already in
@@ -351,12 +353,17 @@ impl Module {
     /// If the module is already deployed unsharded, it stays that way until an operator runs `outpost module split`.
     #[must_use]
     pub fn sharded(mut self, shards: Shards) -> Self {
-        self.record_builder_call(ModuleOption::Shards, format!(".sharded({})", shards.describe()));
-        if self.sharding.is_none() {
+        if !self.builder_calls.iter().any(|call| call.option == ModuleOption::Shards) {
             self.builder_calls.extend_from_slice(&shards.builder_calls);
         }
+        self.record_builder_call(ModuleOption::Shards, format!(".sharded({})", shards.describe()));
         self.sharding = Some(shards);
         self
+    }
+
+    /// Makes the module durable and sharded, without conflicting with later builder calls that say otherwise.
+    pub(crate) fn durable_by_default(self, shards: Shards) -> Self {
+        Self { state: Some(StateClass::Durable), sharding: Some(shards), ..self }
     }
 
     /// Sets the module's [`Budget`], which controls its concurrency and queue limits, dedicated threads and restart

@@ -7,4 +7,5 @@ pub(crate) mod format;
 pub(crate) mod json;
 pub(crate) mod schema;
 pub(crate) mod snapshot;
+pub mod time_text;
 pub(crate) mod unknown_fields;

@@ -39,6 +39,8 @@ def buy(page, site, pictures):
     for product in ["Enamel Mug", "Enamel Mug", "World Atlas"]:
         page.get_by_role("button", name=f"Add {product}").click()
     expect(page.get_by_role("listitem")).to_have_text(["1 × World Atlas", "2 × Enamel Mug"])
+    expect(page.locator(".total")).to_contain_text("$70.00")
+    expect(page.locator(".nodes span")).to_have_text([re.compile(rf"{it} on node-\d") for it in ["storefront", "catalog", "cart"]])
     if pictures:
         page.screenshot(path=pictures / "storefront.png")
     page.get_by_role("button", name="Buy").click()

@@ -38,7 +38,7 @@ pub fn app(runs: &Arc<AtomicUsize>) -> App {
     let worker = move |context: Context| {
         ready(Ok::<_, BoxError>(WorkerServer::new(Workers { channel: context.channel(), runs: Arc::clone(&runs) })))
     };
-    let owner = |owners: Entities<Vec<String>>, outbox: Outbox, worker: WorkerHandle| {
+    let owner = |owners: Entities<Vec<String>>, outbox: Outbox<WorkerHandle>, worker: WorkerHandle| {
         ready(Ok::<_, BoxError>(OwnerServer::new(owners.serve(Owners { outbox, worker }))))
     };
     App::new("errands", "1.0.0")
@@ -47,7 +47,7 @@ pub fn app(runs: &Arc<AtomicUsize>) -> App {
 }
 
 struct Owners {
-    outbox: Outbox,
+    outbox: Outbox<WorkerHandle>,
     worker: WorkerHandle,
 }
 

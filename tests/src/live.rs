@@ -39,7 +39,7 @@ pub type Socket = WebSocketStream<TcpStream>;
 #[must_use]
 pub fn site() -> Module {
     let send = async |State(topic): State<Broadcast<Balance>>, Path((key, free)): Path<(String, u64)>| {
-        topic.send(&key, Balance { free, held: 0 }).map_err(outpost::web::error)
+        topic.send(&key, Balance { free, held: 0 }).map_err(outpost::web::Error::from)
     };
     Module::web("site", move |topic: Broadcast<Balance>| async move {
         let router = Router::new().route("/live/{key}", any(open)).route("/send/{key}/{cents}", post(send));

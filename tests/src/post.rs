@@ -122,7 +122,7 @@ impl KeyedSource for Source {
         for number in first..=**last {
             let note = Note { key: batch.key.clone(), number, padding: vec![0; batch.padding as usize] };
             match batch.is_one_way {
-                true => self.outbox.send(last, SinkCall::take(&note))?,
+                true => self.outbox.send(last, SinkCall::take(&note).untyped())?,
                 false => self.notes.publish(last, &note)?,
             }
         }

@@ -27,7 +27,7 @@ pub mod v1 {
 }
 
 use v1::{
-    Ending, Log, Script, Via,
+    ActorHandle, Ending, Log, Script, Via,
     actor_server::{ActorCall, ActorServer, KeyedActor},
 };
 
@@ -71,7 +71,10 @@ pub fn send(key: &str, sends: Vec<Script>) -> Script {
 /// Returns the `actor` module with durable entities.
 pub fn durable(stage: &Arc<ActorControls>) -> Module {
     let stage = Arc::clone(stage);
-    let new = move |logs: Entities<Labels>, changes: Broadcast<String>, events: Topic<Script>, outbox: Outbox| {
+    let new = move |logs: Entities<Labels>,
+                    changes: Broadcast<String>,
+                    events: Topic<Script>,
+                    outbox: Outbox<ActorHandle>| {
         let actors = Actors { stage: Arc::clone(&stage), changes, events, outbox };
         ready(Ok::<_, BoxError>(ActorServer::new(logs.serve(actors))))
     };
@@ -93,7 +96,7 @@ struct Actors {
     stage: Arc<ActorControls>,
     changes: Broadcast<String>,
     events: Topic<Script>,
-    outbox: Outbox,
+    outbox: Outbox<ActorHandle>,
 }
 
 impl Actors {

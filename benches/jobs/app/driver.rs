@@ -18,18 +18,17 @@ use crate::v1::{
 const FILLERS: u32 = 512;
 
 pub(super) async fn new(
-    jobs: JobQueue,
+    jobs: JobQueue<WorkerHandle>,
     orders: OrdersHandle,
     stock: StockHandle,
     wallets: WalletsHandle,
     carriers: CarriersHandle,
-    _: WorkerHandle,
 ) -> Result<DriverServer<DriverService>, BoxError> {
     Ok(DriverServer::new(DriverService { jobs, orders, stock, wallets, carriers }))
 }
 
 pub(super) struct DriverService {
-    jobs: JobQueue,
+    jobs: JobQueue<WorkerHandle>,
     orders: OrdersHandle,
     stock: StockHandle,
     wallets: WalletsHandle,
@@ -87,7 +86,7 @@ impl Driver for DriverService {
 }
 
 /// Enqueues one job at a time while `condition` holds for the number enqueued so far, and returns that number.
-async fn enqueue_while(jobs: JobQueue, condition: impl Fn(u32) -> bool) -> Result<u32, Status> {
+async fn enqueue_while(jobs: JobQueue<WorkerHandle>, condition: impl Fn(u32) -> bool) -> Result<u32, Status> {
     let mut enqueued = 0;
     while condition(enqueued) {
         jobs.enqueue(WorkerCall::run(&())).await?;

@@ -30,10 +30,7 @@ pub(super) fn subscribe(id: &str) -> oneshot::Receiver<u32> {
 
 pub(super) async fn new(
     orders: Entities<OrderState>,
-    outbox: Outbox,
-    _: StockHandle,
-    _: WalletsHandle,
-    _: CarriersHandle,
+    outbox: Outbox<(StockHandle, WalletsHandle, CarriersHandle)>,
 ) -> Result<OrdersServer<KeyedService<Saga, OrderState>>, BoxError> {
     Ok(OrdersServer::new(orders.serve(Saga { outbox })))
 }
@@ -57,7 +54,7 @@ impl OrderState {
 }
 
 pub(super) struct Saga {
-    outbox: Outbox,
+    outbox: Outbox<(StockHandle, WalletsHandle, CarriersHandle)>,
 }
 
 impl KeyedOrders for Saga {

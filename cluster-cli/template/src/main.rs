@@ -5,7 +5,7 @@ mod site;
 #[cfg(test)]
 mod tests;
 
-use outpost::{App, Module, Shards};
+use outpost::prelude::*;
 
 /// Message types, servers and handles generated from the `.proto` file.
 mod v1 {
@@ -14,9 +14,9 @@ mod v1 {
 
 fn app() -> App {
     // Only other modules can call the counter. To let clients call it, add `.public_methods(["Get"])`.
-    let counter = Module::new("counter", counter::new);
+    let counter = Module::entities("counter", || counter::Counter);
     App::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
-        .add(counter.sharded(Shards::new(4)).durable())
+        .add(counter.readable_by(["site"]))
         .add(Module::web("site", site::new))
 }
 

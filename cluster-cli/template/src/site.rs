@@ -1,39 +1,51 @@
 //! A regular axum router that serves a page with a button.
 
 use axum::extract::State;
-use axum::http::Response;
-use axum::response::{Html, Redirect};
+use axum::response::{Html, Redirect, Response};
 use axum::{Router, routing::get};
-use outpost::{BoxError, web::error};
+use outpost::prelude::*;
 
-use crate::v1::{CounterHandle, Name};
+use crate::v1::{Count, CounterHandle, Name};
 
-type HandlerResult<T> = Result<T, Response<String>>;
+const NAME: &str = "clicks";
+
+#[derive(Clone)]
+struct Site {
+    ctx: Context,
+    counter: CounterHandle,
+    counts: Queries<Count>,
+}
 
 /// Creates the module's router. The handle can call the counter on whichever node hosts it.
-pub async fn new(counter: CounterHandle) -> Result<Router, BoxError> {
-    let router = Router::new().route("/", get(page).post(click));
-    Ok(router.with_state(counter))
+pub async fn new(
+    ctx: Context,
+    counter: CounterHandle,
+    counts: Queries<Count>,
+) -> Result<Router, BoxError> {
+    let router = Router::new()
+        .route("/", get(page).post(click))
+        .route("/live", get(live));
+    Ok(router.with_state(Site {
+        ctx,
+        counter,
+        counts,
+    }))
 }
 
-async fn page(State(counter): State<CounterHandle>) -> HandlerResult<Html<String>> {
-    let count = counter.get(clicks()).await.map_err(error)?;
-    let value = count.get_ref().value;
-    Ok(Html(format!(
-        "<!doctype html>
-<title>Counter</title>
-<h1>Clicks: {value}</h1>
-<form method=post><button>Click</button></form>
-"
-    )))
+async fn page(site: State<Site>) -> web::Result<Html<String>> {
+    let count = site.counter.get(Name { name: NAME.into() }).await?;
+    let page = include_str!("page.html")
+        .replace("$CLICKS", &count.get_ref().value.to_string())
+        .replace("$NODE", site.ctx.node());
+    Ok(Html(page))
 }
 
-async fn click(State(counter): State<CounterHandle>) -> HandlerResult<Redirect> {
-    counter.add(clicks()).await.map_err(error)?;
+async fn click(site: State<Site>) -> web::Result<Redirect> {
+    site.counter.add(Name { name: NAME.into() }).await?;
     Ok(Redirect::to("/"))
 }
 
-fn clicks() -> Name {
-    let name = "clicks".to_owned();
-    Name { name }
+/// Sends the count as a server-sent event whenever it changes.
+async fn live(site: State<Site>) -> Response {
+    web::sse(site.counts.watch(NAME))
 }

@@ -183,7 +183,7 @@ async fn pausing_requires_permission_for_the_receiving_module() {
 }
 
 /// Enqueues a bid for each of two auctions that don't exist yet.
-async fn bidder(ctx: Context, jobs: JobQueue, _: AuctionHandle) -> Result<(), BoxError> {
+async fn bidder(ctx: Context, jobs: JobQueue<AuctionHandle>) -> Result<(), BoxError> {
     ctx.supervise("bid", RestartPolicy::OnFailure, move || {
         let jobs = jobs.clone();
         async move {

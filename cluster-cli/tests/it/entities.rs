@@ -21,7 +21,7 @@ async fn export_and_import_round_trip_with_validation() {
     source.run(&["entity", "export", "payment", file]).await.ok();
     let exported = std::fs::read_to_string(&path).unwrap();
 
-    std::fs::write(&path, exported.clone() + r#"{"key": "x", "version": 1, "state": {"colour": 1}}"#).unwrap();
+    std::fs::write(&path, exported.clone() + r#"{"key": "x", "version": 1, "state": {"refunded": 1}}"#).unwrap();
     let refused = target.run(&["entity", "import", "payment", file]).await;
     assert!(refused.code == Some(1) && refused.err.contains(r#"entity "x""#), "{refused:?}");
     assert_eq!(target.run(&["entity", "list", "payment"]).await.ok(), "no entities found\n");

@@ -4,14 +4,10 @@
 
 use std::time::Duration;
 
-use outpost::{BoxError, Broadcast, Collection, Entities, Entity, Index, KeyedService, Topic};
+use outpost::prelude::*;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use crate::v1::{
-    BidRequest, Lot, LotId, OpenRequest, Sold,
-    auction_server::{AuctionCall, AuctionServer, KeyedAuction},
-};
+use crate::v1::{AuctionCall, BidRequest, KeyedAuction, Lot, LotId, OpenRequest, Sold};
 
 /// The open auctions, ordered by title. An auction leaves the index in the same commit that closes it.
 pub(crate) const OPEN: Index<Auction, String> =
@@ -19,15 +15,6 @@ pub(crate) const OPEN: Index<Auction, String> =
 
 /// The bid history of each auction, numbered from 1. Bids are stored separately, so the auction's state stays small.
 pub(crate) const BIDS: Collection<Auction, u64, Bid> = Collection::new("bids");
-
-/// Creates the module's service. The factory's parameters declare its dependencies, which Outpost injects.
-pub(crate) async fn new(
-    auctions: Entities<Auction>,
-    sold: Topic<Sold>,
-    lots: Broadcast<Lot>,
-) -> Result<AuctionServer<KeyedService<Auctions, Auction>>, BoxError> {
-    Ok(AuctionServer::new(auctions.serve(Auctions { sold, lots })))
-}
 
 /// The state of a single auction.
 ///
@@ -50,8 +37,8 @@ pub(crate) struct Bid {
 }
 
 pub(crate) struct Auctions {
-    sold: Topic<Sold>,
-    lots: Broadcast<Lot>,
+    pub(crate) sold: Topic<Sold>,
+    pub(crate) lots: Broadcast<Lot>,
 }
 
 impl KeyedAuction for Auctions {

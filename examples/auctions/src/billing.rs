@@ -1,13 +1,9 @@
 //! The `billing` module, which tracks each buyer's unpaid invoices.
 
-use outpost::{BoxError, Collection, Entities, Entity, KeyedService};
+use outpost::prelude::*;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use crate::v1::{
-    Account, Buyer, Payment, Sold,
-    billing_server::{BillingServer, KeyedBilling},
-};
+use crate::v1::{Account, Buyer, KeyedBilling, Payment, Sold};
 
 /// Invoice amounts in cents, keyed by auction ID. Adding or removing an invoice doesn't read or rewrite the others.
 pub(crate) const INVOICES: Collection<Customer, String, u64> = Collection::new("invoices");
@@ -15,12 +11,6 @@ pub(crate) const INVOICES: Collection<Customer, String, u64> = Collection::new("
 /// The state of a buyer's account, which has no fields because all of its data is in [`INVOICES`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Customer {}
-
-pub(crate) async fn new(
-    customers: Entities<Customer>,
-) -> Result<BillingServer<KeyedService<Billing, Customer>>, BoxError> {
-    Ok(BillingServer::new(customers.serve(Billing)))
-}
 
 pub(crate) struct Billing;
 

@@ -14,7 +14,7 @@ mod specials;
 #[cfg(test)]
 mod tests;
 
-use outpost::{App, Module, Shards};
+use outpost::{App, Module};
 
 /// Generated messages, servers, clients and handles.
 #[allow(
@@ -30,13 +30,13 @@ pub mod v1 {
 /// Builds the application from its modules and resources.
 #[must_use]
 pub fn app() -> App {
-    let auctions = Module::new("auctions", auction::new).sharded(Shards::new(16)).durable();
+    let auctions = Module::entities("auctions", |sold, lots| auction::Auctions { sold, lots });
     let auctions = auctions.index(auction::OPEN).collection(auction::BIDS).readable_by(["site"]);
     App::new("auctions", env!("CARGO_PKG_VERSION"))
         .provide("mailer", mail::Mailer::connect)
         // Clients can only call `Get` directly. Bids come in through the `site` module.
         .add(auctions.public_methods(["Get"]))
-        .add(Module::new("billing", billing::new).sharded(Shards::new(16)).durable().collection(billing::INVOICES))
+        .add(Module::entities("billing", || billing::Billing).collection(billing::INVOICES))
         .add(Module::new("mail", mail::new).stateless())
         .add(Module::worker("specials", specials::new))
         .add(Module::web("site", site::new))

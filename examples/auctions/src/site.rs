@@ -9,7 +9,7 @@ use axum::{
     Form, Router,
     body::Bytes,
     extract::{MatchedPath, Path, State},
-    http::{HeaderMap, Response, StatusCode},
+    http::{HeaderMap, StatusCode},
     response::{
         Html, IntoResponse, Sse,
         sse::{Event, KeepAlive},
@@ -17,11 +17,10 @@ use axum::{
     routing::{get, post},
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use outpost::{BoxError, Broadcast, Config, Queries, Secret, web::error};
+use outpost::{BoxError, Broadcast, Config, Queries, Secret, web};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use standardwebhooks::Webhook;
-use tonic::Status;
 
 use crate::{
     auction::{Auction, BIDS, OPEN},
@@ -47,8 +46,6 @@ struct Site {
     bank: Option<Webhook>,
 }
 
-type HandlerResult<T> = Result<T, Response<String>>;
-
 pub(crate) async fn new(
     settings: Config<SiteSettings>,
     auctions: AuctionHandle,
@@ -68,8 +65,8 @@ pub(crate) async fn new(
     Ok(router.with_state(Arc::new(Site { auctions, queries, billing, lots, bank })))
 }
 
-fn render(page: &impl Template) -> HandlerResult<Html<String>> {
-    page.render().map(Html).map_err(|failure| error(Status::from_error(failure.into())))
+fn render(page: &impl Template) -> web::Result<Html<String>> {
+    Ok(Html(page.render()?))
 }
 
 #[derive(Template)]
@@ -104,8 +101,8 @@ async fn live_list(State(site): State<Arc<Site>>, Form(params): Form<ListParams>
 #[template(path = "lot.html")]
 struct LotPage(Lot);
 
-async fn lot_page(State(site): State<Arc<Site>>, Path(id): Path<String>) -> HandlerResult<Html<String>> {
-    render(&LotPage(site.auctions.get(LotId { id }).await.map_err(error)?.into_inner()))
+async fn lot_page(State(site): State<Arc<Site>>, Path(id): Path<String>) -> web::Result<Html<String>> {
+    render(&LotPage(site.auctions.get(LotId { id }).await?.into_inner()))
 }
 
 #[derive(Deserialize)]
@@ -118,8 +115,8 @@ async fn bid(
     State(site): State<Arc<Site>>,
     Path(id): Path<String>,
     Form(form): Form<BidForm>,
-) -> HandlerResult<StatusCode> {
-    site.auctions.bid(BidRequest { id, bidder: form.bidder, cents: form.cents }).await.map_err(error)?;
+) -> web::Result<StatusCode> {
+    site.auctions.bid(BidRequest { id, bidder: form.bidder, cents: form.cents }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -162,7 +159,7 @@ struct PaymentNotification {
 }
 
 /// Handles a payment notification, which must be signed according to <https://www.standardwebhooks.com>.
-async fn payment_webhook(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> HandlerResult<StatusCode> {
+async fn payment_webhook(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> web::Result<StatusCode> {
     // The signature covers the raw bytes, so verify it before parsing the body.
     if site.bank.as_ref().is_none_or(|bank| bank.verify(&body, &headers).is_err()) {
         return Ok(StatusCode::UNAUTHORIZED);
@@ -170,6 +167,6 @@ async fn payment_webhook(State(site): State<Arc<Site>>, headers: HeaderMap, body
     let Ok(PaymentNotification { buyer, auction }) = serde_json::from_slice(&body) else {
         return Ok(StatusCode::BAD_REQUEST);
     };
-    site.billing.settle(Payment { buyer, id: auction }).await.map_err(error)?;
+    site.billing.settle(Payment { buyer, id: auction }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use outpost::{BoxError, Config, SerdeState, State};
+use outpost::{BoxError, Config, Context, SerdeState, State};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    check,
+    check, served_by,
     v1::{
         CartAddRequest, CartAddResponse, CartEmptyRequest, CartGetRequest, CartGetResponse, CartLine,
         CatalogGetRequest, CatalogHandle,
@@ -42,18 +42,20 @@ impl Default for CartConfig {
 /// # Errors
 /// This factory never fails.
 pub async fn new(
+    ctx: Context,
     config: Config<CartConfig>,
     carts: State<SerdeState<Carts>>,
     catalog: CatalogHandle,
 ) -> Result<CartServer<Cart>, BoxError> {
     // When a shard is split, each new shard starts with a copy of the state and drops the users outside its range.
     carts.on_split(|carts, range| carts.by_user.retain(|user, _| range.contains(user)));
-    Ok(CartServer::new(Cart { limits: config.into_inner(), carts, catalog }))
+    Ok(CartServer::new(Cart { ctx, limits: config.into_inner(), carts, catalog }))
 }
 
 /// One shard of the `cart` service. The shard holds at most `max_carts` × `max_lines` cart lines.
 #[derive(Debug)]
 pub struct Cart {
+    ctx: Context,
     limits: CartConfig,
     carts: State<SerdeState<Carts>>,
     catalog: CatalogHandle,
@@ -77,7 +79,7 @@ impl cart_server::Cart for Cart {
         let user_id = request.into_inner().user_id;
         check::id("user_id", &user_id)?;
         let lines = self.carts.read().lines(&user_id);
-        Ok(Response::new(CartGetResponse { lines }))
+        Ok(served_by::response(&self.ctx, CartGetResponse { lines }))
     }
 
     async fn empty(&self, request: Request<CartEmptyRequest>) -> Result<Response<()>, Status> {
@@ -187,7 +189,8 @@ mod tests {
     async fn add_rejects_products_missing_from_the_catalog() {
         let catalog = CatalogHandle::over(CatalogServer::new(FakeCatalog));
         let carts = State::new(SerdeState::new(Carts::default()));
-        let cart = CartHandle::over(new(Config::new(LIMITS), carts, catalog).await.unwrap());
+        let ctx = Context::detached(outpost::ModuleName::parse("cart").unwrap());
+        let cart = CartHandle::over(new(ctx, Config::new(LIMITS), carts, catalog).await.unwrap());
         let add = |product: &str| CartAddRequest { user_id: "ada".into(), product_id: product.into(), quantity: 1 };
         assert_eq!(cart.add(add("mug")).await.unwrap().into_inner().lines.len(), 1);
         assert_eq!(cart.add(add("tent")).await.unwrap_err().message(), "product not found");

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use outpost::BoxError;
+use outpost::{BoxError, Context};
 use tonic::{Request, Response, Status};
 
-use crate::v1::{
-    CatalogGetRequest, CatalogGetResponse, CatalogListRequest, CatalogListResponse, CatalogSearchRequest,
-    CatalogSearchResponse, Category, Money, Product,
-    catalog_server::{self, CatalogServer},
+use crate::{
+    served_by,
+    v1::{
+        CatalogGetRequest, CatalogGetResponse, CatalogListRequest, CatalogListResponse, CatalogSearchRequest,
+        CatalogSearchResponse, Category, Money, Product,
+        catalog_server::{self, CatalogServer},
+    },
 };
 
 /// The product table, with the columns `id | name | categories | US cents | grams | attributes | description`.
@@ -43,13 +46,14 @@ const PRODUCTS: &str = "
 ///
 /// # Errors
 /// Returns an error if the product table is malformed.
-pub async fn new() -> Result<CatalogServer<Catalog>, BoxError> {
-    Ok(CatalogServer::new(Catalog { products: parse_table(PRODUCTS)? }))
+pub async fn new(ctx: Context) -> Result<CatalogServer<Catalog>, BoxError> {
+    Ok(CatalogServer::new(Catalog { ctx, products: parse_table(PRODUCTS)? }))
 }
 
 /// The `catalog` service. The product table is immutable, so a copy can run on every node.
 #[derive(Debug)]
 pub struct Catalog {
+    ctx: Context,
     products: BTreeMap<String, Product>,
 }
 
@@ -58,7 +62,7 @@ impl catalog_server::Catalog for Catalog {
     async fn list(&self, request: Request<CatalogListRequest>) -> Result<Response<CatalogListResponse>, Status> {
         let category = request.into_inner().category;
         let products = self.select(|product| category.is_none_or(|category| product.categories.contains(&category)));
-        Ok(Response::new(CatalogListResponse { products }))
+        Ok(served_by::response(&self.ctx, CatalogListResponse { products }))
     }
 
     async fn get(&self, request: Request<CatalogGetRequest>) -> Result<Response<CatalogGetResponse>, Status> {

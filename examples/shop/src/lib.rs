@@ -36,6 +36,7 @@ pub mod payment;
 pub mod pricing;
 pub mod recommendations;
 pub mod reviews;
+mod served_by;
 pub mod shipping;
 mod state;
 pub mod stock;
@@ -56,7 +57,7 @@ pub mod v1;
 ///
 /// This example has no user accounts, so its public methods trust the `user_id` in the request, and any client can read
 /// any buyer's cart and orders. A real shop would either keep `Cart` and `Orders` private, or require a token and check
-/// that its subject matches `user_id`.
+/// that its subject matches `user_id`, which the `owner` policy rule can do for `Cart`.
 #[must_use]
 pub fn app() -> App {
     App::new("shop", env!("CARGO_PKG_VERSION"))
@@ -69,10 +70,6 @@ pub fn app() -> App {
         .add(
             Module::new("orders", orders::new)
                 .durable()
-                // The saga calls these modules through its outbox, so it doesn't need their handles.
-                .depends_on("stock")
-                .depends_on("payment")
-                .depends_on("shipping")
                 .index(orders::BY_USER)
                 .public_methods(["Get", "List", "Watch"]),
         )

@@ -21,7 +21,7 @@ use crate::{
     check, clock, ids,
     v1::{
         Order, OrderPlaced, OrderStatus, OrdersGetRequest, OrdersGetResponse, OrdersListRequest, OrdersListResponse,
-        OrdersReportRequest, SagaProgress, WatchRequest, WatchResponse,
+        OrdersReportRequest, PaymentHandle, SagaProgress, ShippingHandle, StockHandle, WatchRequest, WatchResponse,
         order_saga_server::OrderSagaServer,
         orders_get_request::Selector,
         orders_server::{KeyedOrders, OrdersServer},
@@ -62,7 +62,7 @@ pub async fn new(
     config: Config<OrdersConfig>,
     entries: Entities<Entry>,
     queries: Queries<Entry>,
-    outbox: Outbox,
+    outbox: SagaOutbox,
     placed: Topic<OrderPlaced>,
     progress: Broadcast<SagaProgress>,
     changes: Broadcast<Order>,
@@ -74,12 +74,15 @@ pub async fn new(
     Ok(outpost::services(OrdersServer::new(orders.clone())).and(OrderSagaServer::new(orders)))
 }
 
+/// An outbox for the steps of the saga.
+type SagaOutbox = Outbox<(StockHandle, PaymentHandle, ShippingHandle)>;
+
 /// The implementation of both services.
 #[derive(Debug)]
 struct Orders {
     step_ms: i64,
     queries: Queries<Entry>,
-    outbox: Outbox,
+    outbox: SagaOutbox,
     placed: Topic<OrderPlaced>,
     progress: Broadcast<SagaProgress>,
     changes: Broadcast<Order>,

@@ -22,10 +22,9 @@ use axum::{
     Router,
     extract::MatchedPath,
     middleware,
-    response::{IntoResponse, Response},
     routing::{any, get, post},
 };
-use outpost::{BoxError, Broadcast, Config, Secret};
+use outpost::{BoxError, Broadcast, Config, Context, Secret};
 use serde::{Deserialize, Serialize};
 use standardwebhooks::Webhook;
 use tonic::Status;
@@ -50,6 +49,7 @@ pub struct StorefrontConfig {
 /// # Errors
 /// Returns an error if `carrier_secret` is not valid Base64.
 pub async fn new(
+    ctx: Context,
     config: Config<StorefrontConfig>,
     catalog: CatalogHandle,
     cart: CartHandle,
@@ -68,10 +68,11 @@ pub async fn new(
         .route_layer(middleware::from_fn(session::attach))
         .route("/hooks/carrier", post(webhook::report))
         .layer(outpost::web::routes(MatchedPath::as_str));
-    Ok(router.with_state(Arc::new(StorefrontState { catalog, cart, checkout, orders, changes, carrier })))
+    Ok(router.with_state(Arc::new(StorefrontState { ctx, catalog, cart, checkout, orders, changes, carrier })))
 }
 
 struct StorefrontState {
+    ctx: Context,
     catalog: CatalogHandle,
     cart: CartHandle,
     checkout: CheckoutHandle,
@@ -90,20 +91,5 @@ impl StorefrontState {
             return Err(Status::not_found(format!("order `{id}` not found")));
         }
         Ok(order)
-    }
-}
-
-/// An error that converts a gRPC [`Status`] into an HTTP response, so that handlers can use `?` on module calls.
-struct PageError(Status);
-
-impl From<Status> for PageError {
-    fn from(status: Status) -> Self {
-        Self(status)
-    }
-}
-
-impl IntoResponse for PageError {
-    fn into_response(self) -> Response {
-        outpost::web::error(self.0).into_response()
     }
 }

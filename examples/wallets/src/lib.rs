@@ -9,13 +9,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use outpost::{App, BoxError, Broadcast, Entities, Entity, KeyedService, Module, Outbox, Shards};
+use outpost::prelude::*;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
 use v1::{
-    Balance, DepositRequest, GetRequest, HoldId, HoldRequest, TransferRequest,
-    wallet_server::{KeyedWallet, WalletCall, WalletServer},
+    Balance, DepositRequest, GetRequest, HoldId, HoldRequest, KeyedWallet, TransferRequest, WalletCall, WalletHandle,
 };
 
 /// Generated messages, servers, clients and handles.
@@ -35,15 +33,9 @@ const MAX_HOLDS: usize = 100;
 /// Builds the application.
 #[must_use]
 pub fn app() -> App {
-    let wallets = Module::new("wallets", new).sharded(Shards::default()).durable();
+    let wallets = Module::entities("wallets", |outbox, balances| Wallets { outbox, balances });
     let wallets = wallets.public_methods(["Get", "Deposit", "Transfer", "Hold", "Capture"]);
-    App::new("wallets", env!("CARGO_PKG_VERSION")).add(wallets)
-}
-
-type Server = WalletServer<KeyedService<Wallets, Money>>;
-
-async fn new(wallets: Entities<Money>, outbox: Outbox, balances: Broadcast<Balance>) -> Result<Server, BoxError> {
-    Ok(WalletServer::new(wallets.serve(Wallets { outbox, balances })))
+    App::new("wallets", env!("CARGO_PKG_VERSION")).add(wallets.sharded(Shards::default()))
 }
 
 /// The state of a single wallet. All amounts are in cents.
@@ -73,7 +65,7 @@ impl Money {
 
 /// The service that is shared by all wallets in a shard. Dependencies, such as handles to other modules, go here.
 struct Wallets {
-    outbox: Outbox,
+    outbox: Outbox<WalletHandle>,
     balances: Broadcast<Balance>,
 }
 

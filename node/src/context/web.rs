@@ -17,6 +17,8 @@ pub(crate) mod frames;
 pub(crate) mod mount;
 pub(crate) mod parts;
 pub(crate) mod route;
+#[cfg(feature = "axum")]
+pub(crate) mod sse;
 
 use std::net::IpAddr;
 

@@ -38,9 +38,9 @@ const MAX_TRACE_HEADER_LEN: usize = 512;
 /// A deferred method call that can be stored and delivered later.
 ///
 /// `outpost-build` generates a constructor for every unary method. For example, a `Wallet` service gets
-/// `WalletCall::deposit(&request)` in the `wallet_server` module. `Req` and `Res` are the method's request and response
-/// types, and `METHOD` is a generated number that identifies the method. Use [`untyped`](Call::untyped) to mix calls to
-/// different methods, or to name the type of a call.
+/// `WalletCall::deposit(&request)`. `Req` and `Res` are the method's request and response types, and `METHOD` is a
+/// generated number that identifies the method. Use [`untyped`](Call::untyped) to mix calls to different methods, or to
+/// name the type of a call.
 ///
 /// Pass a `Call` to [`Outbox::send`](crate::Outbox::send) or [`JobQueue::enqueue`](crate::JobQueue::enqueue), or turn
 /// it into a [`Reminder`](crate::Reminder) with [`after`](Call::after), [`at`](Call::at), [`every`](Call::every) or
@@ -188,6 +188,9 @@ impl<Req, Res, const METHOD: u32> Call<Req, Res, METHOD> {
     }
 
     /// Removes the type parameters, so that calls to different methods have the same type.
+    ///
+    /// The compiler then no longer checks that the sender has declared the call's receiver. If it hasn't, sending the
+    /// call fails with `PERMISSION_DENIED`.
     pub fn untyped(self) -> Call {
         self.typed()
     }

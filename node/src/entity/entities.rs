@@ -20,7 +20,7 @@ use crate::{
 
 /// A collection of entities (virtual actors), each identified by a key and holding a state of type `T`.
 ///
-/// To use entities:
+/// Most modules don't need this type, because [`Module::entities`] sets it up for them. To use it directly:
 ///
 /// 1. Add `option (outpost.v1.entities) = true;` to the service definition. For a service named `Foo`, `outpost-build`
 ///    then generates a `KeyedFoo` trait whose methods receive the entity for the request's key.
@@ -39,11 +39,11 @@ use crate::{
 ///
 /// ```
 /// # use std::time::Duration;
-/// # use outpost::{BoxError, Entities, KeyedService, Module, Shards};
-/// # use outpost_docs::{counter::{Counter, Tally}, v1::counter_server::CounterServer};
-/// async fn new(tallies: Entities<Tally>) -> Result<CounterServer<KeyedService<Counter, Tally>>, BoxError> {
-///     let tallies = tallies.idle_timeout(Duration::from_secs(60));
-///     Ok(CounterServer::new(tallies.serve(Counter)))
+/// # use outpost::{BoxError, Entities, Module, ServiceSet, Shards};
+/// # use outpost_docs::{counter::Counter, v1::{Count, CounterServer}};
+/// async fn new(counts: Entities<Count>) -> Result<impl ServiceSet, BoxError> {
+///     let counts = counts.idle_timeout(Duration::from_secs(60));
+///     Ok(CounterServer::new(counts.serve(Counter)))
 /// }
 ///
 /// let module = Module::new("counter", new).sharded(Shards::default()).durable();

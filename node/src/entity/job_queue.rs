@@ -1,6 +1,6 @@
 //! The [`JobQueue`] factory parameter, which lets any module store a call.
 
-use std::{sync::Arc, time::Duration};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use outpost_proto::{
@@ -11,7 +11,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::outbox::{check_key, check_size};
+use super::{
+    outbox::{check_key, check_size},
+    receivers::{Receivers, Receives},
+};
 use crate::{
     call::shard::key_field,
     delivery::call::Call,
@@ -23,7 +26,7 @@ const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stores calls that are delivered in the background, from any module.
 ///
-/// Add a `JobQueue` parameter to a factory to obtain one, along with the handles of the modules that it calls. The
+/// Add a `JobQueue<R>` parameter to a factory to obtain one, where `R` declares the [`Receivers`] of the calls. The
 /// calls are kept in the store by the built-in `outpost-queues` module, and are retried like all other
 /// [one-way calls](crate::Outbox). They are not ordered. This type is cheap to clone.
 ///
@@ -36,16 +39,16 @@ const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// use std::time::Duration;
 ///
 /// use outpost::JobQueue;
-/// # use outpost_docs::v1::{Name, counter_server::CounterCall};
+/// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
 ///
-/// async fn sign_up(jobs: &JobQueue, name: Name) -> Result<(), tonic::Status> {
+/// async fn sign_up(jobs: &JobQueue<CounterHandle>, name: Name) -> Result<(), tonic::Status> {
 ///     jobs.enqueue(CounterCall::add(&name)).await?;
 ///     jobs.enqueue_unique(&name.name, CounterCall::add(&name).delay(Duration::from_secs(3600))).await?;
 ///     Ok(())
 /// }
 /// ```
 #[derive(Debug, Clone)]
-pub struct JobQueue(Destination);
+pub struct JobQueue<R = ()>(Destination, PhantomData<R>);
 
 #[derive(Debug, Clone)]
 enum Destination {
@@ -53,13 +56,13 @@ enum Destination {
     Detached(Arc<Mutex<Vec<Call>>>),
 }
 
-impl JobQueue {
+impl<R: Receivers> JobQueue<R> {
     /// Creates a queue that is not connected to a node, for use in unit tests.
     ///
     /// Calls are never delivered or deduplicated, but can be inspected with [`JobQueue::enqueued`].
     #[must_use]
     pub fn detached() -> Self {
-        Self(Destination::Detached(Arc::default()))
+        Self(Destination::Detached(Arc::default()), PhantomData)
     }
 
     /// Returns the calls that have been added to a [detached](JobQueue::detached) queue.
@@ -83,7 +86,13 @@ impl JobQueue {
     /// # Cancel safety
     ///
     /// If the future is dropped, the call may or may not have been stored.
-    pub async fn enqueue<Req, Res, const METHOD: u32>(&self, call: Call<Req, Res, METHOD>) -> Result<(), Status> {
+    pub async fn enqueue<Req, Res, Position, const METHOD: u32>(
+        &self,
+        call: Call<Req, Res, METHOD>,
+    ) -> Result<(), Status>
+    where
+        R: Receives<METHOD, Position>,
+    {
         self.store(Bytes::new(), call.untyped()).await.map(drop)
     }
 
@@ -102,11 +111,14 @@ impl JobQueue {
     /// # Cancel safety
     ///
     /// If the future is dropped, the call may or may not have been stored. Calling this method again is safe.
-    pub fn enqueue_unique<Req, Res, const METHOD: u32>(
+    pub fn enqueue_unique<Req, Res, Position, const METHOD: u32>(
         &self,
         id: &(impl AsKey + ?Sized),
         call: Call<Req, Res, METHOD>,
-    ) -> impl Future<Output = Result<bool, Status>> + Send {
+    ) -> impl Future<Output = Result<bool, Status>> + Send
+    where
+        R: Receives<METHOD, Position>,
+    {
         let id = Key::new(id);
         let call = call.untyped();
         async move {
@@ -150,12 +162,13 @@ impl JobQueue {
     }
 }
 
-impl Parameter for JobQueue {
+impl<R: Receivers> Parameter for JobQueue<R> {
     fn declare(requirements: &mut Requirements) {
+        R::declare(requirements);
         requirements.services.push(SERVICE_NAME);
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        Self(Destination::Cluster(inputs.context.clone()))
+        Self(Destination::Cluster(inputs.context.clone()), PhantomData)
     }
 }

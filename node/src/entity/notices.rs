@@ -109,6 +109,7 @@ impl EntityModel {
         let CommittedChange { change, before, after, .. } = committed;
         let key = &change.key;
         send_entry(&topic, &index_channel(&self.module, KEY_INDEX, &[]), key.as_bytes());
+        send_entry(&topic, &index_channel(&self.module, KEY_INDEX, key.as_bytes()), key.as_bytes());
         let removed = before.values.iter().filter(|value| !after.contains(value));
         for value in after.values.iter().chain(removed) {
             let entry = value.entry(key);
@@ -183,6 +184,10 @@ impl ChangeListener {
         let topic = hub.open::<ChangeNotice>();
         let mut hash = None;
         let changes = match &read.source {
+            // A watcher of one entity must not be woken by the changes to all others.
+            RangeSource::Index { .. } if read.name == KEY_INDEX && read.to.strip_suffix(&[0]) == Some(&read.from) => {
+                index_channel(&read.module, KEY_INDEX, &read.from)
+            }
             RangeSource::Index { .. } => index_channel(&read.module, read.name, first_component(prefix)),
             RangeSource::Collection { key } => {
                 hash = Some(key.key_hash().into());

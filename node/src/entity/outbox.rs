@@ -8,7 +8,11 @@ use prost::Name;
 use tonic::Status;
 use twox_hash::XxHash3_64;
 
-use super::{durable::DurableMap, value::Entity};
+use super::{
+    durable::DurableMap,
+    receivers::{Receivers, Receives},
+    value::Entity,
+};
 use crate::{
     call::shard::key_field,
     delivery::{
@@ -38,6 +42,9 @@ const ENTRY_OVERHEAD: usize = 256;
 /// To obtain an outbox, add an `Outbox` parameter to the factory of a [durable](crate::Module::durable) module whose
 /// state is in the node's store. This type is cheap to clone.
 ///
+/// `R` declares the [`Receivers`], as in `Outbox<MailHandle>` or `Outbox<(StockHandle, PaymentHandle)>`. Sending a call
+/// to any other service is a compile error, unless the call is [untyped](Call::untyped).
+///
 /// # Delivery guarantees
 ///
 /// - Calls and events from one sending key to one receiving key are delivered in order, even if they target different
@@ -48,25 +55,32 @@ const ENTRY_OVERHEAD: usize = 256;
 /// # Examples
 ///
 /// ```
-/// use outpost::{Call, Entity, Outbox};
+/// use outpost::{Entity, Outbox};
 /// use tonic::Status;
-/// # struct WalletCall;
-/// # impl WalletCall { fn deposit(cents: &u64) -> Call { Call::new("/a.Wallet/Deposit", Some("bob"), cents) } }
+/// # use outpost_docs::v1::{CounterCall, CounterHandle, Name};
 ///
-/// fn transfer(outbox: &Outbox, wallet: &mut Entity<u64>, cents: u64) -> Result<(), Status> {
-///     let left = wallet.checked_sub(cents).ok_or_else(|| Status::failed_precondition("insufficient funds"))?;
-///     outbox.send(wallet, WalletCall::deposit(&cents))?;
-///     **wallet = left;
-///     Ok(())
+/// fn visit(outbox: &Outbox<CounterHandle>, page: &mut Entity<bool>) -> Result<(), Status> {
+///     **page = true;
+///     outbox.send(page, CounterCall::add(&Name { name: "visits".into() }))
 /// }
 ///
-/// let mut wallet = Entity::detached("ada", 500);
-/// transfer(&Outbox::detached(), &mut wallet, 120)?;
-/// assert_eq!(wallet.sent()[0].request::<u64>()?, 120);
+/// let mut page = Entity::detached("home", false);
+/// visit(&Outbox::detached(), &mut page)?;
+/// assert_eq!(page.sent()[0].request::<Name>()?.name, "visits");
 /// # Ok::<_, Status>(())
 /// ```
+///
+/// The same call doesn't compile if the outbox is for other services:
+///
+/// ```compile_fail,E0277
+/// # use outpost::{Entity, Outbox};
+/// # use outpost_docs::{hello::GreeterHandle, v1::{CounterCall, Name}};
+/// fn visit(outbox: &Outbox<GreeterHandle>, page: &mut Entity<bool>) -> Result<(), tonic::Status> {
+///     outbox.send(page, CounterCall::add(&Name { name: "visits".into() }))
+/// }
+/// ```
 #[derive(Debug, Clone)]
-pub struct Outbox(Option<Arc<OutboxInner>>);
+pub struct Outbox<R = ()>(Option<Arc<OutboxInner>>, PhantomData<R>);
 
 /// Node resources that an instance needs in order to send calls and events.
 #[derive(Debug)]
@@ -78,13 +92,13 @@ struct OutboxInner {
     written: Broadcast<CommitNotification>,
 }
 
-impl Outbox {
+impl<R> Outbox<R> {
     /// Creates an outbox that is not connected to a node, for use in unit tests.
     ///
     /// Calls are never delivered, but can be inspected with [`Entity::sent`].
     #[must_use]
     pub fn detached() -> Self {
-        Self(None)
+        Self(None, PhantomData)
     }
 
     /// Adds a one-way call to `entity`'s current transaction.
@@ -100,11 +114,14 @@ impl Outbox {
     /// - `INVALID_ARGUMENT` if the receiver's key is empty or longer than 1,024 bytes.
     /// - `FAILED_PRECONDITION` if the receiving module is checkpointed.
     /// - `INTERNAL` if the call's [reply method](Call::reply_to) belongs to another module.
-    pub fn send<T, Req, Res, const METHOD: u32>(
+    pub fn send<T, Req, Res, Position, const METHOD: u32>(
         &self,
         entity: &mut Entity<T>,
         call: Call<Req, Res, METHOD>,
-    ) -> Result<(), Status> {
+    ) -> Result<(), Status>
+    where
+        R: Receives<METHOD, Position>,
+    {
         let call = call.untyped();
         check_key(&call)?;
         if let Some(inner) = &self.0 {
@@ -173,18 +190,20 @@ pub(super) fn check_size(Call { method, request, .. }: &Call) -> Result<(), Stat
     }
 }
 
-impl Parameter for Outbox {
+impl<R: Receivers> Parameter for Outbox<R> {
     fn declare(requirements: &mut Requirements) {
+        R::declare(requirements);
         requirements.sends = true;
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        Self(Some(Arc::new(OutboxInner {
+        let inner = OutboxInner {
             context: inputs.context.clone(),
             routes: inputs.context.shared.get().expect("every module with an outbox has a routing table"),
             dispatcher: Dispatcher::of(inputs),
             written: Broadcast::of(&inputs.topics),
-        })))
+        };
+        Self(Some(Arc::new(inner)), PhantomData)
     }
 }
 

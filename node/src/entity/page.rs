@@ -12,7 +12,7 @@ use crate::store::{
 };
 
 /// One page of the results of a [`Query`](crate::Query). All items are from the same moment in time.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Page<I> {
     /// The `(key, state)` pairs of an index, or the `(position, value)` pairs of a collection.

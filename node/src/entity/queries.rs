@@ -2,7 +2,7 @@
 
 use std::{fmt, marker::PhantomData, sync::Arc};
 
-use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use outpost_proto::shard::{AsKey, Key, MAX_KEY};
 use tonic::Status;
 
@@ -104,12 +104,44 @@ impl<T: EntityState> Queries<T> {
     ///
     /// This method is cancel safe.
     pub fn get(&self, key: &(impl AsKey + ?Sized)) -> impl Future<Output = Result<Option<T>, Status>> + Send {
-        let key = Key::new(key);
-        let mut query = self.keys(&key);
+        let query = self.entity(&Key::new(key));
+        async move { Ok(query.await?.items.pop().map(|(_, state)| state)) }
+    }
+
+    /// Returns a stream that yields the committed state of one entity, and then its new state whenever it changes.
+    ///
+    /// The item is `None` while the entity doesn't exist. The entity's methods don't have to send anything.
+    ///
+    /// This is a [live query](Query::watch), so it continues through moves and crashes, and can skip intermediate states.
+    /// Each node that has watchers reads the state from the store at most ten times per second.
+    ///
+    /// # Errors
+    ///
+    /// The stream waits for the store to return after an outage. It ends after yielding any other error of a [`Query`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use axum::{extract::{Path, State}, response::IntoResponse};
+    /// use outpost::{Queries, web};
+    /// # use outpost_docs::v1::Count;
+    ///
+    /// async fn live(State(counts): State<Queries<Count>>, Path(name): Path<String>) -> impl IntoResponse {
+    ///     web::sse(counts.watch(&name))
+    /// }
+    /// # let _: axum::routing::MethodRouter<Queries<Count>> = axum::routing::get(live);
+    /// ```
+    pub fn watch(&self, key: &(impl AsKey + ?Sized)) -> BoxStream<'static, Result<Option<T>, Status>> {
+        let pages = self.entity(&Key::new(key)).watch();
+        pages.map_ok(|page| page.items.first().map(|(_, state)| state.clone())).boxed()
+    }
+
+    fn entity(&self, key: &Key) -> Query<(Key, T)> {
+        let mut query = self.keys(key);
         if let Ok(plan) = &mut query.plan {
             plan.read.stop_at(key.as_bytes());
         }
-        async move { Ok(query.await?.items.pop().map(|(_, state)| state)) }
+        query
     }
 
     /// Starts a query over the entities whose keys start with `prefix`, which yields `(key, state)` pairs.

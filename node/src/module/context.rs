@@ -136,6 +136,15 @@ impl Context {
         }
     }
 
+    /// Returns the name of the node that this instance runs on, or `"detached"` for a [detached](Context::detached)
+    /// context.
+    ///
+    /// This is meant for diagnostics. A module can move at any time, so its behavior should not depend on the name.
+    #[must_use]
+    pub fn node(&self) -> &str {
+        self.ownership.0.proposer.as_ref().map_or("detached", |proposer| proposer.me.node.as_str())
+    }
+
     /// Returns this instance's ownership epoch, or 0 if it has not started serving yet.
     ///
     /// The epoch increases whenever the module changes owner or restarts, and is never reused within a cluster. Epochs

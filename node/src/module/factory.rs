@@ -82,8 +82,8 @@ pub struct FactoryInputs {
     label = "this function takes a `{Self}`",
     note = "a module factory can take generated handles (such as `CartHandle`), `outpost::Config<T>` where `T: Serialize \
          + Deserialize + Clone`, `outpost::State<T>` where `T: Snapshot`, `outpost::Entities<T>`, \
-         `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox`, `outpost::Topic<M>`, \
-         `outpost::JobQueue`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
+         `outpost::Durable<T>`, `outpost::DurableMap<T>`, `outpost::Outbox<H>`, `outpost::Topic<M>`, \
+         `outpost::JobQueue<H>`, `outpost::Queries<T>`, `outpost::PrefixDeleter`, `outpost::Broadcast<M>`, \
          `outpost::Resource<T>` and `outpost::Context`",
     note = "a stored `T` must implement `Clone`, `Default`, `Serialize` and `Deserialize`, and `M` must be a protobuf \
          message that implements `prost::Name`",
@@ -202,6 +202,18 @@ pub trait AsyncFunction<P>: Send + Sync + 'static {
     fn call_with(&self, parameters: P) -> BoxFuture<'static, Result<Self::Built, BoxError>>;
 }
 
+/// A function that builds a value from factory parameters, and cannot fail. `P` is the tuple of its parameter types.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a constructor",
+    note = "pass a function or closure that returns the implementation of the service, such as `|| Counter` or \
+         `|outbox| Orders {{ outbox }}`"
+)]
+pub trait Constructor<P>: Send + Sync + 'static {
+    type Output;
+
+    fn construct(&self, parameters: P) -> Self::Output;
+}
+
 /// A tuple of [`Parameter`]s.
 pub trait Parameters<S> {
     fn declare(requirements: &mut Requirements);
@@ -223,6 +235,18 @@ macro_rules! factory {
             fn call_with(&self, ($($parameter,)*): ($($parameter,)*)) -> BoxFuture<'static, Result<T, BoxError>> {
                 let built = self($($parameter),*);
                 Box::pin(async move { built.await.map_err(Into::into) })
+            }
+        }
+
+        impl<F, T, $($parameter),*> Constructor<($($parameter,)*)> for F
+        where
+            F: Fn($($parameter),*) -> T + Send + Sync + 'static,
+        {
+            type Output = T;
+
+            #[allow(non_snake_case, reason = "the bindings reuse the type parameter names")]
+            fn construct(&self, ($($parameter,)*): ($($parameter,)*)) -> T {
+                self($($parameter),*)
             }
         }
 

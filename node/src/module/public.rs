@@ -83,8 +83,8 @@ impl Module {
     /// retired or an event subscriber.
     ///
     /// ```
-    /// # use outpost_docs::counter;
-    /// let module = outpost::Module::new("counter", counter::new).durable().public_methods(["Get"]);
+    /// # use outpost_docs::counter::Counter;
+    /// let module = outpost::Module::entities("counter", || Counter).public_methods(["Get"]);
     /// ```
     #[must_use]
     pub fn public_methods<'a>(mut self, methods: impl IntoIterator<Item = &'a str>) -> Self {

@@ -23,11 +23,11 @@ use crate::{
 ///
 /// ```no_run
 /// # use outpost_docs::{counter, site};
-/// use outpost::{App, Module, Shards};
+/// use outpost::{App, Module};
 ///
 /// fn main() -> std::process::ExitCode {
 ///     App::new("app", env!("CARGO_PKG_VERSION"))
-///         .add(Module::new("counter", counter::new).sharded(Shards::default()).durable())
+///         .add(Module::entities("counter", || counter::Counter))
 ///         .add(Module::web("site", site::new))
 ///         .main()
 /// }

@@ -1,17 +1,17 @@
 //! Generates the `FooCall` constructors used for one-way calls and reminders.
 
 use proc_macro2::{Literal, TokenStream};
-use quote::{format_ident, quote};
-use syn::{File, Ident, Item, parse_quote};
+use quote::quote;
+use syn::{File, Item, parse_quote};
 
-use crate::handle::{Method, ReplyTypes, key_accessor};
+use crate::handle::{GeneratedNames, Method, ReplyTypes, key_accessor};
 
 /// Generates the `FooCall` struct and its constructors, to be added to tonic's server module.
-pub(crate) fn items(service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
-    let call = format_ident!("{service_trait}Call");
+pub(crate) fn items(GeneratedNames { call, handle_mod, handle, .. }: &GeneratedNames, methods: &[Method]) -> Vec<Item> {
     // Read-only methods are skipped because a deferred call to them would have no effect. Retired methods are skipped
     // because a stored call could still be pending when the method is removed.
     let methods = methods.iter().filter(|method| method.is_unary() && !method.options.reads && !method.options.retired);
+    let ids = methods.clone().filter(|method| method.reply.is_none()).map(|method| method_id(&method.path));
     let constructors = methods.map(|method| match &method.reply {
         Some(types) => reply_method(method, types),
         None => constructor(method),
@@ -25,6 +25,8 @@ pub(crate) fn items(service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
         impl #call {
             #(#constructors)*
         }
+
+        #(impl ::outpost::codegen::HasMethod<#ids> for super::#handle_mod::#handle {})*
     };
     file.items
 }

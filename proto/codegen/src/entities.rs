@@ -1,16 +1,16 @@
 //! Generates the `KeyedFoo` trait for an entity service, and an implementation of tonic's service trait on top of it.
 
 use proc_macro2::TokenStream;
-use quote::{format_ident, quote};
+use quote::quote;
 use syn::{File, Ident, Item, parse_quote};
 
-use crate::handle::{Method, ReplyTypes, key_accessor};
+use crate::handle::{GeneratedNames, Method, ReplyTypes, key_accessor};
 
 /// Generates the `KeyedFoo` trait and its adapter, to be added to tonic's server module.
 ///
 /// Every method must take a single request, and methods that have a key must be unary.
-pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) -> Vec<Item> {
-    let keyed = format_ident!("Keyed{service_trait}");
+pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item> {
+    let GeneratedNames { service, service_trait, keyed_trait: keyed, .. } = generated;
     let mut names = Vec::new();
     let mut declared = Vec::new();
     let mut served = Vec::new();
@@ -21,7 +21,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         names.push(quote! { (#name, #field) });
         if options.key.is_empty() {
             declared.push(keyless_declaration(method));
-            served.push(keyless_adapter(&keyed, method));
+            served.push(keyless_adapter(keyed, method));
             continue;
         }
         let mutable = (!options.reads).then(|| quote!(mut));
@@ -40,7 +40,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
         let receiver = receiver(method);
         let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #key).await?; };
         let body = if options.reads {
-            let read = invocation(&keyed, method, &quote!(&entity));
+            let read = invocation(keyed, method, &quote!(&entity));
             quote! {
                 let keyed: &Self = &self;
                 #visit
@@ -48,7 +48,7 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
                 #read.map(::tonic::Response::new)
             }
         } else {
-            let write = invocation(&keyed, method, &quote!(turn.entity()));
+            let write = invocation(keyed, method, &quote!(turn.entity()));
             quote! {
                 let keyed = <Self as ::std::clone::Clone>::clone(&self);
                 ::outpost::KeyedService::run_to_end(&self, async move {
@@ -97,7 +97,23 @@ pub(crate) fn items(service: &str, service_trait: &Ident, methods: &[Method]) ->
             #(#served)*
         }
     };
-    file.items
+    [file.items, vec![entity_server(generated)]].concat()
+}
+
+/// Generates the impl through which `Module::entities` finds the server for a type that implements `KeyedFoo`.
+fn entity_server(GeneratedNames { server, keyed_trait, handle_mod, handle, .. }: &GeneratedNames) -> Item {
+    parse_quote! {
+        impl<M: #keyed_trait> ::outpost::codegen::EntityServer<super::#handle_mod::#handle, M>
+            for ::outpost::codegen::GeneratedServers
+        {
+            type State = M::State;
+            type Server = #server<::outpost::KeyedService<M, M::State>>;
+
+            fn server(service: ::outpost::KeyedService<M, M::State>) -> Self::Server {
+                #server::new(service)
+            }
+        }
+    }
 }
 
 /// Generates an expression that calls a keyed method of the `KeyedFoo` trait and awaits its result.

@@ -123,6 +123,8 @@ fn add_handle(
         server: format_ident!("{}Server", service.name),
         handle: format_ident!("{}{suffix}", service.name),
         service_trait: format_ident!("{}", service.name),
+        keyed_trait: format_ident!("Keyed{}", service.name),
+        call: format_ident!("{}Call", service.name),
         service: full_name(service),
         descriptors: descriptors_file(&service.package),
         comments: comments_file(&service.package),
@@ -139,22 +141,35 @@ fn add_handle(
     server
         .items()
         .extend([reach(&names, has_encoded_path), local(&names, &methods, has_encoded_path)].into_iter().flatten());
+    let mut exports = vec![names.server.clone()];
     if has_encoded_path {
-        server.items().extend(calls::items(&names.service_trait, &methods));
+        server.items().extend(calls::items(&names, &methods));
+        exports.push(names.call.clone());
     }
     if methods.iter().any(|method| method.options.entity) {
-        server.items().extend(entities::items(&names.service, &names.service_trait, &methods));
+        server.items().extend(entities::items(&names, &methods));
+        exports.push(names.keyed_trait.clone());
     }
+    file.items.push(Item::Mod(handle_module(&names, &methods, &docs, codec.as_ref())));
+    file.items.extend(re_exports(&names, &exports));
+}
 
-    let handle_mod = handle_module(&names, &methods, &docs, codec.as_ref());
-    let module = &names.handle_mod;
-    let handle = &names.handle;
-    // The re-export is unused if no module in the application calls this service.
-    let re_export: Item = parse_quote! {
+/// Re-exports the handle and some items of the server module at the package root.
+fn re_exports(GeneratedNames { server_mod, handle_mod, handle, .. }: &GeneratedNames, items: &[Ident]) -> Vec<Item> {
+    let exports = format_ident!("{server_mod}_exports");
+    let file: File = parse_quote! {
         #[allow(unused_imports)]
-        pub use #module::#handle;
+        pub use #handle_mod::#handle;
+
+        mod #exports {
+            #[allow(unused_imports)]
+            pub use super::#server_mod::{#(#items),*};
+        }
+        // Unlike a named import, a glob yields to a message with the same name, such as `PhoneCall`.
+        #[allow(unused_imports)]
+        pub use #exports::*;
     };
-    file.items.extend([Item::Mod(handle_mod), re_export]);
+    file.items
 }
 
 /// Returns the name of the handle's module, such as `cart_handle` for tonic's `cart_server`.
@@ -163,14 +178,16 @@ fn handle_mod(server_mod: &Ident) -> Ident {
     format_ident!("{}_handle", server_mod.strip_suffix("_server").unwrap_or(&server_mod))
 }
 
-struct GeneratedNames {
+pub(crate) struct GeneratedNames {
     server_mod: Ident,
-    handle_mod: Ident,
-    server: Ident,
-    handle: Ident,
-    service_trait: Ident,
+    pub(crate) handle_mod: Ident,
+    pub(crate) server: Ident,
+    pub(crate) handle: Ident,
+    pub(crate) service_trait: Ident,
+    pub(crate) keyed_trait: Ident,
+    pub(crate) call: Ident,
     /// Fully qualified service name, such as `shop.v1.Cart`.
-    service: String,
+    pub(crate) service: String,
     descriptors: String,
     comments: String,
 }

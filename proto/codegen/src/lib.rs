@@ -17,6 +17,9 @@
 //! `Cart`, it contains a `CartHandle` in addition to the usual `cart_client::CartClient` and
 //! `cart_server::{Cart, CartServer}`. `protoc` is not required.
 //!
+//! Messages implement serde's `Serialize` and `Deserialize`, so you can use them as entity state, as JSON and as form
+//! data. See [`Builder::without_serde`] for the format and the exceptions.
+//!
 //! `outpost/v1/options.proto` is built in, so you can import it without copying it into your project. It defines
 //! Outpost's service and method options, such as whether a call can be retried after its response is lost.
 
@@ -28,6 +31,7 @@ mod options;
 mod replies;
 #[expect(unreachable_pub, reason = "this file is shared with `outpost-proto`, which exports it")]
 mod routing;
+mod serde_derives;
 
 use std::{
     collections::HashSet,
@@ -62,6 +66,7 @@ pub fn configure() -> Builder {
         includes: Vec::new(),
         out_dir: None,
         handles: Some("Handle".to_owned()),
+        derives_serde: true,
         tonic: tonic_prost_build::configure(),
         prost: prost_build::Config::new(),
     }
@@ -73,6 +78,7 @@ pub struct Builder {
     includes: Vec<PathBuf>,
     out_dir: Option<PathBuf>,
     handles: Option<String>,
+    derives_serde: bool,
     tonic: tonic_prost_build::Builder,
     prost: prost_build::Config,
 }
@@ -111,6 +117,22 @@ impl Builder {
     #[must_use]
     pub fn without_handles(mut self) -> Self {
         self.handles = None;
+        self.without_serde()
+    }
+
+    /// Stops messages from deriving serde's `Serialize` and `Deserialize`.
+    ///
+    /// Use this if you implement the traits in some other way, such as with `pbjson`. It is not needed if you add the
+    /// derives with a type attribute. If several builders generate or refer to the same package, they must either agree
+    /// on this setting or have their own [output directories](Builder::out_dir).
+    ///
+    /// By default, a message is serialized as a struct with the same field names as its Rust type, and a missing field
+    /// has its default value. Enum fields are numbers, a `Timestamp` is an RFC 3339 string, and a `Duration` is a string
+    /// such as `"1.5s"`. A message doesn't implement the traits if it contains an extern type or a well-known type other
+    /// than these two and the wrappers.
+    #[must_use]
+    pub fn without_serde(mut self) -> Self {
+        self.derives_serde = false;
         self
     }
 
@@ -180,13 +202,15 @@ impl Builder {
         // Broadcast topics are named after their message type, which requires `prost::Name`.
         self.prost.enable_type_names();
         self.prost.service_generator(Box::new(generator));
+        let modules = serde_derives::modules(&descriptors);
         // With both the client and the server disabled, tonic leaves our service generator in place.
         self.tonic
             .out_dir(&out_dir)
             .build_client(false)
             .build_server(false)
             .compile_fds_with_config(descriptors, self.prost)
-            .map_err(|error| Error::Output { path: out_dir, error })
+            .map_err(|error| Error::Output { path: out_dir.clone(), error })?;
+        if self.derives_serde { serde_derives::add(&out_dir, modules) } else { Ok(()) }
     }
 }
 

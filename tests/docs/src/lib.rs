@@ -53,8 +53,8 @@ pub mod replies {
 
 /// Returns an application containing the `counter` module.
 pub fn app() -> outpost::App {
-    let counter = outpost::Module::new("counter", counter::new);
-    outpost::App::new("app", "1.0.0").add(counter.sharded(outpost::Shards::new(4)).durable())
+    let counter = outpost::Module::entities("counter", || counter::Counter);
+    outpost::App::new("app", "1.0.0").add(counter.sharded(outpost::Shards::new(4)))
 }
 
 #[cfg(doctest)]

@@ -198,10 +198,10 @@ async fn rejected_request_causes_no_database_read() {
 }
 
 /// Starts a module with a `DurableMap` alongside `counter`, and returns its factory parameters.
-async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64>, Outbox) {
+async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64>, Outbox<CounterHandle>) {
     let parameters = watch::Sender::new(None);
     let mut taken = parameters.subscribe();
-    let new = move |map: DurableMap<i64>, outbox: Outbox, _: CounterHandle| {
+    let new = move |map: DurableMap<i64>, outbox: Outbox<CounterHandle>| {
         parameters.send_replace(Some((map, outbox)));
         std::future::ready(Ok::<_, BoxError>(NoServices))
     };

@@ -3,13 +3,17 @@
 use std::{fs, future::pending, sync::Arc};
 
 use axum::{Router, routing::get};
-use outpost::{BoxError, Module, web::error};
+use outpost::{BoxError, Module, web};
 use outpost_testkit::within;
 use outpost_tests::cluster::nodes;
 use tokio::sync::Notify;
 use tonic::{Code, Status};
 
 use super::{app, fetch_text, plain};
+
+fn error(error: impl Into<web::Error>) -> http::Response<String> {
+    error.into().into()
+}
 
 /// This test installs the global tracing subscriber.
 #[tokio::test]
@@ -56,4 +60,5 @@ fn only_the_rejections_of_modules_keep_their_message() {
     let mut of_a_node = Status::permission_denied("module `site` may not call module `payment`");
     of_a_node.metadata_mut().insert("outpost-outcome", "not-executed".parse().unwrap());
     assert_eq!(error(of_a_node).body(), "Forbidden\n");
+    assert_eq!(error(std::io::Error::other("/etc/secret")).body(), "Internal Server Error\n");
 }

@@ -25,11 +25,11 @@ pub(crate) fn modules() -> Vec<Module> {
     if !reply_checks::is_enabled() {
         return Vec::new();
     }
-    let courier = async |logbooks: Entities<Logbook>, outbox: Outbox, _: DepotHandle| {
+    let courier = async |logbooks: Entities<Logbook>, outbox: Outbox<DepotHandle>| {
         let logbooks = logbooks.idle_timeout(Duration::from_millis(80));
         Ok::<_, BoxError>(CourierServer::new(logbooks.serve(Couriers { outbox })))
     };
-    let depot = async |jobs: JobQueue| Ok::<_, BoxError>(DepotServer::new(DepotService { jobs }));
+    let depot = async |jobs: JobQueue<DepotHandle>| Ok::<_, BoxError>(DepotServer::new(DepotService { jobs }));
     let limit = Queue::new(DepotCall::run_job).concurrency(JOB_CONCURRENCY);
     vec![
         Module::new(COURIER, courier).public_methods(["Dispatch"]).durable().sharded(Shards::new(2)),
@@ -53,7 +53,7 @@ impl Parcel {
 }
 
 struct Couriers {
-    outbox: Outbox,
+    outbox: Outbox<DepotHandle>,
 }
 
 fn ending(reply: &Reply<Parcel, ()>) -> Ending {
@@ -101,7 +101,7 @@ impl KeyedCourier for Couriers {
 }
 
 struct DepotService {
-    jobs: JobQueue,
+    jobs: JobQueue<DepotHandle>,
 }
 
 #[tonic::async_trait]

@@ -16,10 +16,10 @@ use axum::{
     response::Response,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use outpost::BoxError;
+use outpost::{BoxError, web};
 use tokio::time::{Instant, interval_at, sleep};
 
-use super::{PageError, StorefrontState, pages::ProgressFragment, session::Session};
+use super::{StorefrontState, pages::ProgressFragment, session::Session};
 use crate::v1::{Order, OrderStatus, OrdersHandle, WatchRequest};
 
 /// Size of the read buffer. The page never sends messages, so axum's default of 128 KiB would waste memory.
@@ -34,7 +34,7 @@ pub(super) async fn open(
     Extension(session): Extension<Session>,
     Path(id): Path<String>,
     upgrade: WebSocketUpgrade,
-) -> Result<Response, PageError> {
+) -> web::Result<Response> {
     let order = shop.order(&session, &id).await?;
     Ok(upgrade.read_buffer_size(BUFFER_SIZE).max_frame_size(BUFFER_SIZE).max_message_size(BUFFER_SIZE).on_upgrade(
         async move |socket| {

@@ -8,14 +8,15 @@ use axum::{
     extract::{Path, State},
     response::{Html, Redirect},
 };
+use outpost::web;
 use serde::Deserialize;
-use tonic::Status;
 
-use super::{PageError, StorefrontState, session::Session};
+use super::{StorefrontState, session::Session};
 use crate::{
     check, ids,
     money::BASE_CURRENCY,
     orders::STATUSES,
+    served_by,
     v1::{
         Address, Card, CartAddRequest, CartGetRequest, CartLine, CatalogListRequest, Money, Order, OrderStatus,
         PlaceOrderRequest, Product,
@@ -29,6 +30,8 @@ struct HomePage {
     lines: Vec<CartLine>,
     /// Idempotency key embedded in the checkout form, so that submitting the form twice only places one order.
     key: u64,
+    /// Each module that has contributed to the page, and the node that it ran on.
+    nodes: [(&'static str, String); 3],
 }
 
 #[derive(Template)]
@@ -63,17 +66,27 @@ pub(super) struct CheckoutForm {
 pub(super) async fn home(
     State(shop): State<Arc<StorefrontState>>,
     Extension(Session { user_id }): Extension<Session>,
-) -> Result<Html<String>, PageError> {
-    let products = shop.catalog.list(CatalogListRequest::default()).await?.into_inner().products;
-    let lines = shop.cart.get(CartGetRequest { user_id }).await?.into_inner().lines;
-    page(&HomePage { products, lines, key: rand::random() })
+) -> web::Result<Html<String>> {
+    let catalog = shop.catalog.list(CatalogListRequest::default()).await?;
+    let cart = shop.cart.get(CartGetRequest { user_id }).await?;
+    let nodes = [
+        ("storefront", shop.ctx.node().to_owned()),
+        ("catalog", served_by::node(&catalog)),
+        ("cart", served_by::node(&cart)),
+    ];
+    page(&HomePage {
+        products: catalog.into_inner().products,
+        lines: cart.into_inner().lines,
+        key: rand::random(),
+        nodes,
+    })
 }
 
 pub(super) async fn add(
     State(shop): State<Arc<StorefrontState>>,
     Extension(Session { user_id }): Extension<Session>,
     Form(AddToCartForm { product_id }): Form<AddToCartForm>,
-) -> Result<Redirect, PageError> {
+) -> web::Result<Redirect> {
     shop.cart.add(CartAddRequest { user_id, product_id, quantity: 1 }).await?;
     Ok(Redirect::to("/"))
 }
@@ -82,7 +95,7 @@ pub(super) async fn buy(
     State(shop): State<Arc<StorefrontState>>,
     Extension(Session { user_id }): Extension<Session>,
     Form(purchase): Form<CheckoutForm>,
-) -> Result<Redirect, PageError> {
+) -> web::Result<Redirect> {
     let CheckoutForm { key, recipient, street, postcode, city, country_code, card } = purchase;
     // A cancelled order keeps its key, so a buyer who goes back and corrects the form needs a different one.
     let key = ids::from_key("FORM", &format!("{key} {card} {postcode}"));
@@ -101,17 +114,31 @@ pub(super) async fn order(
     State(shop): State<Arc<StorefrontState>>,
     Extension(session): Extension<Session>,
     Path(id): Path<String>,
-) -> Result<Html<String>, PageError> {
+) -> web::Result<Html<String>> {
     page(&OrderPage { order: &shop.order(&session, &id).await? })
 }
 
-fn page(template: &impl Template) -> Result<Html<String>, PageError> {
-    Ok(Html(template.render().map_err(|error| Status::internal(error.to_string()))?))
+fn page(template: &impl Template) -> web::Result<Html<String>> {
+    Ok(Html(template.render()?))
 }
 
 impl HomePage {
     fn name_of<'a>(&'a self, line: &'a CartLine) -> &'a str {
-        self.products.iter().find(|product| product.id == line.product_id).map_or(&line.product_id, |it| &it.name)
+        self.product_of(line).map_or(&line.product_id, |product| &product.name)
+    }
+
+    fn product_of(&self, line: &CartLine) -> Option<&Product> {
+        self.products.iter().find(|product| product.id == line.product_id)
+    }
+
+    /// Returns the price of the cart's contents, without shipping.
+    fn total(&self) -> String {
+        let mut total = Money::default();
+        for line in &self.lines {
+            let price = self.product_of(line).and_then(|product| product.price.as_ref());
+            total.minor_units += price.map_or(0, |price| price.minor_units) * i64::from(line.quantity);
+        }
+        dollars(&Some(total))
     }
 }
 

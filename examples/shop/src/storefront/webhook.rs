@@ -7,11 +7,12 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
+use outpost::web;
 use serde::Deserialize;
 use standardwebhooks::Webhook;
 use tonic::Status;
 
-use super::{PageError, StorefrontState};
+use super::StorefrontState;
 use crate::v1::OrdersReportRequest;
 
 #[derive(Deserialize)]
@@ -33,7 +34,7 @@ pub(super) async fn report(
     State(shop): State<Arc<StorefrontState>>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<StatusCode, PageError> {
+) -> web::Result<StatusCode> {
     let carrier = shop.carrier.as_ref().ok_or_else(|| Status::unauthenticated("`carrier_secret` is not configured"))?;
     carrier.verify(&body, &headers).map_err(|error| Status::unauthenticated(error.to_string()))?;
     let CarrierReport { order_id, note } =

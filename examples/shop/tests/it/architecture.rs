@@ -26,7 +26,7 @@ fn violations_fail_with_a_suggested_fix() {
             "modules = [\"checkout\", \"orders\"]",
             "modules = [\"orders\"]",
             1,
-            "remove the `payment` handle from the `checkout` factory, or add \"checkout\" to `modules`",
+            "remove the dependency on `payment` from `checkout`, or add \"checkout\" to `modules`",
         ),
         ("internal = [", "internal = [\"catalog\", ", 1, "remove `.public()` or `.public_methods(..)`"),
         ("max_fan_out = 6", "max_fan_out = 5", 1, "remove a dependency or split the module"),

@@ -11,9 +11,13 @@ use crate::{context::headers, util::LogThrottle};
 /// Log throttles indexed by gRPC code, so that a flood of one error does not suppress others.
 static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::new()) }; 17];
 
-/// Converts a gRPC status into a plain-text HTTP response.
+/// The result of an HTTP handler.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// An error that becomes a plain-text HTTP response, so that handlers can use `?` on calls to other modules.
 ///
-/// The HTTP status code follows the standard mapping defined by `google.rpc.Code`.
+/// A [`Status`] gets the HTTP status code that `google.rpc.Code` defines for it. Any other error becomes a
+/// `500 Internal Server Error`.
 ///
 /// The error message is only included in the response if a module rejected the request with `InvalidArgument`,
 /// `NotFound`, `AlreadyExists`, `FailedPrecondition`, `OutOfRange`, `PermissionDenied` or `Unauthenticated`.
@@ -22,21 +26,54 @@ static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::ne
 /// reason phrase instead and the message is logged. At most one warning per second is logged for each code, and the
 /// remaining errors are logged at debug level.
 ///
+/// With the `axum` feature, this type implements axum's `IntoResponse`. For other frameworks, convert it into an
+/// `http::Response<String>`.
+///
+/// # Examples
+///
 /// ```
-/// use http::Response;
+/// use axum::{Json, extract::State};
+/// use outpost::web;
 /// use tonic::Status;
-/// # async fn total() -> Result<u64, Status> { Ok(0) }
+/// # use outpost_docs::v1::{Count, CounterHandle, Name};
 ///
-/// async fn page() -> Result<String, Response<String>> {
-///     let total = total().await.map_err(outpost::web::error)?;
-///     Ok(format!("{total} cents"))
+/// async fn add(State(counter): State<CounterHandle>, Json(name): Json<Name>) -> web::Result<Json<Count>> {
+///     Ok(Json(counter.add(name).await?.into_inner()))
 /// }
+/// # let _: axum::routing::MethodRouter<CounterHandle> = axum::routing::post(add);
 ///
-/// assert_eq!(outpost::web::error(Status::not_found("no such order")).body(), "no such order\n");
-/// assert_eq!(outpost::web::error(Status::unavailable("db-2 is down")).body(), "Service Unavailable\n");
+/// let response = http::Response::from(web::Error::from(Status::not_found("no such order")));
+/// assert_eq!(response.body(), "no such order\n");
+/// let response = http::Response::from(web::Error::from(Status::unavailable("db-2 is down")));
+/// assert_eq!(response.body(), "Service Unavailable\n");
 /// ```
-#[must_use]
-pub fn error(status: Status) -> Response<String> {
+#[derive(Debug)]
+pub struct Error(Status);
+
+impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for Error {
+    fn from(error: E) -> Self {
+        match error.into().downcast::<Status>() {
+            Ok(status) => Self(*status),
+            Err(other) => Self(Status::internal(other.to_string())),
+        }
+    }
+}
+
+impl From<Error> for Response<String> {
+    fn from(Error(status): Error) -> Self {
+        error(status)
+    }
+}
+
+#[cfg(feature = "axum")]
+impl axum::response::IntoResponse for Error {
+    fn into_response(self) -> axum::response::Response {
+        error(self.0).map(axum::body::Body::from)
+    }
+}
+
+/// Converts a status into the response that [`Error`] describes.
+pub(crate) fn error(status: Status) -> Response<String> {
     let reason = status.metadata().as_ref().get(keys::REASON);
     // These errors have a more specific HTTP status than their gRPC code maps to.
     let http = match reason.map(HeaderValue::as_bytes) {

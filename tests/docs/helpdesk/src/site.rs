@@ -4,7 +4,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse};
 use axum::{Router, routing::get};
 use futures_util::TryStreamExt as _;
-use outpost::{BoxError, Queries};
+use outpost::prelude::*;
 
 use crate::tickets::{MESSAGES, OPEN, Ticket};
 
@@ -15,8 +15,13 @@ pub async fn new(tickets: Queries<Ticket>) -> Result<Router, BoxError> {
     let router = Router::new()
         .route("/queues/{assignee}", get(Html(PAGE)))
         .route("/queues/{assignee}/live", get(queue))
+        .route("/tickets/{*id}", get(ticket))
         .route("/messages/{*id}", get(messages));
     Ok(router.with_state(tickets))
+}
+
+async fn ticket(State(tickets): State<Queries<Ticket>>, Path(id): Path<String>) -> impl IntoResponse {
+    web::sse(tickets.watch(&id))
 }
 
 async fn queue(State(tickets): State<Queries<Ticket>>, Path(assignee): Path<String>) -> impl IntoResponse {

@@ -1,11 +1,9 @@
 use std::time::SystemTime;
 
-use outpost::{BoxError, Context, Entities, Entity, Index, Key, KeyedService, Queries};
+use outpost::{Key, prelude::*};
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use crate::v1::tickets_server::{KeyedTickets, TicketsServer};
-use crate::v1::{self, ListRequest, ListResponse};
+use crate::v1::{self, KeyedTickets, ListRequest, ListResponse};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,11 +21,11 @@ pub const OPEN: Index<Ticket, (String, SystemTime)> =
 
 pub const EMAIL: Index<Ticket, String> = Index::unique("email", |ticket| ticket.email_id.clone());
 
-pub const MESSAGES: outpost::Collection<Ticket, u64, String> = outpost::Collection::new("messages");
+pub const MESSAGES: Collection<Ticket, u64, String> = Collection::new("messages");
 
 pub struct Tickets {
-    ctx: Context,
-    queries: Queries<Ticket>,
+    pub ctx: Context,
+    pub queries: Queries<Ticket>,
 }
 
 impl KeyedTickets for Tickets {
@@ -65,10 +63,4 @@ impl KeyedTickets for Tickets {
 
 fn to_proto(key: &Key, ticket: Ticket) -> v1::Ticket {
     v1::Ticket { id: key.to_string(), subject: ticket.subject, assignee: ticket.assignee, email_id: ticket.email_id }
-}
-
-type Server = TicketsServer<KeyedService<Tickets, Ticket>>;
-
-pub async fn new(ctx: Context, tickets: Entities<Ticket>, queries: Queries<Ticket>) -> Result<Server, BoxError> {
-    Ok(TicketsServer::new(tickets.serve(Tickets { ctx, queries })))
 }

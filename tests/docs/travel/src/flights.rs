@@ -1,10 +1,8 @@
 use std::collections::BTreeSet;
 
-use outpost::{BoxError, Entities, Entity, KeyedService};
-use tonic::Status;
+use outpost::prelude::*;
 
-use crate::v1::flights_server::{FlightsServer, KeyedFlights};
-use crate::v1::{Fare, Seat};
+use crate::v1::{Fare, KeyedFlights, Seat};
 
 /// The trips that have a seat on a flight.
 type Seats = BTreeSet<String>;
@@ -26,8 +24,4 @@ impl KeyedFlights for Flights {
         seats.remove(&seat.trip);
         Ok(())
     }
-}
-
-pub async fn new(flights: Entities<Seats>) -> Result<FlightsServer<KeyedService<Flights, Seats>>, BoxError> {
-    Ok(FlightsServer::new(flights.serve(Flights)))
 }

@@ -4,17 +4,17 @@ mod payments;
 mod tests;
 mod trips;
 
-use outpost::{App, Module, Shards};
+use outpost::prelude::*;
 
 mod v1 {
     tonic::include_proto!("travel.v1");
 }
 
 fn app() -> App {
-    let trips = Module::new("trips", trips::new).sharded(Shards::new(4)).durable();
+    let trips = Module::entities("trips", |ctx, outbox| trips::Trips { ctx, outbox });
     App::new("travel", "0.1.0")
         .add(trips.index(trips::UNFINISHED).public_methods(["Book", "Get"]))
-        .add(Module::new("flights", flights::new).sharded(Shards::new(4)).durable())
+        .add(Module::entities("flights", || flights::Flights))
         .add(Module::new("payments", payments::new).stateless())
 }
 

@@ -1,12 +1,9 @@
 use std::time::{Duration, SystemTime};
 
-use outpost::{BoxError, Context, Entities, Entity, KeyedService, Outbox, Outcome, Reply};
+use outpost::prelude::*;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use crate::v1::trips_server::{KeyedTrips, TripsCall, TripsServer};
-use crate::v1::{Booking, Fare, FlightsHandle, Payment, PaymentsHandle, Progress, Receipt, Seat};
-use crate::v1::{flights_server::FlightsCall, payments_server::PaymentsCall};
+use crate::v1::*;
 
 const STEP_DEADLINE: Duration = Duration::from_secs(600);
 
@@ -40,8 +37,8 @@ pub const UNFINISHED: outpost::Index<Trip, SystemTime> = outpost::Index::new("un
 });
 
 pub struct Trips {
-    ctx: Context,
-    outbox: Outbox,
+    pub ctx: Context,
+    pub outbox: Outbox<(FlightsHandle, PaymentsHandle)>,
 }
 
 impl KeyedTrips for Trips {
@@ -117,14 +114,4 @@ fn seat(trip: &Entity<Trip>) -> Seat {
 
 fn progress(trip: &Trip) -> Progress {
     Progress { step: format!("{:?}", trip.step), detail: trip.detail.clone() }
-}
-
-pub async fn new(
-    ctx: Context,
-    trips: Entities<Trip>,
-    outbox: Outbox,
-    _: FlightsHandle,
-    _: PaymentsHandle,
-) -> Result<TripsServer<KeyedService<Trips, Trip>>, BoxError> {
-    Ok(TripsServer::new(trips.serve(Trips { ctx, outbox })))
 }

@@ -151,7 +151,10 @@ impl CardRig {
     /// Adds the `cards` and `reader` modules to the application of a node that is about to start.
     pub(crate) fn add_to(self: &Arc<Self>, app: App, node: &str) -> App {
         let rig = Arc::clone(self);
-        let new = move |cards: Entities<Card>, outbox: Outbox, broadcast: Broadcast<Script>, others: CardsHandle| {
+        let new = move |cards: Entities<Card>,
+                        outbox: Outbox<CardsHandle>,
+                        broadcast: Broadcast<Script>,
+                        others: CardsHandle| {
             let methods = CardMethods { rig: Arc::clone(&rig), outbox, broadcast, others };
             ready(Ok::<_, BoxError>(CardsServer::new(cards.serve(methods))))
         };
@@ -192,7 +195,7 @@ impl CardRig {
 
 struct CardMethods {
     rig: Arc<CardRig>,
-    outbox: Outbox,
+    outbox: Outbox<CardsHandle>,
     broadcast: Broadcast<Script>,
     others: CardsHandle,
 }

@@ -7,6 +7,7 @@ use super::*;
 
 on_both_engines!(
     streams_continue_through_moves,
+    entity_watcher_sees_only_its_own_key,
     follower_fails_if_its_rows_are_lost_or_its_entity_is_gone,
     #[ignore = "slow"]
     streams_continue_through_a_crash_and_an_outage,
@@ -187,4 +188,19 @@ async fn follower_fails_if_its_rows_are_lost_or_its_entity_is_gone(engine: Engin
         .sql("DELETE FROM outpost_collection_rows WHERE value LIKE '%lost%'; UPDATE outpost_positions SET batch = 0")
         .await;
     refused(within("the follower to end", follower.try_next()).await, Code::DataLoss, "has lost rows");
+}
+
+async fn entity_watcher_sees_only_its_own_key(engine: Engine) {
+    let (cluster, cards, rig) = start_cards(engine.nodes(2), unindexed).await;
+    cluster.move_module("cards", "n2").await;
+    let mut watcher = rig.queries("n1").await.watch("room");
+    assert_eq!(next(&mut watcher).await.unwrap(), None);
+    cards.edit("room2", &[Op::Visit]).await.unwrap();
+    for (visits, node) in [(1, "n1"), (2, "n2"), (3, "n2")] {
+        cards.edit("room", &[Op::Visit]).await.unwrap();
+        assert_eq!(next(&mut watcher).await.unwrap(), Some(Card { visits, ..Card::default() }));
+        cluster.move_module("cards", node).await;
+    }
+    cards.edit("room", &[Op::Delete]).await.unwrap();
+    assert_eq!(next(&mut watcher).await.unwrap(), None);
 }

@@ -123,7 +123,7 @@ pub(super) struct Rig {
     attempts: Mutex<Vec<Attempt>>,
     /// Concurrency by method path and by group.
     concurrency: Mutex<BTreeMap<String, Concurrency>>,
-    job_queues: Mutex<BTreeMap<String, JobQueue>>,
+    job_queues: Mutex<BTreeMap<String, JobQueue<(LedgerHandle, ProviderHandle)>>>,
 }
 
 /// Counts an attempt as running until it finishes or is cancelled.
@@ -182,7 +182,7 @@ impl Rig {
     }
 
     /// Returns the job queue of the `api` module's replica on a node.
-    pub(super) async fn job_queue(&self, node: &str) -> JobQueue {
+    pub(super) async fn job_queue(&self, node: &str) -> JobQueue<(LedgerHandle, ProviderHandle)> {
         until("`api` to start", async || self.job_queues.lock().unwrap().get(node).cloned().ok_or_else(String::new))
             .await
     }
@@ -263,7 +263,7 @@ pub(super) const REMINDING: &str = "reminding";
 
 struct Senders {
     rig: Arc<Rig>,
-    outbox: Outbox,
+    outbox: Outbox<LedgerHandle>,
 }
 
 impl KeyedSender for Senders {
@@ -396,7 +396,7 @@ impl Program {
 
 fn sender(rig: &Arc<Rig>) -> Module {
     let rig = Arc::clone(rig);
-    let new = move |all: Entities<Vec<Record>>, outbox: Outbox, _: LedgerHandle, _: CacheHandle, _: ProviderHandle| {
+    let new = move |all: Entities<Vec<Record>>, outbox: Outbox<LedgerHandle>, _: CacheHandle, _: ProviderHandle| {
         ready(Ok::<_, BoxError>(SenderServer::new(all.serve(Senders { rig: Arc::clone(&rig), outbox }))))
     };
     Module::new("sender", new).durable().sharded(Shards::new(4))
@@ -404,7 +404,7 @@ fn sender(rig: &Arc<Rig>) -> Module {
 
 fn numbered(rig: &Arc<Rig>) -> Module {
     let rig = Arc::clone(rig);
-    let new = move |all: Entities<Vec<Record>>, outbox: Outbox, _: LedgerHandle| {
+    let new = move |all: Entities<Vec<Record>>, outbox: Outbox<LedgerHandle>| {
         ready(Ok::<_, BoxError>(NumberedServer::new(all.serve(Senders { rig: Arc::clone(&rig), outbox }))))
     };
     Module::new("numbered", new).durable().sharded(Shards::new(2))
@@ -436,18 +436,21 @@ fn api(rig: &Arc<Rig>, node: &str) -> Module {
     rig.job_queues.lock().unwrap().remove(node);
     let rig = Arc::clone(rig);
     let node = node.to_owned();
-    let new = move |jobs: JobQueue, _: LedgerHandle, _: ProviderHandle| {
+    let new = move |jobs: JobQueue<(LedgerHandle, ProviderHandle)>| {
         rig.job_queues.lock().unwrap().insert(node.clone(), jobs);
         ready(Ok::<_, BoxError>(NoServices))
     };
     Module::new("api", new).on_every_node()
 }
 
-async fn site(jobs: JobQueue, _: ProviderHandle) -> Result<Router, BoxError> {
+async fn site(jobs: JobQueue<ProviderHandle>) -> Result<Router, BoxError> {
     Ok(Router::new().route("/mail/{id}", get(enqueue_mail)).with_state(jobs))
 }
 
-async fn enqueue_mail(axum::extract::State(jobs): axum::extract::State<JobQueue>, Path(id): Path<String>) -> String {
+async fn enqueue_mail(
+    axum::extract::State(jobs): axum::extract::State<JobQueue<ProviderHandle>>,
+    Path(id): Path<String>,
+) -> String {
     match jobs.enqueue(ProviderCall::mail(&task(&id))).await {
         Ok(()) => "enqueued".to_owned(),
         Err(status) => status.to_string(),

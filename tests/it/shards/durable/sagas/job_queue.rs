@@ -83,7 +83,7 @@ async fn call_is_made_on_behalf_of_the_module_that_enqueued_it() {
     jobs.enqueue(LedgerCall::apply(&task("from-api"))).await.unwrap();
     let denied = jobs.enqueue(ProviderCall::mail(&task("denied"))).await;
     refused(denied, Code::PermissionDenied, "`api`");
-    refused(jobs.enqueue(CacheCall::apply(&task("undeclared"))).await, Code::PermissionDenied, "depends_on");
+    refused(jobs.enqueue(CacheCall::apply(&task("undeclared")).untyped()).await, Code::PermissionDenied, "depends_on");
     refused(jobs.enqueue(replied(LedgerCall::apply(&task("reply")))).await, Code::FailedPrecondition, "reply method");
     refused(jobs.enqueue(LedgerCall::apply(&task(""))).await, Code::InvalidArgument, "invalid key");
     refused(jobs.enqueue_unique("", LedgerCall::apply(&task("a"))).await, Code::InvalidArgument, "id");

@@ -41,7 +41,7 @@ macro_rules! release {
         /// Both releases register descriptors for the same services, so each must choose its own.
         const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), $dir, "/trips.v1.descriptors.bin"));
 
-        struct Trips(Outbox);
+        struct Trips(Outbox<AgencyHandle>);
 
         impl KeyedTrip for Trips {
             type State = History;
@@ -76,7 +76,7 @@ macro_rules! release {
         }
 
         pub(super) fn app() -> App {
-            let trips = async |all: Entities<History>, outbox: Outbox, _: AgencyHandle| {
+            let trips = async |all: Entities<History>, outbox: Outbox<AgencyHandle>| {
                 Ok::<_, BoxError>(TripServer::new(all.serve(Trips(outbox))))
             };
             let agency = async |all: Entities<u64>| Ok::<_, BoxError>(AgencyServer::new(all.serve(Agencies)));
