@@ -158,7 +158,7 @@ def check_client_auth(variables):
     expect("CLIENT_CA" in tls or "CLIENT_CERTIFICATES" not in tls, "requiring client certificates needs a client CA")
     prefix = "OUTPOST_AUTH__JWT__"
     tokens = {key.removeprefix(prefix): value for key, value in variables.items() if key.startswith(prefix)}
-    needed = {"KEYS", "ISSUER", "AUDIENCES"}
+    needed = {"ISSUER", "AUDIENCES"}
     expect(not tokens or needed <= tokens.keys(), f"missing auth.jwt settings: {sorted(needed - tokens.keys())}")
     for key in tokens.keys() & {"AUDIENCES", "ALGORITHMS"}:
         parsed = json.loads(tokens[key])

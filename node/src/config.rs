@@ -372,8 +372,12 @@ pub(crate) enum AuthMode {
 /// Settings for verifying JSON Web Tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JwtSettings {
-    /// Path to a JWK Set containing the issuer's keys. The file is reloaded when it changes.
-    pub(crate) keys: PathBuf,
+    /// Path or URL of a JWK Set containing the issuer's keys. If empty, the URL is discovered from the issuer.
+    #[serde(default)]
+    pub(crate) keys: String,
+    /// Whether keys can be fetched over plain HTTP from a host other than loopback.
+    #[serde(default)]
+    pub(crate) allow_plaintext: bool,
     /// Required value of the `iss` claim.
     pub(crate) issuer: String,
     /// Accepted audiences. A token's `aud` claim must contain at least one of them.
@@ -384,9 +388,18 @@ pub(crate) struct JwtSettings {
     /// Name of the claim that holds the token's scopes, either as an array or as a space-separated string.
     #[serde(default = "default_scopes_claim")]
     pub(crate) scopes_claim: String,
+    /// The claims that modules and policies can read, or `None` for all of them.
+    pub(crate) claims: Option<Vec<String>>,
     /// Allowed clock skew between the issuer and this node.
     #[serde(default = "default_leeway")]
     pub(crate) leeway: HumanDuration,
+}
+
+impl JwtSettings {
+    /// Returns the path of the key set, or `None` if the keys are fetched from the issuer.
+    pub(crate) fn key_file(&self) -> Option<&std::path::Path> {
+        if self.keys.is_empty() || self.keys.contains("://") { None } else { Some(self.keys.as_ref()) }
+    }
 }
 
 /// A JWT signature algorithm, as named in RFC 7518 and RFC 8037.

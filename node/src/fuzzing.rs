@@ -158,7 +158,9 @@ pub fn tokens(data: &[u8]) {
     const KEYS: &[u8] = br#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "1",
         "x": "wbvOhIRfqYpXfQUOaa-WF9VQLnUjpYBiN6vBJ4sED1U", "y": "qOjppfQyeH9mBZwikAJ11KwsX3l-j7ew7e6NoFuQjSw"}]}"#;
     let settings = JwtSettings {
-        keys: std::path::PathBuf::new(),
+        keys: String::new(),
+        allow_plaintext: false,
+        claims: None,
         issuer: "https://id.example".to_owned(),
         audiences: vec!["shop".to_owned()],
         algorithms: vec![TokenAlgorithm::ES256, TokenAlgorithm::RS256, TokenAlgorithm::EdDSA],

@@ -5,6 +5,7 @@
 //!                                                                    └─▶ Acceptor: accepts nodes, operators, clients
 //! keyring ───▶ files ─▶ GossipKeys ─▶ gossip_crypto: encrypts gossip
 //! policies ──▶ files ─▶ OperatorAdmission, CallPolicy: authorize requests
+//! JWK Set ───▶ files or issuer_keys ─▶ tokens: verifies clients' JWTs
 //! ```
 //!
 //! If `cluster.secret` is set, it takes the place of any certificate or keyring file that is not configured.
@@ -28,6 +29,8 @@ mod files;
 #[cfg_attr(outpost_simulation, expect(dead_code, reason = "gossip is not encrypted in the simulation"))]
 pub(crate) mod gossip_crypto;
 mod gossip_keys;
+mod http_get;
+mod issuer_keys;
 mod node_tls;
 mod operator_admission;
 pub(crate) mod operators;
@@ -40,9 +43,10 @@ mod tls;
 pub(crate) mod tokens;
 
 pub(crate) use acceptor::{Acceptor, RemoteEnd};
-pub(crate) use callers::{CallDenial, CallPolicy, CallingModule, ClientCertificate};
+pub(crate) use callers::{CallDenial, CallPolicy, CallingModule, ClientAccess, ClientCertificate, KeyCheck};
 pub(crate) use cert_expiry::{ConnectionLifetime, LifetimeEvent};
 pub(crate) use certificates::TrustSummary;
+pub(crate) use client::MAX_IDENTITY_SIZE;
 pub use client::{ClientIdentity, Token};
 pub use error::TrustError;
 pub(crate) use external_trust::ExternalTrust;

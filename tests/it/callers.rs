@@ -1,5 +1,7 @@
 //! Tests for authentication, authorization and the propagation of client identity.
 
+mod owners;
+
 use std::{path::Path, sync::Arc};
 
 use outpost::{App, BoxError, ConfigSources, Context, Module, Node};

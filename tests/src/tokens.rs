@@ -58,8 +58,17 @@ impl TokenIssuer {
     pub fn token(&self, subject: &str, scopes: &str, seconds: i64) -> String {
         let expires = i64::try_from(wall().as_secs()).unwrap_or(i64::MAX).saturating_add(seconds);
         let claims = json!({ "iss": ISSUER, "aud": AUDIENCE, "sub": subject, "scope": scopes, "exp": expires });
+        self.sign(&claims)
+    }
+
+    /// Returns a token with exactly these claims.
+    ///
+    /// # Panics
+    /// Panics if the key is not a valid ES256 key.
+    #[must_use]
+    pub fn sign(&self, claims: &Value) -> String {
         let header = Header { kid: Some(self.name.clone()), ..Header::new(Algorithm::ES256) };
-        encode(&header, &claims, &self.key).expect("key is a valid ES256 key")
+        encode(&header, claims, &self.key).expect("key is a valid ES256 key")
     }
 }
 

@@ -145,8 +145,11 @@ auth:
     algorithms: []
     # Name of the claim that holds the token's scopes. Defaults to `scope`.
     scopesClaim: ""
-    # ConfigMap that contains the issuer's public keys as a JWK Set. Changes are picked up without a restart.
+    # Source of the issuer's public keys. By default, they are found through OpenID Connect discovery.
     keys:
+      # URL of the issuer's JWK Set.
+      url: ""
+      # ConfigMap that contains the JWK Set, as an alternative to a URL. Changes are picked up without a restart.
       configMapName: ""
       key: keys.json
 

@@ -56,6 +56,7 @@ use crate::{
         recorder::{CallLocation, CallRecorder},
         stats::CallSource,
     },
+    security::KeyCheck,
 };
 
 /// An incoming request together with the information that the listener has about it.
@@ -72,6 +73,8 @@ pub(crate) struct IncomingCall {
     pub(crate) arrival: ForwardedContext,
     /// Keeps the client's identity alive for the duration of the call.
     pub(crate) client: Option<BaggageGuard>,
+    /// A check that the call's shard key must pass, if the client may only use some keys.
+    pub(crate) key_check: Option<Box<KeyCheck>>,
     pub(crate) in_flight: Option<InFlight>,
     pub(crate) task: CallTask,
     pub(crate) first_attempt: Option<Box<FirstAttempt>>,
@@ -119,6 +122,7 @@ impl IncomingCall {
             observation: None,
             arrival: ForwardedContext::default(),
             client: None,
+            key_check: None,
             in_flight: None,
             task: CallTask::Own,
             first_attempt: None,
@@ -367,6 +371,9 @@ impl IncomingCall {
                 let key = reader.read(
                     &message.ok_or_else(|| reader.fault("is missing because the request contains no message"))?,
                 )?;
+                if let Some(check) = &self.key_check {
+                    check.check(self.slot.module(), path, key.as_bytes()).map_err(CallError::from)?;
+                }
                 // If a handle has already resolved the shard, it has also counted the key.
                 if self.arrival.hops == 0 && !self.slot.module().is_shard() {
                     self.slot.module_info().hot_keys.count(key.as_bytes());

@@ -11,7 +11,9 @@
 
 use std::{
     collections::HashMap,
+    future::poll_fn,
     num::NonZeroU64,
+    pin::pin,
     sync::{
         Arc, LazyLock,
         atomic::{AtomicU64, Ordering},
@@ -22,21 +24,20 @@ use bytes::Bytes;
 use outpost_proto::cluster::v1::{EntityChain, entity_chain::Entity};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
+use tonic::Status;
 
-use super::{CallContext, call_path::CallPath, trace::Trace};
-use crate::security::ClientIdentity;
+use super::{CURRENT, CallContext, call_path::CallPath, trace::Trace};
+use crate::security::{ClientIdentity, MAX_IDENTITY_SIZE, Token};
 
 /// Information about the caller of the current method.
 ///
 /// ```
-/// # use tonic::Status;
-/// # fn check() -> Result<(), Status> {
 /// let caller = outpost::Caller::current();
-/// let subject = caller.client().and_then(|client| client.token()).map(|token| token.subject());
-/// let subject = subject.ok_or_else(|| Status::unauthenticated("missing bearer token"))?;
-/// # let _ = subject; Ok(()) }
-/// # assert!(check().is_err());
+/// let certificate = caller.client().and_then(|client| client.certificate());
+/// # assert!(certificate.is_none());
 /// ```
+///
+/// If you only need the user's claims, use [`Token::current`].
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
     client: Option<Arc<ClientIdentity>>,
@@ -52,6 +53,54 @@ impl Caller {
     pub fn current() -> Self {
         let CallContext { baggage, call_path, .. } = CallContext::current();
         Self { client: baggage.and_then(BaggageId::client), call_path }
+    }
+
+    /// Runs `future` on behalf of a user that the application has authenticated, such as with a session cookie.
+    ///
+    /// Every call that the future makes, on any node, sees `token` in place of the client's bearer token. This doesn't
+    /// extend to spawned tasks, to a response body or WebSocket that outlives the future, or to stored calls.
+    ///
+    /// Calls between modules are not subject to the `clients` rules of the authorization policy, whatever their token.
+    ///
+    /// # Errors
+    ///
+    /// Returns `INTERNAL` without polling the future if the token exceeds 8 KiB, or if this is called from an entity
+    /// method, whose caller cannot be changed.
+    ///
+    /// # Cancel safety
+    ///
+    /// This function is cancel safe if `future` is.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use axum::{extract::Request, middleware::Next, response::Response};
+    /// use outpost::{Caller, Token, web};
+    /// # async fn user_of(_: &axum::http::HeaderMap) -> Result<(String, String), tonic::Status> { unimplemented!() }
+    ///
+    /// async fn authenticate(request: Request, next: Next) -> web::Result<Response> {
+    ///     let (user, tenant) = user_of(request.headers()).await?;
+    ///     let token = Token::new(user).with_claim("tenant", tenant);
+    ///     Ok(Caller::run_as(token, next.run(request)).await?)
+    /// }
+    ///
+    /// let router = axum::Router::<()>::new().layer(axum::middleware::from_fn(authenticate));
+    /// ```
+    pub async fn run_as<F: Future>(token: Token, future: F) -> Result<F::Output, Status> {
+        // An entity method's nested calls all share the baggage that its frame holds.
+        if CURRENT.get().in_entity {
+            return Err(Status::internal("`Caller::run_as` cannot be used in an entity method"));
+        }
+        let certificate = Self::current().client().and_then(ClientIdentity::certificate).map(str::to_owned);
+        let client = ClientIdentity::new(certificate, Some(token));
+        let size = client.encoded().len();
+        if size > MAX_IDENTITY_SIZE {
+            return Err(Status::internal(format!("the token is {size} bytes; the limit is {MAX_IDENTITY_SIZE}")));
+        }
+        let baggage = BaggageGuard::with_client(CallContext::current_baggage(), Arc::new(client));
+        let mut future = pin!(future);
+        let context = || CallContext::current().with_baggage(Some(baggage.id()));
+        Ok(poll_fn(|cx| context().enter(|| future.as_mut().poll(cx))).await)
     }
 
     /// Returns the external client that originated the call, even if the call has since passed through other modules.
@@ -71,6 +120,33 @@ impl Caller {
     #[must_use]
     pub fn may_have_passed_through(&self, module: &str) -> bool {
         self.call_path.may_contain(CallPath::of(module))
+    }
+}
+
+impl Token {
+    /// Returns the token of the user on whose behalf the current call is made.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNAUTHENTICATED` if the call has no token. Events, reminders and other stored calls never have one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use outpost::Token;
+    /// use tonic::Status;
+    ///
+    /// fn require_admin() -> Result<(), Status> {
+    ///     match Token::current()?.claim("admin") {
+    ///         Some(true) => Ok(()),
+    ///         _ => Err(Status::permission_denied("only administrators can do this")),
+    ///     }
+    /// }
+    /// # assert_eq!(require_admin().unwrap_err().code(), tonic::Code::Unauthenticated);
+    /// ```
+    pub fn current() -> Result<Self, Status> {
+        let token = Caller::current().client().and_then(ClientIdentity::token).cloned();
+        token.ok_or_else(|| Status::unauthenticated("this request requires authentication"))
     }
 }
 
@@ -167,6 +243,12 @@ impl BaggageGuard {
         Self::new(baggage)
     }
 
+    /// Copies the baggage into a new entry and replaces its client.
+    fn with_client(id: Option<BaggageId>, client: Arc<ClientIdentity>) -> Self {
+        let baggage = id.and_then(|id| baggage_table().get(&id).cloned()).unwrap_or_default();
+        Self::new(Baggage { client: Some(client), ..baggage })
+    }
+
     /// Copies the baggage into a new entry and replaces its trace.
     pub(crate) fn traced(id: Option<BaggageId>, trace: Trace) -> Self {
         Self::new(Baggage {
@@ -211,6 +293,23 @@ mod tests {
         assert_eq!(caller.client().and_then(ClientIdentity::certificate), Some("web"));
         assert!(caller.may_have_passed_through("cart") && caller.may_have_passed_through("orders"));
         assert!(!caller.may_have_passed_through("payment"));
+    }
+
+    #[tokio::test]
+    async fn session_only_applies_to_its_own_future() {
+        let subject = async || {
+            tokio::task::yield_now().await;
+            Token::current().map(|token| token.subject().to_owned()).ok()
+        };
+        let (ada, nobody, bob) = tokio::join!(
+            Caller::run_as(Token::new("ada"), subject()),
+            subject(),
+            Caller::run_as(Token::new("bob"), subject())
+        );
+        assert_eq!([ada.unwrap(), nobody, bob.unwrap()], [Some("ada".to_owned()), None, Some("bob".to_owned())]);
+
+        let oversized = Token::new("ada").with_claim("picture", "x".repeat(MAX_IDENTITY_SIZE));
+        assert!(Caller::run_as(oversized, subject()).await.unwrap_err().message().contains("the limit is 8192"));
     }
 
     #[test]

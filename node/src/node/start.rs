@@ -94,6 +94,7 @@ pub(super) async fn wire(
     // Serve probes before joining, so that a node that is waiting for its cluster is reported as alive.
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
+    Box::pin(startup.follow_issuer_keys()).await?;
     // Check that the database is ours before the application's own code gets to use it.
     let succession = startup.open_cluster_record().await?;
     let resources = startup.build_resources(resource_configs).await?;
@@ -229,6 +230,15 @@ impl<'a> Startup<'a> {
         let address = listener.local_addr().ok();
         self.tasks.spawn(metrics::serve(listener, Arc::clone(&self.telemetry), self.own_metrics.clone()).boxed());
         address
+    }
+
+    /// Fetches the keys that verify clients' tokens, unless they come from a file, and keeps them up to date.
+    async fn follow_issuer_keys(&mut self) -> Result<(), StartError> {
+        if let Some(keys) = self.credentials.callers.issuer_keys().cloned() {
+            keys.load().await?;
+            self.tasks.spawn(keys.keep_fresh().boxed());
+        }
+        Ok(())
     }
 
     async fn open_cluster_record(&self) -> Result<Option<Arc<Succession>>, StartError> {

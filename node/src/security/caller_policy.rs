@@ -10,14 +10,18 @@
 //!
 //! [orders.methods."shop.v1.Orders/Refund"]   # per-method rules override the module's rules
 //! clients = ["scope:refunds", "certificate:spiffe://example.org/backoffice/*"]
+//!
+//! [carts]
+//! clients = ["owner", "tenant:org"]          # clients can only use their own keys
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use outpost_proto::{id::ModuleName, text::names};
 use serde::Deserialize;
+use serde_json::Value;
 
-use super::client::ClientIdentity;
+use super::client::{ClientIdentity, Token};
 
 /// Error returned when a policy file is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -42,8 +46,8 @@ pub(crate) enum PatternError {
     #[error("invalid client pattern: missing name after `:`")]
     MissingName,
     #[error(
-        "invalid client pattern `{0}`: expected anyone, token, token:SUBJECT, scope:NAME, certificate or \
-         certificate:NAME"
+        "invalid client pattern `{0}`: expected anyone, token, token:SUBJECT, scope:NAME, owner, owner:CLAIM, \
+         tenant:CLAIM, certificate or certificate:NAME"
     )]
     Clients(String),
     #[error("invalid method `{0}`: expected package.Service/Method")]
@@ -60,8 +64,22 @@ pub(crate) enum ClientPattern {
     Token(Option<NamePattern>),
     /// Matches clients whose token has the given scope.
     Scope(NamePattern),
+    /// Matches calls whose key equals the given claim of the client's token, or else its subject.
+    Owner(Option<String>),
+    /// Matches calls whose key has the given claim as its first `/`-separated segment.
+    Tenant(String),
     /// Matches clients with a valid certificate, optionally restricted by name.
     Certificate(Option<NamePattern>),
+}
+
+/// The shard key of a call, as far as it is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallKey<'a> {
+    /// The method doesn't have exactly one key, so no client can own it.
+    Absent,
+    /// The request has not been received yet.
+    Pending,
+    Known(&'a [u8]),
 }
 
 /// An exact name, or a prefix followed by a wildcard, such as `spiffe://example.org/web/*`.
@@ -98,6 +116,9 @@ impl TryFrom<String> for ClientPattern {
             ("anyone", None) => Ok(Self::Anyone),
             ("token", name) => Ok(Self::Token(name)),
             ("scope", Some(name)) => Ok(Self::Scope(name)),
+            ("owner", None) => Ok(Self::Owner(None)),
+            ("owner", Some(NamePattern { text, is_prefix: false })) => Ok(Self::Owner(Some(text))),
+            ("tenant", Some(NamePattern { text, is_prefix: false })) => Ok(Self::Tenant(text)),
             ("certificate", name) => Ok(Self::Certificate(name)),
             _ => Err(PatternError::Clients(text)),
         }
@@ -105,16 +126,42 @@ impl TryFrom<String> for ClientPattern {
 }
 
 impl ClientPattern {
-    fn includes(&self, client: Option<&ClientIdentity>) -> bool {
+    fn depends_on_key(&self) -> bool {
+        matches!(self, Self::Owner(_) | Self::Tenant(_))
+    }
+
+    fn includes(&self, client: Option<&ClientIdentity>, key: CallKey<'_>) -> bool {
         let token = client.and_then(ClientIdentity::token);
         match self {
             Self::Anyone => true,
+            Self::Owner(_) | Self::Tenant(_) => match (token, key) {
+                (Some(token), CallKey::Known(key)) => self.owns(token, key),
+                _ => false,
+            },
             Self::Token(name) => token.is_some_and(|token| matches(name.as_ref(), token.subject())),
             Self::Scope(name) => token.is_some_and(|token| token.scopes().iter().any(|scope| name.is(scope))),
             Self::Certificate(name) => {
                 client.and_then(ClientIdentity::certificate).is_some_and(|presented| matches(name.as_ref(), presented))
             }
         }
+    }
+
+    fn owns(&self, token: &Token, key: &[u8]) -> bool {
+        let (claim, owner) = match self {
+            Self::Owner(Some(claim)) => (claim, key),
+            // Compare whole segments. With a prefix test, tenant `a` would share keys with a tenant named `a/b`.
+            Self::Tenant(claim) => (claim, key.split(|byte| *byte == b'/').next().unwrap_or_default()),
+            _ => return token.subject().as_bytes() == key,
+        };
+        let values = match token.claim(claim) {
+            Some(Value::Array(values)) => values,
+            value => Vec::from_iter(value),
+        };
+        values.iter().any(|value| match value {
+            Value::String(text) => !text.is_empty() && text.as_bytes() == owner,
+            Value::Number(number) => number.to_string().as_bytes() == owner,
+            _ => false,
+        })
     }
 }
 
@@ -199,6 +246,10 @@ pub(crate) enum PolicyDecision {
     Allowed,
     /// The client is anonymous, but the policy requires credentials.
     Anonymous,
+    /// The call is allowed if the client owns its key, which is not known yet.
+    DependsOnKey,
+    /// The call would be allowed if the client owned its key.
+    NotOwner,
     Denied,
 }
 
@@ -222,9 +273,9 @@ impl AuthPolicy {
         self.modules.values().flat_map(|rule| rule.methods.values().chain([&rule.all]))
     }
 
-    /// Returns `true` if any rule matches on tokens or scopes.
+    /// Returns `true` if any rule matches on tokens or their claims.
     pub(crate) fn requires_tokens(&self) -> bool {
-        self.names(|pattern| matches!(pattern, ClientPattern::Token(_) | ClientPattern::Scope(_)))
+        self.names(|pattern| !matches!(pattern, ClientPattern::Anyone | ClientPattern::Certificate(_)))
     }
 
     /// Returns `true` if any rule matches on client certificates.
@@ -253,14 +304,27 @@ impl AuthPolicy {
     }
 
     /// Evaluates the policy for a client's call to a method.
-    pub(crate) fn client(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> PolicyDecision {
-        match self.of(module, path).and_then(|callers| callers.clients.as_ref()) {
-            None => PolicyDecision::Allowed,
-            Some(clients) if clients.iter().any(|pattern| pattern.includes(client)) => PolicyDecision::Allowed,
-            // Only ask for credentials if they could help. An empty list denies every client.
-            Some(clients) if client.is_none() && !clients.is_empty() => PolicyDecision::Anonymous,
-            Some(_) => PolicyDecision::Denied,
+    pub(crate) fn client(
+        &self,
+        module: &ModuleName,
+        path: &str,
+        client: Option<&ClientIdentity>,
+        key: CallKey<'_>,
+    ) -> PolicyDecision {
+        let Some(clients) = self.of(module, path).and_then(|callers| callers.clients.as_ref()) else {
+            return PolicyDecision::Allowed;
+        };
+        if clients.iter().any(|pattern| pattern.includes(client, key)) {
+            return PolicyDecision::Allowed;
         }
+        // Only ask for credentials if they could help. An empty list denies every client.
+        if client.is_none() && !clients.is_empty() {
+            return PolicyDecision::Anonymous;
+        }
+        if client.and_then(ClientIdentity::token).is_none() || !clients.iter().any(ClientPattern::depends_on_key) {
+            return PolicyDecision::Denied;
+        }
+        if key == CallKey::Pending { PolicyDecision::DependsOnKey } else { PolicyDecision::NotOwner }
     }
 
     /// Returns `true` if `from` is allowed to call at least one method of `module`.
@@ -289,7 +353,6 @@ impl AuthPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::Token;
 
     const FILE: &str = r#"
         [orders]
@@ -316,7 +379,10 @@ mod tests {
 
     fn token(subject: &str, scopes: &[&str]) -> Option<ClientIdentity> {
         let scopes = scopes.iter().map(ToString::to_string).collect();
-        Some(ClientIdentity::new(None, Some(Token::new("https://id.example".to_owned(), subject.to_owned(), scopes))))
+        Some(ClientIdentity::new(
+            None,
+            Some(Token::verified("https://id.example".to_owned(), subject.to_owned(), scopes, serde_json::Map::new())),
+        ))
     }
 
     fn certificate(name: &str) -> Option<ClientIdentity> {
@@ -340,23 +406,68 @@ mod tests {
             ("/shop.v1.Orders/Export", None, Denied),
             ("/shop.v1.Orders/Export", alice(), Denied),
         ] {
-            assert_eq!(policy.client(&module("orders"), path, client.as_ref()), expected, "{path} {client:?}");
+            assert_eq!(
+                policy.client(&module("orders"), path, client.as_ref(), CallKey::Absent),
+                expected,
+                "{path} {client:?}"
+            );
         }
-        assert_eq!(policy.client(&module("catalog"), "/shop.v1.Catalog/List", None), Allowed);
+        assert_eq!(policy.client(&module("catalog"), "/shop.v1.Catalog/List", None, CallKey::Absent), Allowed);
         // These modules have no `clients` rule, so all clients are allowed.
-        assert_eq!(policy.client(&module("payment"), "/shop.v1.Payment/Pay", alice().as_ref()), Allowed);
-        assert_eq!(policy.client(&module("cart"), "/shop.v1.Cart/Add", None), Allowed);
+        assert_eq!(
+            policy.client(&module("payment"), "/shop.v1.Payment/Pay", alice().as_ref(), CallKey::Absent),
+            Allowed
+        );
+        assert_eq!(policy.client(&module("cart"), "/shop.v1.Cart/Add", None, CallKey::Absent), Allowed);
     }
 
     #[test]
     fn token_subjects_match_exactly_or_by_prefix() {
         let policy = AuthPolicy::parse("[a]\nclients = [\"token:alice\", \"token:robot-*\"]").unwrap();
-        let admitted = |subject| policy.client(&module("a"), "/a.A/B", token(subject, &["alice"]).as_ref());
+        let admitted =
+            |subject| policy.client(&module("a"), "/a.A/B", token(subject, &["alice"]).as_ref(), CallKey::Absent);
         assert_eq!(admitted("alice"), PolicyDecision::Allowed);
         assert_eq!(admitted("robot-7"), PolicyDecision::Allowed);
         assert_eq!(admitted("alice2"), PolicyDecision::Denied);
         // A certificate name must not match a token pattern.
-        assert_eq!(policy.client(&module("a"), "/a.A/B", certificate("alice").as_ref()), PolicyDecision::Denied);
+        assert_eq!(
+            policy.client(&module("a"), "/a.A/B", certificate("alice").as_ref(), CallKey::Absent),
+            PolicyDecision::Denied
+        );
+    }
+
+    #[test]
+    fn owner_and_tenant_rules_compare_the_key() {
+        use serde_json::json;
+
+        for (rule, claim, key, is_allowed) in [
+            ("owner", json!("bob"), "alice", true),
+            ("owner", json!("bob"), "bob", false),
+            ("owner", json!("bob"), "alice/1", false),
+            ("owner:org", json!("acme"), "acme", true),
+            ("owner:org", json!("acme"), "alice", false),
+            ("owner:org", json!("acme"), "acme/1", false),
+            ("owner:org", json!(17), "17", true),
+            ("owner:org", json!(true), "true", false),
+            ("owner:missing", json!("acme"), "acme", false),
+            ("tenant:org", json!("acme"), "acme", true),
+            ("tenant:org", json!("acme"), "acme/1/2", true),
+            ("tenant:org", json!("acme"), "acme2/1", false),
+            ("tenant:org", json!("acme/1"), "acme/1/2", false),
+            ("tenant:org", json!(""), "/1", false),
+            ("tenant:org", json!(["globex", "acme"]), "acme/1", true),
+            ("tenant:org", json!([]), "acme/1", false),
+        ] {
+            let policy = AuthPolicy::parse(&format!("[a]\nclients = [\"{rule}\"]")).unwrap();
+            let client = ClientIdentity::new(None, Some(Token::new("alice").with_claim("org", claim.clone())));
+            let decide = |client, key| policy.client(&module("a"), "/a.A/B", client, key);
+            let expected = if is_allowed { PolicyDecision::Allowed } else { PolicyDecision::NotOwner };
+            assert_eq!(decide(Some(&client), CallKey::Known(key.as_bytes())), expected, "{rule} {claim} {key}");
+            assert_eq!(decide(Some(&client), CallKey::Pending), PolicyDecision::DependsOnKey);
+            assert_eq!(decide(Some(&client), CallKey::Absent), PolicyDecision::NotOwner);
+            assert_eq!(decide(None, CallKey::Pending), PolicyDecision::Anonymous);
+            assert!(policy.requires_tokens());
+        }
     }
 
     #[test]
@@ -383,6 +494,8 @@ mod tests {
             ("[orders]\nclients = [\"token:\"]", "missing"),
             ("[orders]\nclients = [\"token:a*b\"]", "at the end"),
             ("[orders]\nclients = [\"scope\"]", "scope:NAME"),
+            ("[orders]\nclients = [\"tenant\"]", "tenant:CLAIM"),
+            ("[orders]\nclients = [\"owner:org*\"]", "owner:CLAIM"),
             ("[orders]\nclient = []", "line 2"),
             ("[Orders!]\nclients = []", "Orders!"),
             ("[orders.methods.Refund]\nclients = []", "package.Service/Method"),

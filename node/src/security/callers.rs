@@ -21,13 +21,14 @@ use outpost_proto::id::ModuleName;
 
 use super::{
     TrustError,
-    caller_policy::{AuthPolicy, PolicyDecision, PolicyError},
+    caller_policy::{AuthPolicy, CallKey, PolicyDecision, PolicyError},
     client::ClientIdentity,
     files::{ConfiguredFile, FileValue, Reloadable},
+    issuer_keys::IssuerKeys,
     tokens::{JwtError, JwtValidator},
 };
 use crate::{
-    config::{AuthMode, AuthSettings},
+    config::{AuthMode, AuthSettings, JwtSettings},
     machine::clock,
 };
 
@@ -94,6 +95,63 @@ impl CallingModule {
     }
 }
 
+/// The source of the keys that verify tokens.
+enum TokenKeys {
+    File(Arc<FileValue<JwtValidator>>),
+    Issuer(Arc<IssuerKeys>),
+}
+
+impl TokenKeys {
+    fn load(settings: &JwtSettings) -> Result<Self, TrustError> {
+        let Some(path) = settings.key_file() else {
+            return Ok(Self::Issuer(Arc::new(IssuerKeys::new(settings.clone()))));
+        };
+        let settings = settings.clone();
+        let keys = FileValue::load(vec![ConfiguredFile::new("auth.jwt.keys", path)], move |files, contents| {
+            JwtValidator::new(&contents[0], &settings).map_err(|problem| files[0].invalid(problem))
+        });
+        Ok(Self::File(Arc::new(keys?)))
+    }
+
+    fn check(&self, token: &str) -> Result<Arc<ClientIdentity>, JwtError> {
+        match self {
+            Self::File(keys) => keys.now().check(token, now()),
+            Self::Issuer(keys) => keys.validator().as_ref().ok_or(JwtError::Signature)?.check(token, now()),
+        }
+    }
+
+    fn reloadable(&self) -> Arc<dyn Reloadable> {
+        match self {
+            Self::File(keys) => Arc::clone(keys) as _,
+            Self::Issuer(keys) => Arc::clone(keys) as _,
+        }
+    }
+}
+
+/// The result of admitting a client's call.
+#[derive(Debug, Default)]
+pub(crate) struct ClientAccess {
+    /// The client's identity, or `None` if it is anonymous.
+    pub(crate) client: Option<Arc<ClientIdentity>>,
+    /// A check that the call still has to pass before it can be dispatched.
+    pub(crate) key_check: Option<Box<KeyCheck>>,
+}
+
+/// The part of a call's authorization that has to wait for its request, because it depends on the key (INV-29).
+#[derive(Debug)]
+pub(crate) struct KeyCheck {
+    policy: CallPolicy,
+    client: Option<Arc<ClientIdentity>>,
+}
+
+impl KeyCheck {
+    /// Checks that the policy allows the client to call the method with `key`.
+    pub(crate) fn check(&self, module: &ModuleName, path: &str, key: &[u8]) -> Result<(), CallDenial> {
+        let decision = self.policy.decide(module, path, self.client.as_deref(), CallKey::Known(key));
+        decision.map(drop).inspect_err(|denied| self.policy.record_denial(denied))
+    }
+}
+
 /// A cheaply cloneable handle that authorizes calls from clients and modules.
 ///
 /// By default, any client can call any public method.
@@ -103,7 +161,7 @@ pub(crate) struct CallPolicy(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     policy: Option<Arc<FileValue<AuthPolicy>>>,
-    tokens: Option<Arc<FileValue<JwtValidator>>>,
+    tokens: Option<TokenKeys>,
     mode: AuthMode,
     /// Keys of the audit warnings that have already been logged. Keys never contain client input, so the set is
     /// bounded.
@@ -138,24 +196,33 @@ impl CallPolicy {
                 Ok(policy)
             })
         });
-        let tokens = settings.jwt.clone().map(|tokens| {
-            FileValue::load(vec![ConfiguredFile::new("auth.jwt.keys", &tokens.keys)], move |files, contents| {
-                JwtValidator::new(&contents[0], &tokens).map_err(|problem| files[0].invalid(problem))
-            })
-        });
         let policy = policy.transpose()?.map(Arc::new);
-        let tokens = tokens.transpose()?.map(Arc::new);
+        let tokens = settings.jwt.as_ref().map(TokenKeys::load).transpose()?;
         Ok(Self(Arc::new(Inner { policy, tokens, mode: settings.mode, ..Inner::default() })))
     }
 
     /// Returns the files to watch for changes.
     pub(crate) fn watched_files(&self) -> impl Iterator<Item = Arc<dyn Reloadable>> {
         let policy = self.0.policy.clone().map(|policy| policy as Arc<dyn Reloadable>);
-        policy.into_iter().chain(self.0.tokens.clone().map(|tokens| tokens as Arc<dyn Reloadable>))
+        policy.into_iter().chain(self.0.tokens.as_ref().map(TokenKeys::reloadable))
     }
 
-    /// Authenticates a client and checks that it is allowed to call a public method. Returns `None` for an anonymous
-    /// client.
+    /// Returns the token keys if they are fetched from the issuer. The caller must load them and keep them fresh.
+    pub(crate) fn issuer_keys(&self) -> Option<&Arc<IssuerKeys>> {
+        match &self.0.tokens {
+            Some(TokenKeys::Issuer(keys)) => Some(keys),
+            Some(TokenKeys::File(_)) | None => None,
+        }
+    }
+
+    /// Returns a future to wait for before admitting a request, if the key of its token is being fetched.
+    pub(crate) fn fetch_token_key(&self, headers: &HeaderMap) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.issuer_keys()?.fetch_key_for(bearer(headers).ok()??)
+    }
+
+    /// Authenticates a client and checks that it is allowed to call a public method.
+    ///
+    /// `key` is either absent or pending. In the latter case, the result can include a [`KeyCheck`].
     ///
     /// # Errors
     /// Returns an error if the token or certificate is invalid, or if the policy denies the call.
@@ -165,10 +232,14 @@ impl CallPolicy {
         path: &str,
         headers: &HeaderMap,
         peer_cert: Option<&ClientCertificate>,
-    ) -> Result<Option<Arc<ClientIdentity>>, CallDenial> {
+        key: CallKey<'_>,
+    ) -> Result<ClientAccess, CallDenial> {
         let admitted = self.client(headers, peer_cert).and_then(|client| {
-            self.allows(module, path, client.as_deref())?;
-            Ok(client)
+            let mut key_check = None;
+            if self.decide(module, path, client.as_deref(), key)? == PolicyDecision::DependsOnKey {
+                key_check = Some(Box::new(KeyCheck { policy: self.clone(), client: client.clone() }));
+            }
+            Ok(ClientAccess { client, key_check })
         });
         if let Err(denied) = &admitted {
             self.record_denial(denied);
@@ -225,22 +296,32 @@ impl CallPolicy {
     fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<ClientIdentity>>, JwtError> {
         let Some(tokens) = &self.0.tokens else { return Ok(None) };
         let Some(token) = bearer(headers)? else { return Ok(None) };
-        tokens.now().check(token, now()).map(Some)
+        tokens.check(token).map(Some)
     }
 
-    /// Checks whether the policy allows a client to call a public method.
-    fn allows(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> Result<(), CallDenial> {
-        let Some(policy) = &self.0.policy else { return Ok(()) };
-        let verdict = policy.now().client(module, path, client);
-        let denial = match verdict {
-            PolicyDecision::Allowed => return Ok(()),
+    /// Evaluates the policy for a client's call to a public method. Returns an error if it must not proceed.
+    fn decide(
+        &self,
+        module: &ModuleName,
+        path: &str,
+        client: Option<&ClientIdentity>,
+        key: CallKey<'_>,
+    ) -> Result<PolicyDecision, CallDenial> {
+        let Some(policy) = &self.0.policy else { return Ok(PolicyDecision::Allowed) };
+        let decision = policy.now().client(module, path, client, key);
+        let denied = |reason| CallDenial::Client { module: module.clone(), reason };
+        let denial = match decision {
+            PolicyDecision::Allowed | PolicyDecision::DependsOnKey => return Ok(decision),
             PolicyDecision::Anonymous => CallDenial::Anonymous(module.clone()),
-            PolicyDecision::Denied => {
-                let reason = "denied by `auth.policy`";
-                CallDenial::Client { module: module.clone(), reason }
-            }
+            PolicyDecision::NotOwner if key == CallKey::Absent => denied(
+                "`auth.policy` only allows the owner of the key, which requires a sharded module and a method that takes \
+                 a single request with a key",
+            ),
+            PolicyDecision::NotOwner => denied("`auth.policy` only allows the owner of this key"),
+            PolicyDecision::Denied => denied("denied by `auth.policy`"),
         };
-        self.unless_audited(denial, path, |_| format!("{module} {verdict:?}"))
+        self.unless_audited(denial, path, |_| format!("{module} {decision:?}"))?;
+        Ok(decision)
     }
 
     /// Returns `true` if the policy is being enforced and denies all clients access to the method.

@@ -26,6 +26,14 @@ pub enum TrustError {
         /// Human-readable description of the problem.
         problem: String,
     },
+    /// The keys that verify clients' tokens could not be downloaded.
+    #[error("failed to fetch the signing keys of `{issuer}` (`auth.jwt`): {problem}")]
+    IssuerKeys {
+        /// The configured issuer.
+        issuer: String,
+        /// Human-readable description of the problem.
+        problem: String,
+    },
     /// No certificate could be derived from `cluster.secret`.
     #[error("{0}")]
     Secret(String),

@@ -34,12 +34,15 @@ const CERTIFICATE: &str = "external.MODULE.certificate";
 const KEY: &str = "external.MODULE.key";
 const TOKEN: &str = "external.MODULE.token_file";
 
-/// The system's root certificates, loaded on first use.
-static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    Arc::new(roots)
-});
+/// Returns the system's root certificates, which are read from disk on first use.
+pub(super) async fn system_roots() -> io::Result<Arc<RootCertStore>> {
+    static ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        Arc::new(roots)
+    });
+    disk::blocking(|| Arc::clone(&ROOTS)).await.map_err(|error| io::Error::other(error.to_string()))
+}
 
 /// The credentials for one external module. By default, the system CAs are trusted and no certificate or token is sent.
 #[derive(Debug, Clone, Default)]
@@ -97,12 +100,7 @@ impl ExternalTrust {
         }
         let roots = match &credentials.roots {
             Some(roots) => Arc::clone(roots),
-            None => {
-                // Loading the system CAs reads from disk on first use.
-                disk::blocking(|| Arc::clone(&SYSTEM_ROOTS))
-                    .await
-                    .map_err(|error| io::Error::other(error.to_string()))?
-            }
+            None => system_roots().await?,
         };
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
         let config =

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Map, Number, Value};
 
-use super::client::{ClientIdentity, Token};
+use super::client::{ClientIdentity, MAX_IDENTITY_SIZE, Token};
 use crate::config::{JwtSettings, TokenAlgorithm};
 
 /// Maximum number of keys in a JWK Set.
@@ -33,8 +33,6 @@ const MAX_KEYS: usize = 64;
 const MAX_KEYS_TRIED: usize = 4;
 /// Capacity of the cache of validated tokens.
 const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(10_000).expect("the capacity is nonzero");
-/// Maximum combined size of a token's issuer, subject and scopes, in bytes. These are attached to every call.
-const MAX_IDENTITY_SIZE: usize = 2 << 10;
 
 /// Validates JWTs against the configured keys, issuer and audiences.
 pub(crate) struct JwtValidator {
@@ -44,6 +42,8 @@ pub(crate) struct JwtValidator {
     algorithms: Vec<Algorithm>,
     leeway: Duration,
     scopes_claim: String,
+    /// The claims that are passed on to modules, or `None` for all of them.
+    claims: Option<Vec<String>>,
     /// Cache of validated tokens, keyed by hash.
     cache: Mutex<LruCache<blake3::Hash, ValidToken>>,
 }
@@ -87,7 +87,7 @@ pub(crate) enum JwtError {
     Malformed,
     #[error("token signature algorithm is not allowed by `auth.jwt.algorithms`")]
     Algorithm,
-    #[error("token signature does not match any key in `auth.jwt.keys`")]
+    #[error("token signature does not match any of the issuer's keys (`auth.jwt.keys`)")]
     Signature,
     #[error("token issuer does not match `auth.jwt.issuer`")]
     Issuer,
@@ -99,7 +99,7 @@ pub(crate) enum JwtError {
     NotYetValid,
     #[error("token has missing or invalid claims; `iss`, `sub`, `aud` and `exp` are required")]
     Claims,
-    #[error("token issuer, subject and scopes exceed the combined limit of 2 KiB")]
+    #[error("token claims exceed the limit of 8 KiB; list the ones that modules need in `auth.jwt.claims`")]
     TooLong,
 }
 
@@ -123,8 +123,6 @@ struct Claims {
     aud: Audience,
     exp: Number,
     nbf: Option<Number>,
-    #[serde(flatten)]
-    others: Map<String, Value>,
 }
 
 /// The `aud` claim, which can be either a single string or an array (RFC 7519, section 4.1.3).
@@ -197,6 +195,7 @@ impl JwtValidator {
             algorithms,
             leeway: settings.leeway.get(),
             scopes_claim: settings.scopes_claim.clone(),
+            claims: settings.claims.clone(),
             cache: Mutex::new(LruCache::new(CACHE_CAPACITY)),
         })
     }
@@ -221,6 +220,12 @@ impl JwtValidator {
         Ok(client)
     }
 
+    /// Returns `true` if a token names a signing key that is not in the set, so that a newer set might validate it.
+    pub(crate) fn lacks_key_for(&self, token: &str) -> bool {
+        let Ok(header) = Header::of(token) else { return false };
+        self.algorithms.contains(&header.alg) && !self.keys.iter().any(|key| key.fits(&header))
+    }
+
     /// Verifies the signature and all claims except the validity period.
     fn verify(&self, token: &str) -> Result<ValidToken, JwtError> {
         let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
@@ -238,7 +243,8 @@ impl JwtValidator {
     }
 
     /// Validates the claims of a token whose signature has been verified.
-    fn read(&self, Claims { iss, sub, aud, exp, nbf, others }: Claims) -> Result<ValidToken, JwtError> {
+    fn read(&self, mut claims: Map<String, Value>) -> Result<ValidToken, JwtError> {
+        let Claims { iss, sub, aud, exp, nbf } = Claims::deserialize(&claims).map_err(|_| JwtError::Claims)?;
         if iss != self.issuer {
             return Err(JwtError::Issuer);
         }
@@ -250,18 +256,20 @@ impl JwtValidator {
             return Err(JwtError::Audience);
         }
         let times = ValidityPeriod { expires: seconds(exp)?, not_before: nbf.map_or(Ok(0.0), seconds)? };
-        let scopes: Vec<String> = match others.get(&self.scopes_claim) {
+        let scopes: Vec<String> = match claims.get(&self.scopes_claim) {
             // Scopes are space-separated (RFC 8693, section 4.2).
             Some(Value::String(scopes)) => scopes.split_ascii_whitespace().map(ToOwned::to_owned).collect(),
             Some(Value::Array(scopes)) => scopes.iter().filter_map(Value::as_str).map(ToOwned::to_owned).collect(),
             _ => Vec::new(),
         };
-        // Account for the Protobuf tag and length of each scope.
-        let length: usize = scopes.iter().map(|scope| scope.len() + 2).sum::<usize>() + iss.len() + sub.len();
-        if length > MAX_IDENTITY_SIZE {
+        if let Some(selected) = &self.claims {
+            claims.retain(|name, _| selected.contains(name));
+        }
+        let client = ClientIdentity::new(None, Some(Token::verified(iss, sub, scopes, claims)));
+        if client.encoded().len() > MAX_IDENTITY_SIZE {
             return Err(JwtError::TooLong);
         }
-        Ok((times, Arc::new(ClientIdentity::new(None, Some(Token::new(iss, sub, scopes))))))
+        Ok((times, Arc::new(client)))
     }
 }
 

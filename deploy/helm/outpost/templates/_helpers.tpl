@@ -187,7 +187,7 @@ Returns a non-empty string if JWT validation is enabled, meaning that any of its
 */}}
 {{- define "outpost.jwtEnabled" -}}
 {{- with .Values.auth.jwt -}}
-{{- if or .issuer .audiences .keys.configMapName -}}yes{{- end -}}
+{{- if or .issuer .audiences .keys.configMapName .keys.url -}}yes{{- end -}}
 {{- end -}}
 {{- end -}}
 

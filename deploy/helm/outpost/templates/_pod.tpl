@@ -164,8 +164,10 @@ spec:
         {{- end }}
         {{- if $jwtEnabled }}
         {{- with $values.auth.jwt }}
+        {{- if or .keys.configMapName .keys.url }}
         - name: OUTPOST_AUTH__JWT__KEYS
-          value: /etc/outpost/token-keys/keys.json
+          value: {{ .keys.url | default "/etc/outpost/token-keys/keys.json" | quote }}
+        {{- end }}
         - name: OUTPOST_AUTH__JWT__ISSUER
           value: {{ .issuer | quote }}
         - name: OUTPOST_AUTH__JWT__AUDIENCES
@@ -319,7 +321,7 @@ spec:
           mountPath: /etc/outpost/auth
           readOnly: true
         {{- end }}
-        {{- if $jwtEnabled }}
+        {{- if $values.auth.jwt.keys.configMapName }}
         - name: token-keys
           mountPath: /etc/outpost/token-keys
           readOnly: true
@@ -398,7 +400,7 @@ spec:
       configMap:
         name: {{ $fullname }}-auth
     {{- end }}
-    {{- if $jwtEnabled }}
+    {{- if $values.auth.jwt.keys.configMapName }}
     - name: token-keys
       configMap:
         name: {{ $values.auth.jwt.keys.configMapName | quote }}

@@ -76,13 +76,13 @@
 {{- if not $jwt.audiences -}}
 {{- fail (printf "auth.jwt.audiences is required for JWT validation; set it to the accepted `aud` claims, for example [%s]" $fullname) -}}
 {{- end -}}
-{{- if not $jwt.keys.configMapName -}}
-{{- fail (printf "auth.jwt.keys.configMapName is required for JWT validation. To create a ConfigMap from the issuer's JWK Set, run:\n\n  kubectl create configmap %s-issuer -n %s --from-file=%s=keys.json" $fullname .Release.Namespace $jwt.keys.key) -}}
+{{- if and $jwt.keys.configMapName $jwt.keys.url -}}
+{{- fail "auth.jwt.keys.url and auth.jwt.keys.configMapName cannot both be set; remove one of them" -}}
 {{- end -}}
 {{- end -}}
 {{- if not (include "outpost.jwtEnabled" .) -}}
-{{- with include "outpost.findPolicyClient" (list $values.auth.policy (list "token" "scope")) -}}
-{{- fail (printf "auth.policy allows %s, but JWT validation is not configured; set auth.jwt.issuer, auth.jwt.audiences and auth.jwt.keys.configMapName" .) -}}
+{{- with include "outpost.findPolicyClient" (list $values.auth.policy (list "token" "scope" "owner" "tenant")) -}}
+{{- fail (printf "auth.policy allows %s, but JWT validation is not configured; set auth.jwt.issuer and auth.jwt.audiences" .) -}}
 {{- end -}}
 {{- end -}}
 {{- if not $clientCA.secretName -}}

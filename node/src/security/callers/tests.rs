@@ -22,7 +22,7 @@ fn load(dir: &Path, policy: &str, mode: AuthMode) -> (CallPolicy, Issuer) {
     let issuer = Issuer::new("1");
     fs::write(dir.join("keys.json"), json!({ "keys": [issuer.jwk()] }).to_string()).unwrap();
     fs::write(dir.join("policy.toml"), policy).unwrap();
-    let tokens = crate::config::JwtSettings { keys: dir.join("keys.json"), ..settings() };
+    let tokens = JwtSettings { keys: dir.join("keys.json").display().to_string(), ..settings() };
     let callers = AuthSettings { policy: Some(dir.join("policy.toml")), mode, jwt: Some(tokens) };
     (CallPolicy::load(&callers, known(), true).unwrap(), issuer)
 }
@@ -30,6 +30,15 @@ fn load(dir: &Path, policy: &str, mode: AuthMode) -> (CallPolicy, Issuer) {
 fn headers(authorization: &[&str]) -> HeaderMap {
     let value = |value: &&str| (header::AUTHORIZATION, HeaderValue::from_str(value).unwrap());
     authorization.iter().map(value).collect()
+}
+
+fn allows(
+    policy: &CallPolicy,
+    module: &ModuleName,
+    path: &str,
+    client: Option<&ClientIdentity>,
+) -> Result<(), CallDenial> {
+    policy.decide(module, path, client, CallKey::Absent).map(drop)
 }
 
 /// Returns a token that expires far in the future.
@@ -74,10 +83,10 @@ fn policy_restricts_only_listed_modules() {
     let (policy, issuer) = load(dir.path(), text, AuthMode::Enforce);
     let alice = policy.client(&headers(&[&format!("Bearer {}", good(&issuer))]), None).unwrap();
     let path = "/shop.v1.X/Y";
-    assert_eq!(policy.allows(&module("orders"), path, None), Err(CallDenial::Anonymous(module("orders"))));
-    assert_eq!(policy.allows(&module("orders"), path, alice.as_deref()), Ok(()));
-    assert_eq!(policy.allows(&module("cart"), path, None), Ok(()));
-    assert!(policy.allows(&module("payment"), path, alice.as_deref()).is_err());
+    assert_eq!(allows(&policy, &module("orders"), path, None), Err(CallDenial::Anonymous(module("orders"))));
+    assert_eq!(allows(&policy, &module("orders"), path, alice.as_deref()), Ok(()));
+    assert_eq!(allows(&policy, &module("cart"), path, None), Ok(()));
+    assert!(allows(&policy, &module("payment"), path, alice.as_deref()).is_err());
     assert_eq!(["orders", "cart", "payment"].map(|name| policy.is_closed(&module(name), path)), [false, false, true]);
 }
 
@@ -87,7 +96,7 @@ fn audit_mode_denies_nothing() {
     let text = "[orders]\nclients = []\nmodules = []";
     let (policy, _) = load(dir.path(), text, AuthMode::Audit);
     assert_eq!(policy.client(&headers(&["Bearer nonsense"]), None), Ok(None));
-    assert_eq!(policy.allows(&module("orders"), "/shop.v1.Orders/Get", None), Ok(()));
+    assert_eq!(allows(&policy, &module("orders"), "/shop.v1.Orders/Get", None), Ok(()));
     assert_eq!(policy.authorize_module(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     assert_eq!(policy.undeclared(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
     assert!(!policy.is_closed(&module("orders"), "/shop.v1.Orders/Get"));

@@ -1,5 +1,3 @@
-use std::path::PathBuf;
-
 use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::json;
 
@@ -32,7 +30,9 @@ impl Issuer {
 
 pub(in crate::security) fn settings() -> JwtSettings {
     JwtSettings {
-        keys: PathBuf::new(),
+        keys: String::new(),
+        allow_plaintext: false,
+        claims: None,
         issuer: "https://id.example".to_owned(),
         audiences: vec!["shop".to_owned(), "shop-test".to_owned()],
         algorithms: vec![TokenAlgorithm::ES256, TokenAlgorithm::RS256],
@@ -59,6 +59,20 @@ pub(in crate::security) fn claims(changes: &Value) -> Value {
         }
     }
     claims
+}
+
+#[test]
+fn selecting_claims_makes_a_large_token_fit() {
+    let issuer = Issuer::new("1");
+    let token = issuer.token(&claims(&json!({"tenant": "acme", "groups": ["g".repeat(MAX_IDENTITY_SIZE)]})));
+    let check = |claims| {
+        JwtValidator::new(&set(&[issuer.jwk()]), &JwtSettings { claims, ..settings() }).unwrap().check(&token, NOW)
+    };
+    assert_eq!(check(None), Err(JwtError::TooLong));
+    let client = check(Some(vec!["tenant".to_owned()])).unwrap();
+    let token = client.token().unwrap();
+    assert_eq!((token.claim("tenant"), token.claim::<Value>("exp")), (Some(json!("acme")), None));
+    assert_eq!((token.subject(), token.scopes().len()), ("alice", 2));
 }
 
 #[test]
@@ -92,7 +106,7 @@ fn tokens_with_invalid_claims_are_rejected() {
         (json!({ "exp": "never" }), JwtError::Claims),
         (json!({ "exp": 999_970 }), JwtError::Expired),
         (json!({ "nbf": 1_000_031 }), JwtError::NotYetValid),
-        (json!({ "scope": "s".repeat(3000) }), JwtError::TooLong),
+        (json!({ "scope": "s".repeat(MAX_IDENTITY_SIZE) }), JwtError::TooLong),
     ] {
         assert_eq!(tokens.check(&issuer.token(&claims(&changes)), NOW), Err(expected), "{changes}");
     }

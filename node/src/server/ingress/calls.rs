@@ -23,6 +23,7 @@ use crate::{
         cancellation::{CallCanceller, InFlight, OnceSignal},
         fast_path::{self, page::WebCall},
         incoming::IncomingCall,
+        shard::key_field::ShardLookup,
         slot::Slot,
         table::ServiceTable,
         upload::Upload,
@@ -38,7 +39,7 @@ use crate::{
     },
     executor::{CallTask, StreamExecutor, StreamPlacement},
     observe::stats::CallSource,
-    security::{CallDenial, CallPolicy, ClientCertificate, ClientIdentity},
+    security::{CallDenial, CallPolicy, ClientAccess, ClientCertificate, ClientIdentity, caller_policy::CallKey},
 };
 
 /// Maximum size of an error that is sent in response headers. Larger errors are sent in trailers, because nginx rejects
@@ -70,7 +71,7 @@ pub(super) struct CallRouter {
 pub(super) struct AdmittedCall {
     slot: Arc<Slot>,
     method: MethodDelivery,
-    client: Option<Arc<ClientIdentity>>,
+    access: ClientAccess,
     upload: Upload,
 }
 
@@ -116,28 +117,39 @@ impl CallRouter {
         }
     }
 
-    /// Checks a client call against the header size limit and the authorization policy, and returns the client's
-    /// identity if it is authenticated.
-    fn client(
-        &self,
-        slot: &Slot,
-        method: MethodDelivery,
-        request: &Request<Body>,
-    ) -> Result<Option<Arc<ClientIdentity>>, CallError> {
+    /// Checks a client call against the header size limit and the authorization policy.
+    fn client(&self, slot: &Slot, method: MethodDelivery, request: &Request<Body>) -> Result<ClientAccess, CallError> {
         let size = headers::size(request.headers());
         if size > self.max_headers {
             return Err(CallError::HeadersTooLarge { size, max: self.max_headers });
         }
         // Built-in services (health and, if enabled, reflection) do not require authorization.
         if slot.is_built_in() {
-            return Ok(None);
+            return Ok(ClientAccess::default());
         }
         let path = request.uri().path();
         // Web modules are always public.
         if !slot.service.is_web && (method.internal || !slot.module_info().public.contains(path)) {
             return Err(self.reject_private(slot, method, path));
         }
-        self.authorize(slot, path, request)
+        // Only the first message of a stream is routed, so the later ones could name other keys.
+        let lookup = slot.router().and_then(|router| router.methods.get(path));
+        let has_one_key = method.single_request && matches!(lookup, Some(ShardLookup::Key(_)));
+        self.authorize(slot, path, request, if has_one_key { CallKey::Pending } else { CallKey::Absent })
+    }
+
+    /// Returns a future to wait for before admitting a request, if the key that signed its token is being fetched.
+    ///
+    /// After a key rotation, such a token is valid although we cannot verify it yet. Anyone can send one, so a request
+    /// only waits if its headers fit within the node's memory limit.
+    pub(super) fn fetch_token_key(&self, headers: &HeaderMap) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let fetch = self.policy.fetch_token_key(headers)?;
+        let size = headers::size(headers);
+        if size > self.max_headers {
+            return None;
+        }
+        let reservation = self.intake.as_ref()?.reserve_head(size)?;
+        Some(fetch.map(move |()| drop(reservation)))
     }
 
     /// Builds the error for a client call to a non-public method (INV-16).
@@ -164,9 +176,10 @@ impl CallRouter {
         slot: &Slot,
         path: &str,
         request: &Request<Body>,
-    ) -> Result<Option<Arc<ClientIdentity>>, CallError> {
+        key: CallKey<'_>,
+    ) -> Result<ClientAccess, CallError> {
         let certificate = request.extensions().get::<ClientCertificate>();
-        Ok(self.policy.admit(slot.module(), path, request.headers(), certificate)?)
+        Ok(self.policy.admit(slot.module(), path, request.headers(), certificate, key)?)
     }
 
     /// Tries to admit a bodyless web request to the fast path. `path` is the gRPC method path that represents the
@@ -189,8 +202,8 @@ impl CallRouter {
         let Some(reservation) = self.intake.as_ref().and_then(|intake| intake.reserve_head(size)) else {
             return Ok(None);
         };
-        let client = match self.authorize(slot, path.path(), request) {
-            Ok(client) => client,
+        let client = match self.authorize(slot, path.path(), request, CallKey::Absent) {
+            Ok(access) => access.client,
             Err(error) => return Err(self.refusal(slot, path.path(), error)),
         };
         Ok(Some(WebCall {
@@ -251,7 +264,7 @@ impl CallRouter {
     ) -> Result<AdmittedCall, CallError> {
         let is_client = self.callers == CallerKind::Clients;
         let method = slot.service.deliveries.of(request.uri().path());
-        let client = if is_client { self.client(slot, method, request)? } else { None };
+        let access = if is_client { self.client(slot, method, request)? } else { ClientAccess::default() };
         if self.refusing.is_set() && !slot.is_built_in() {
             return Err(CallError::ModuleStopped { module: slot.module().clone(), epoch: slot.epoch() });
         }
@@ -264,7 +277,7 @@ impl CallRouter {
             }
             _ => Upload::Trusted,
         };
-        Ok(AdmittedCall { slot: Arc::clone(slot), method, client, upload })
+        Ok(AdmittedCall { slot: Arc::clone(slot), method, access, upload })
     }
 
     /// Converts a rejection into a status, and records it in the metrics if the caller is a client.
@@ -299,7 +312,7 @@ impl CallRouter {
     /// Serves a call that has already been admitted.
     pub(super) fn serve(
         &self,
-        AdmittedCall { slot, method, client, mut upload }: AdmittedCall,
+        AdmittedCall { slot, method, access: ClientAccess { client, key_check }, mut upload }: AdmittedCall,
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
         CallPeer { canceller, requester }: CallPeer,
@@ -341,6 +354,7 @@ impl CallRouter {
             observation: None,
             arrival,
             client: held,
+            key_check,
             in_flight: Some(in_flight),
             task,
             first_attempt: None,

@@ -302,13 +302,29 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
                 self.streams.turn().skip();
                 request.extensions_mut().insert(self.streams.clone());
             }
-            return self.respond(request);
+            return self.respond(request, Some(&self.streams));
         }
         // Write coalescing gains nothing on HTTP/1.1, which handles one request at a time. An upgraded socket also
         // outlives the loop that flushes the writes.
         if version < Version::HTTP_2 {
             self.streams.turn().skip();
         }
+        if let Some(fetch) = self.frontend.calls.fetch_token_key(request.headers()) {
+            // By the time the keys arrive, the stream has its own task and can no longer be placed on the connection's.
+            let service = self.clone();
+            return Box::pin(fetch.then(move |()| service.serve_client(request, None)));
+        }
+        self.serve_client(request, Some(&self.streams))
+    }
+}
+
+impl<I: Clone + Send + Sync + 'static> ConnectionService<I> {
+    /// Serves a client's request. `streams` is the connection's executor, unless it has already spawned the stream.
+    fn serve_client(
+        &self,
+        request: Request<ReceivedBody>,
+        streams: Option<&StreamExecutor>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         let (mut request, progress) = early_response::watch(request);
         let is_head = request.method() == Method::HEAD;
         let exchange = ClientExchange { progress, connection: Arc::clone(&self.web_client.activity), is_head };
@@ -324,7 +340,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             }));
         }
         request.extensions_mut().insert(self.info.clone());
-        self.respond(request).map_ok(|response| exchange.finish(response)).boxed()
+        self.respond(request, streams).map_ok(|response| exchange.finish(response)).boxed()
     }
 }
 
@@ -358,7 +374,11 @@ impl<I> ConnectionService<I> {
         if self.frontend.is_api(request.uri().path()) { None } else { Some((web_ingress, site)) }
     }
 
-    fn respond(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+    fn respond(
+        &self,
+        request: Request<Body>,
+        streams: Option<&StreamExecutor>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         // For forwarded calls, the origin was already checked by the node that the browser connected to.
         if self.frontend.callers() == CallerKind::Clients
             && let Err(refusal) = self.frontend.origins.check_call(&request)
@@ -367,9 +387,7 @@ impl<I> ConnectionService<I> {
         }
         match (kind(&request), &self.frontend.web) {
             (RequestProtocol::Grpc, _) if request.method() != Method::POST => Box::pin(ready(Ok(not_post()))),
-            (RequestProtocol::Grpc, _) => {
-                self.frontend.calls.call(request, Some(&self.streams), self.web_client.peer.clone())
-            }
+            (RequestProtocol::Grpc, _) => self.frontend.calls.call(request, streams, self.web_client.peer.clone()),
             (RequestProtocol::Web, Some(web)) => {
                 let calls = self.frontend.calls.clone();
                 let peer = self.web_client.peer.clone();

@@ -1,0 +1,116 @@
+//! Downloads a small document over HTTPS, such as a JWK Set.
+//!
+//! A general-purpose client would add its dependencies to every application, and would bypass the `machine` layer.
+
+use std::{io, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::select_ok;
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::sleep,
+};
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{ClientConfig, crypto::aws_lc_rs, pki_types::ServerName},
+};
+use url::{Host, Position, Url};
+
+use super::external_trust::system_roots;
+use crate::machine::{TcpStream, net::lookup_host};
+
+const MAX_BODY_SIZE: usize = 1 << 20;
+/// Head start that a connection attempt has over the one for the next address (RFC 8305, section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// Error returned when a document cannot be downloaded.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GetError {
+    #[error("not a valid https:// URL")]
+    InvalidUrl,
+    #[error("refusing to fetch keys over plain HTTP; use an https:// URL, or set `auth.jwt.allow_plaintext`")]
+    Plaintext,
+    #[error("failed to connect: {0}")]
+    Connect(#[from] io::Error),
+    #[error("TLS handshake failed: {0}; to trust a private CA, set SSL_CERT_FILE")]
+    Tls(io::Error),
+    #[error("request failed: {0}")]
+    Http(#[from] hyper::Error),
+    #[error("the server responded with {0}")]
+    Status(StatusCode),
+    #[error("the server redirected to {0:?}; redirects are not followed")]
+    Redirect(http::HeaderValue),
+    #[error("failed to read the response body: {0}")]
+    Body(String),
+}
+
+/// Returns the body of the document at `url`. Plain HTTP is only used for loopback hosts, unless it is allowed.
+///
+/// The caller must set a timeout. This function is cancel safe.
+pub(super) async fn get(url: &str, allow_plaintext: bool) -> Result<Bytes, GetError> {
+    let url = Url::parse(url).map_err(|_| GetError::InvalidUrl)?;
+    let (name, is_loopback) = match url.host().ok_or(GetError::InvalidUrl)? {
+        Host::Domain(name) => (name.to_owned(), name == "localhost"),
+        Host::Ipv4(address) => (address.to_string(), address.is_loopback()),
+        Host::Ipv6(address) => (address.to_string(), address.is_loopback()),
+    };
+    match url.scheme() {
+        "https" => {
+            let name = ServerName::try_from(name).map_err(|_| GetError::InvalidUrl)?;
+            let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+            let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+            let config = config.with_root_certificates(system_roots().await?).with_no_client_auth();
+            let stream = TlsConnector::from(Arc::new(config)).connect(name, connect(&url).await?).await;
+            request(stream.map_err(GetError::Tls)?, &url).await
+        }
+        "http" if is_loopback || allow_plaintext => request(connect(&url).await?, &url).await,
+        "http" => Err(GetError::Plaintext),
+        _ => Err(GetError::InvalidUrl),
+    }
+}
+
+/// Connects to the first of the host's addresses that responds.
+async fn connect(url: &Url) -> io::Result<TcpStream> {
+    let host = format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
+    let mut attempts = Vec::new();
+    for (number, address) in (0..).zip(lookup_host(host.as_str()).await?) {
+        attempts.push(Box::pin(async move {
+            sleep(ATTEMPT_DELAY * number).await;
+            TcpStream::connect(address).await
+        }));
+    }
+    if attempts.is_empty() {
+        return Err(io::Error::other("the host has no addresses"));
+    }
+    Ok(select_ok(attempts).await?.0)
+}
+
+async fn request(stream: impl AsyncRead + AsyncWrite + Unpin, url: &Url) -> Result<Bytes, GetError> {
+    let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
+        .header(header::HOST, &url[Position::BeforeHost..Position::AfterPort])
+        .header(header::ACCEPT, "application/json, application/jwk-set+json")
+        .header(header::USER_AGENT, concat!("outpost/", env!("CARGO_PKG_VERSION")))
+        .body(Empty::<Bytes>::new())
+        .map_err(|_| GetError::InvalidUrl)?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let exchange = async {
+        let response = sender.send_request(request).await?;
+        match (response.status(), response.headers().get(header::LOCATION)) {
+            (StatusCode::OK, _) => {}
+            (status, Some(target)) if status.is_redirection() => return Err(GetError::Redirect(target.clone())),
+            (status, _) => return Err(GetError::Status(status)),
+        }
+        let body = Limited::new(response.into_body(), MAX_BODY_SIZE).collect().await;
+        Ok(body.map_err(|error| GetError::Body(error.to_string()))?.to_bytes())
+    };
+    // The connection can close cleanly before the buffered response has been read, so only its failure ends the wait.
+    tokio::select! {
+        biased;
+        result = exchange => result,
+        Err(error) = connection => Err(error.into()),
+    }
+}
