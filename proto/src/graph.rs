@@ -63,7 +63,7 @@ impl Edge {
 pub struct CallStats {
     /// Total call rate.
     pub calls_per_second: f64,
-    /// Rate of calls that completed with a status other than `OK`.
+    /// Rate of calls that failed, not counting rejected requests such as `NOT_FOUND`.
     pub errors_per_second: f64,
     /// Rate of calls that were sent to another node.
     pub remote_per_second: f64,

@@ -19,6 +19,8 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -158,6 +160,7 @@ def browse(stack, shop, pictures):
     page.keyboard.press("g")
     expect(page.locator(".graph .remote", has_text="checkout → payment")).to_contain_text("/s")
     expect(page.locator(".graph .local", has_text="checkout → pricing")).to_contain_text("~")
+    check(page.locator(".graph").evaluate("it => it.parentNode.scrollWidth <= it.parentNode.clientWidth"), "the graph fits the window")
     check(screenshot("graph", "dark") != light, "the page supports dark mode")
     page.keyboard.type("/payment\n")
     expect(page.locator(".graph a")).to_have_count(3)
@@ -245,6 +248,23 @@ class Auctions:
 
     def call(self, method, **request):
         self.run("call", "--internal", f"auctions.v1.Auction/{method}", json.dumps(request))
+
+
+def browse_overview(stack, auctions):
+    _, url, page = open_dashboard(stack, auctions.cli, *auctions.flags("read"))
+    page.goto(url)
+    step("the cluster page shows open sockets, and the next run of each job")
+    expect(page.locator(".nodes")).to_contain_text("0 open sockets")
+    stack.enter_context(urllib.request.urlopen("http://127.0.0.1:27100/live"))
+    expect(page.locator(".nodes")).to_contain_text("1 open socket")
+    expect(page.locator("#jobs tbody tr")).to_contain_text(re.compile(r"nightly.*specials.*\d{4}-\d\d-\d\d \d\d:\d\d"))
+
+    step("a 404 is not shown as an error")
+    page.get_by_role("table").get_by_role("link", name="site", exact=True).click()
+    with contextlib.suppress(urllib.error.HTTPError):
+        urllib.request.urlopen("http://127.0.0.1:27100/lots/missing")
+    expect(page.locator("td.quiet", has_text="NOT_FOUND").first).to_be_visible()
+    expect(page.locator(".bad", has_text="NOT_FOUND")).to_have_count(0)
 
 
 def browse_entities(stack, auctions, pictures):
@@ -468,6 +488,8 @@ def main():
             return measure(stack, arguments.built / "outpost", arguments.measure, arguments.pictures)
         with contextlib.ExitStack() as first:
             auctions = Auctions(first, arguments.built, Path(directory))
+            with contextlib.ExitStack() as browser:
+                browse_overview(browser, auctions)
             if not arguments.queues:
                 with contextlib.ExitStack() as browser:
                     browse_entities(browser, auctions, arguments.pictures)

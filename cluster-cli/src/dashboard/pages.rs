@@ -60,7 +60,7 @@ pub(super) fn cluster(snapshot @ ClusterSnapshot { cluster, rates, .. }: &Cluste
         .filter(|(_, profile)| profile.attributable_time() > 0.0);
     let nodes = cluster.nodes.iter().filter(|it| it.state != "left" && !cluster.crashed.contains(&it.name)).map(|it| {
         json!({"name": it.name, "state": it.state, "role": it.role, "cordoned": it.cordoned, "version": it.version,
-            "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name)})
+            "modules": it.modules.len(), "cpu": rates.cpu.get(&it.name), "sockets": rates.sockets.get(&it.name)})
     });
     let modules = cluster.modules.iter().map(|it| {
         json!({"name": it.name, "kind": it.kind, "state": it.state, "hosts": hosts(it), "problems": problems(it), "profile": profiles.get(&*it.name)})
@@ -72,7 +72,19 @@ pub(super) fn cluster(snapshot @ ClusterSnapshot { cluster, rates, .. }: &Cluste
         "slowest": slowest.map(|(name, profile)| json!({"name": name, "explanation": explain(name, profile, rates)})),
         "nodes": nodes.collect::<Value>(),
         "modules": modules.collect::<Value>(),
+        "jobs": jobs(rates),
     })
+}
+
+/// Returns the cron jobs of all modules, with one entry for each node that has scheduled a job.
+fn jobs(rates: &TrafficRates) -> Vec<Value> {
+    let mut jobs = Vec::new();
+    for (node, module) in rates.supervised.values().flatten() {
+        for task in module.tasks.iter().filter(|task| task.is_job && task.next_run_ms > 0) {
+            jobs.push(json!({"module": module.name, "node": node, "task": task}));
+        }
+    }
+    jobs
 }
 
 pub(super) fn graph(snapshot: &ClusterSnapshot, program: &DescribeResponse) -> Value {
@@ -86,7 +98,8 @@ pub(super) fn module(snapshot @ ClusterSnapshot { rates, .. }: &ClusterSnapshot,
         rates.group_by(|it| (it.module == *name || it.from == *name).then_some((&it.module, &it.method, &it.from)));
     let calls = calls.into_iter().map(|((to, method, from), sum)| {
         let traced = rates.flows.iter().find(|it| it.method == *method && it.from == *from && !it.trace_id.is_empty());
-        json!({"from": from, "to": to, "method": method, "measured": sum.measured(), "errors": sum.errors(), "trace": traced.map(|it| &it.trace_id)})
+        json!({"from": from, "to": to, "method": method, "measured": sum.measured(), "errors": sum.errors(),
+            "rejections": sum.rejections(), "trace": traced.map(|it| &it.trace_id)})
     });
     let profile = profiles(rates).remove(&**name);
     json!({

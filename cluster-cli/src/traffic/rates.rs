@@ -10,12 +10,25 @@ use outpost_proto::{
     graph::{CallStats, Graph},
 };
 
+/// The codes with which a healthy module turns down a request, like an HTTP 404.
+const REJECTIONS: [&str; 7] = [
+    "INVALID_ARGUMENT",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "FAILED_PRECONDITION",
+    "OUT_OF_RANGE",
+    "PERMISSION_DENIED",
+    "UNAUTHENTICATED",
+];
+
 /// Call rates and resource usage of a cluster over a time window.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficRates {
     pub(crate) flows: Vec<CallFlow>,
     /// CPU utilization of each node, as a fraction of its available cores.
     pub(crate) cpu: BTreeMap<String, f64>,
+    /// Number of WebSockets and event streams that are open on each node.
+    pub(crate) sockets: BTreeMap<String, u64>,
     /// Supervision status of each module, with one entry for each node that reports on the module.
     pub(crate) supervised: BTreeMap<String, Vec<(String, SupervisedModule)>>,
     /// Mean network time of remote calls to each module, in seconds.
@@ -81,6 +94,7 @@ impl TrafficRates {
             }
             let cpu = node.cpu_us.saturating_sub(earlier.cpu_us) as f64 / window / f64::from(node.cores.max(1));
             rates.cpu.insert(node.name.clone(), cpu);
+            rates.sockets.insert(node.name.clone(), node.sockets);
             for module in &node.modules {
                 let old = earlier.modules.iter().find(|it| it.name == module.name);
                 let more = |count: fn(&SupervisedModule) -> u64| count(module).saturating_sub(old.map_or(0, count));
@@ -166,10 +180,19 @@ impl CallRates {
         (!self.buckets.is_empty()).then(|| self.busy / self.timed())
     }
 
-    /// Returns the error rates, keyed by status code name.
+    /// Returns the rates of calls that failed for a reason other than their request, keyed by status code name.
     pub(crate) fn errors(&self) -> BTreeMap<&'static str, f64> {
+        self.failures().filter(|(code, _)| !REJECTIONS.contains(code)).collect()
+    }
+
+    /// Returns the rates of calls that were rejected because of their request, keyed by status code name.
+    pub(crate) fn rejections(&self) -> BTreeMap<&'static str, f64> {
+        self.failures().filter(|(code, _)| REJECTIONS.contains(code)).collect()
+    }
+
+    fn failures(&self) -> impl Iterator<Item = (&'static str, f64)> {
         // Skip code 0, which is `OK`.
-        NAMES.into_iter().zip(self.codes).skip(1).filter(|(_, rate)| *rate > 0.0).collect()
+        NAMES.into_iter().zip(self.codes).skip(1).filter(|(_, rate)| *rate > 0.0)
     }
 
     /// Estimates a latency quantile by interpolating within a bucket, like Prometheus's `histogram_quantile`.
@@ -185,7 +208,7 @@ impl CallRates {
     pub(crate) fn measured(&self) -> CallStats {
         CallStats {
             calls_per_second: self.calls(),
-            errors_per_second: self.codes[1..].iter().sum(),
+            errors_per_second: self.errors().values().fold(0.0, |sum, rate| sum + rate),
             remote_per_second: self.remote,
             mean_seconds: self.mean(),
             p50_seconds: self.quantile(0.5),

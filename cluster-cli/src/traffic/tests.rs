@@ -51,6 +51,15 @@ fn rates_are_correct_for_running_new_and_restarted_nodes() {
 }
 
 #[test]
+fn not_found_is_a_rejection_and_not_an_error() {
+    let mut after = counters(1);
+    after.nodes[0].calls[0].codes = vec![0, 0, 0, 0, 0, 7];
+    let rates = TrafficRates::between(&TrafficResponse::default(), &after);
+    let sum = &rates.edges()[&("(clients)", "front")];
+    assert_eq!((sum.measured().errors_per_second, sum.rejections()), (0.0, [("NOT_FOUND", 7.0)].into()));
+}
+
+#[test]
 fn diagnosis_blames_the_callee_and_not_its_caller() {
     let rates = rates();
     let profiles = diagnosis::profiles(&rates);

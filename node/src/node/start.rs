@@ -182,6 +182,7 @@ impl<'a> Startup<'a> {
         // Start watching the files right away, since a bad one may prevent the node from joining until it is fixed.
         tasks.spawn(security::watch_files(watched_files.clone()).boxed());
         let intake = Intake::new(&settings.ingress);
+        let sockets = Arc::clone(modules.info.sockets.get_or_init(|| SocketTracker::new(settings.ingress.max_sockets)));
         let telemetry = Telemetry {
             info: Arc::clone(&modules.info),
             intake: intake.clone(),
@@ -204,7 +205,7 @@ impl<'a> Startup<'a> {
             telemetry: Arc::new(telemetry),
             own_metrics: Metrics::default(),
             topics: Arc::default(),
-            sockets: SocketTracker::new(settings.ingress.max_sockets),
+            sockets,
             phase: watch::Sender::new(NodePhase::Joining),
             admin_port,
             admin: None,

@@ -218,6 +218,7 @@ fn local_traffic(node_info: &NodeInfo) -> NodeTraffic {
         uptime_us: node_info.started.elapsed().as_micros() as u64,
         cpu_us: clock::cpu().as_micros() as u64,
         cores: *CORES,
+        sockets: node_info.sockets.get().map_or(0, |sockets| sockets.count() as u64),
         bounds_us: BOUNDS_US.into(),
         calls,
         served,

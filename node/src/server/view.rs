@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
-use super::ingress::IngressServer;
+use super::ingress::{IngressServer, web::sockets::SocketTracker};
 use crate::{
     call::module::ModuleInfo,
     consensus::{LeaseView, Log, leader},
@@ -42,6 +42,7 @@ pub(crate) struct NodeInfo {
     pub(crate) cluster: OnceLock<(String, SocketAddr)>,
     /// Status of the module instances hosted on this node.
     pub(crate) hosting: OnceLock<watch::Receiver<BTreeMap<ModuleName, InstanceReport>>>,
+    pub(crate) sockets: OnceLock<Arc<SocketTracker>>,
     pub(crate) stopping: OnceLock<()>,
     /// Set once this node has verified that it can read state written by the other program versions in the cluster.
     pub(crate) state_check_passed: OnceLock<()>,
@@ -93,6 +94,7 @@ impl NodeInfo {
             serving: OnceLock::new(),
             cluster: OnceLock::new(),
             hosting: OnceLock::new(),
+            sockets: OnceLock::new(),
             stopping: OnceLock::new(),
             state_check_passed: OnceLock::new(),
             unready: Mutex::default(),

@@ -1,6 +1,6 @@
 // The cluster page: current problems, the slowest module, module placement and node load.
 
-import { MAX_ROWS, bar, byName, count, statColumns, h, hosts, legend, link, problems, quiet, state, table } from "./view.js";
+import { MAX_ROWS, bar, byName, count, statColumns, h, hosts, legend, link, problems, quiet, state, table, time } from "./view.js";
 
 // Maximum number of per-node columns. Larger clusters get a single "Hosts" column instead.
 const MAX_NODE_COLUMNS = 8;
@@ -18,10 +18,23 @@ function slowest({ slowest, modules }) {
   return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.explanation.map((text) => h("p", {}, text)));
 }
 
-function node({ name, state: word, role, cordoned, version, modules, cpu }) {
+function node({ name, state: word, role, cordoned, version, modules, cpu, sockets }) {
   const load = cpu != null && [h("meter", { value: cpu, high: 0.7, "aria-label": "CPU" }), ` ${Math.round(cpu * 100)} % CPU`];
   const title = [h("strong", {}, name), " ", state(word), cordoned && [" ", state("cordoned")]];
-  return h("div", { class: "card" }, title, quiet(`${role}, ${count(modules, "module")}, version ${version}`), load);
+  return h("div", { class: "card" }, title, quiet(`${role}, ${count(modules, "module")}, version ${version}`), load, sockets != null && quiet(count(sockets, "open socket")));
+}
+
+function jobs(all) {
+  const columns = [
+    ["Job", (it) => it.task.name],
+    ["Module", (it) => link(it.module)],
+    ["Node", (it) => it.node],
+    ["Last run", (it) => (it.task.last_run_ms ? time(it.task.last_run_ms) : "–")],
+    ["Next run", (it) => time(it.task.next_run_ms)],
+    ["Last error", (it) => it.task.last_error, "bad"],
+  ];
+  const rows = all.toSorted((a, b) => a.task.next_run_ms - b.task.next_run_ms);
+  return h("section", { id: "jobs", hidden: all.length ? null : "" }, h("h2", {}, "Cron jobs"), table(columns, rows));
 }
 
 export function clusterPage(data, matches) {
@@ -48,6 +61,7 @@ export function clusterPage(data, matches) {
     quiet("Time spent in:", legend(), ". Values marked ~ are estimated by sampling direct calls. Streaming calls are not timed."),
     h("h2", {}, "Nodes"),
     h("div", { class: "nodes" }, nodes.map(node)),
+    jobs(data.jobs.filter((it) => matches(it.module) || matches(it.task.name))),
     h("section", { hidden: data.notes.length ? null : "" }, h("h2", {}, "Recent history"), data.notes.map((text) => quiet(text))),
   ];
 }

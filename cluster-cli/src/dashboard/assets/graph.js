@@ -5,7 +5,7 @@ import { calls, statColumns, h, hosts, href, link, quiet, rate, seconds, svg, ta
 
 // Maximum number of edges drawn in the diagram.
 const MAX_EDGES = 60;
-const [WIDTH, HEIGHT, COLUMN, LANE, GAP] = [150, 44, 340, 18, 14];
+const [WIDTH, HEIGHT, COLUMN, LANE, GAP] = [150, 44, 300, 18, 14];
 
 const load = (edge) => edge.measured?.calls_per_second ?? 0;
 
@@ -56,7 +56,7 @@ function arrow(edge, route) {
   const y = last.y + LANE * (last.before.indexOf(route.at(-2)) - (last.before.length - 1) / 2);
   const curves = route.slice(1).map((to, index) => {
     const [from, end] = [route[index], to === last ? y : to.y];
-    return `H${from.x + WIDTH} C${from.x + WIDTH + 40} ${from.y} ${to.x - 150} ${end} ${to.x - 110} ${end}`;
+    return `H${from.x + WIDTH} C${from.x + WIDTH + 28} ${from.y} ${to.x - 128} ${end} ${to.x - 100} ${end}`;
   });
   const d = `M${route[0].x + WIDTH} ${route[0].y} ${curves.join(" ")} H${last.x - 6}`;
   const label = { class: measured?.errors_per_second ? "label bad" : "label", x: last.x - 10, y: y - 5, "text-anchor": "end" };

@@ -7,13 +7,15 @@ import { bar, byName, count, events, statColumns, h, hosts, legend, link, proble
 const MAX_NODES = 10;
 
 const lines = (items) => items.map((item) => h("div", {}, item));
+const codes = (rates) => lines(Object.entries(rates).map(([code, calls]) => `${code} ${rate(calls)}/s`));
 
 function callTable(title, side, rows) {
   const columns = [
     ["Method", (it) => it.method],
     [title, (it) => link(it[side])],
     ...statColumns((it) => it.measured),
-    ["Errors", (it) => lines(Object.entries(it.errors).map(([code, errors]) => `${code} ${rate(errors)}/s`)), "bad"],
+    ["Errors", (it) => codes(it.errors), "bad"],
+    ["Rejected", (it) => codes(it.rejections), "quiet"],
     ["Slow trace", (it) => h("code", {}, it.trace ?? "–")],
   ];
   return table(columns, rows);
