@@ -5,5 +5,5 @@ fn main() -> Result<(), outpost_build::Error> {
     outpost_build::compile(&["proto/replies.proto"])?;
     outpost_build::compile(&["helpdesk/proto/app.proto"])?;
     outpost_build::compile(&["travel/proto/app.proto"])?;
-    outpost_build::compile(&["../../examples/hello/proto/hello.proto"])
+    outpost_build::compile(&["hello/proto/hello.proto"])
 }

@@ -19,7 +19,7 @@ fn guide_quotes_this_project_verbatim() {
     for (file, text) in [("src/main.rs", program), ("build.rs", include_str!("../build.rs"))] {
         // The guide omits the doc comment at the top of the file.
         let (_, shown) = text.split_once("\n\n").unwrap();
-        let guide = include_str!("../../../docs/guides/tonic.md");
+        let guide = include_str!("../../../../docs/guides/tonic.md");
         assert!(guide.contains(shown), "the tonic guide should quote `{file}` verbatim:\n{shown}");
     }
 }

@@ -1,0 +1,3 @@
+fn main() -> Result<(), outpost_build::Error> {
+    outpost_build::compile(&["proto/helpdesk.proto"])
+}
