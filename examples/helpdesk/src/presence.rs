@@ -1,4 +1,4 @@
-//! Who is looking at a ticket. This is only kept in memory, since the pages report again within seconds.
+//! Tracks the viewers of each ticket. The module keeps them in memory, because open pages report every few seconds.
 
 use outpost::{StateClass, Token, prelude::*};
 
