@@ -1,27 +1,27 @@
 //! Generates the test services.
 
 fn main() -> Result<(), outpost_build::Error> {
-    outpost_build::compile(&["proto/kinds/v1/kinds.proto"])?;
-    outpost_build::compile(&["proto/keyed/v1/keyed.proto"])?;
-    outpost_build::compile(&["proto/inventory/v1/inventory.proto"])?;
-    outpost_build::compile(&["proto/cards/v1/cards.proto"])?;
-    outpost_build::compile(&["proto/post/v1/post.proto"])?;
-    outpost_build::compile(&["proto/rooms/v1/rooms.proto"])?;
-    outpost_build::compile(&["proto/rollout/v1/rollout.proto"])?;
-    outpost_build::compile(&["proto/errand/v1/errand.proto"])?;
-    outpost_build::compile(&["proto/script/v1/script.proto"])?;
-    outpost_build::compile(&["proto/library/v1/library.proto"])?;
-    outpost_build::compile(&["proto/store/v1/store.proto"])?;
-    outpost_build::compile(&["proto/delivery/v1/delivery.proto"])?;
-    outpost_build::compile(&["proto/steps/v1/steps.proto"])?;
-    outpost_build::compile(&["proto/trips/v1/trips.proto"])?;
-    outpost_build::compile(&["proto/notes/v1/notes.proto"])?;
+    builder().compile(&["proto/kinds/v1/kinds.proto"])?;
+    builder().compile(&["proto/keyed/v1/keyed.proto"])?;
+    builder().compile(&["proto/inventory/v1/inventory.proto"])?;
+    builder().compile(&["proto/cards/v1/cards.proto"])?;
+    builder().compile(&["proto/post/v1/post.proto"])?;
+    builder().compile(&["proto/rooms/v1/rooms.proto"])?;
+    builder().compile(&["proto/rollout/v1/rollout.proto"])?;
+    builder().compile(&["proto/errand/v1/errand.proto"])?;
+    builder().compile(&["proto/script/v1/script.proto"])?;
+    builder().compile(&["proto/library/v1/library.proto"])?;
+    builder().compile(&["proto/store/v1/store.proto"])?;
+    builder().compile(&["proto/delivery/v1/delivery.proto"])?;
+    builder().compile(&["proto/steps/v1/steps.proto"])?;
+    builder().compile(&["proto/trips/v1/trips.proto"])?;
+    builder().compile(&["proto/notes/v1/notes.proto"])?;
     compile_release("next", "proto/trips/next/trips.proto")?;
     compile_sagas()?;
-    outpost_build::compile(&["proto/awkward/type/v1/awkward.proto"])?;
-    outpost_build::configure().include("proto").handle_suffix("Port").compile(&["names.proto"])?;
+    builder().compile(&["proto/awkward/type/v1/awkward.proto"])?;
+    builder().include("proto").handle_suffix("Port").compile(&["names.proto"])?;
     // Checks that tonic and prost options also apply to the generated handles.
-    outpost_build::configure()
+    builder()
         .include("proto")
         .tonic(|tonic| tonic.bytes(".").use_arc_self(true).generate_default_stubs(true))
         .prost(|prost| {
@@ -32,7 +32,7 @@ fn main() -> Result<(), outpost_build::Error> {
 
 /// Generates both versions of the saga application.
 fn compile_sagas() -> Result<(), outpost_build::Error> {
-    outpost_build::compile(&["proto/saga/common/common.proto", "proto/saga/v1/saga.proto"])?;
+    builder().compile(&["proto/saga/common/common.proto", "proto/saga/v1/saga.proto"])?;
     compile_release("previous", "proto/saga/previous/saga.proto")
 }
 
@@ -41,5 +41,10 @@ fn compile_release(dir: &str, file: &str) -> Result<(), outpost_build::Error> {
     let out_dir = std::env::var_os("OUT_DIR").ok_or(outpost_build::Error::NoOutDir)?;
     let path = std::path::Path::new(&out_dir).join(dir);
     std::fs::create_dir_all(&path).map_err(|error| outpost_build::Error::Output { path: path.clone(), error })?;
-    outpost_build::configure().out_dir(path).compile(&[file])
+    builder().out_dir(path).compile(&[file])
+}
+
+/// Returns a builder that also generates tonic's clients, which the tests use to call nodes from the outside.
+fn builder() -> outpost_build::Builder {
+    outpost_build::configure().with_clients()
 }

@@ -7,12 +7,14 @@ use std::{
     path::PathBuf,
 };
 
+use bytes::Bytes;
 use comfy_table::{Table, presets};
 use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
 use outpost_json::{Mapping, WriteOptions};
+use outpost_proto::codec::BytesCodec;
 use prost_reflect::{MessageDescriptor, MethodDescriptor, ServiceDescriptor};
 use serde_json::json;
 use tokio::{io::AsyncReadExt as _, sync::oneshot, time::Instant};
@@ -24,7 +26,6 @@ use tonic::{
 use crate::{
     address::Address,
     args::call::{CallArgs, CallOutput},
-    codec::BytesCodec,
     connect::{self, AdminTarget, connect},
     describe,
     error::CliError,
@@ -300,7 +301,8 @@ async fn responses(
         .map_err(|error| Status::internal(format!("method name is not a valid URI path: {error}")))?;
     let mapping = Mapping::new(&method.output());
     let options = WriteOptions { emit_defaults: args.emit_defaults, omit_invalid: true };
-    let mut responses = grpc.streaming(request, uri, BytesCodec).await?.into_inner();
+    let mut responses =
+        grpc.streaming(request.map(|messages| messages.map(Bytes::from)), uri, BytesCodec).await?.into_inner();
     let mut count = 0_usize;
     while let Some(message) = responses.message().await? {
         let text = mapping.write(&message, options).map_err(CliError::NotJson)?;

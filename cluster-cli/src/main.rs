@@ -45,7 +45,6 @@ mod args;
 mod ask;
 mod ca;
 mod call;
-mod codec;
 mod compat;
 mod connect;
 mod context;

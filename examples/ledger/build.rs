@@ -1,5 +1,5 @@
 //! Generates the protobuf messages, servers and handles. `protoc` is not required.
 
 fn main() -> Result<(), outpost_build::Error> {
-    outpost_build::compile(&["proto/ledger.proto"])
+    outpost_build::configure().with_clients().compile(&["proto/ledger.proto"])
 }

@@ -1,7 +1,7 @@
 //! Generates messages, servers and handles from the shop's `.proto` files. `protoc` is not required.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    outpost_build::compile(&[
+    outpost_build::configure().with_clients().compile(&[
         "proto/shop/state/v1/state.proto",
         "proto/shop/v1/cart.proto",
         "proto/shop/v1/catalog.proto",

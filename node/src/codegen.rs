@@ -8,15 +8,21 @@ pub use inventory;
 pub use outpost_proto::v1::Reply as ReplyMessage;
 pub use serde;
 
+/// The return type of a method of tonic's service trait.
+pub type CallResult<T> = Result<tonic::Response<T>, tonic::Status>;
+
 pub use crate::{
     call::route::{Route, box_stream},
     context::{
         descriptors::ServiceDescriptors,
         direct_response::{BoxStream, CallFuture},
     },
-    entity::{EntityServer, EntityService, GeneratedServers, HasMethod},
+    entity::{EntityServer, EntityService, GeneratedServers, HasMethod, read_entity, write_entity},
     host::{
-        encoded::{EncodedFuture, EncodedService, call_encoded, unknown_method},
+        encoded::{
+            EncodedFuture, EncodedService, ServerSettings, call_encoded, serve_unary, serve_unimplemented,
+            unknown_method,
+        },
         local::Direct,
     },
     module::{DirectAccess, Limits, built},

@@ -10,6 +10,8 @@
 //! compatible, because consecutive releases run side by side during a rolling upgrade.
 
 pub mod audit;
+#[cfg(feature = "grpc")]
+pub mod codec;
 pub mod codes;
 pub mod compat;
 pub mod delivery;

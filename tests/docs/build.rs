@@ -1,9 +1,9 @@
 //! Generates the services that examples in the documentation use.
 
 fn main() -> Result<(), outpost_build::Error> {
-    outpost_build::compile(&["../../cluster-cli/template/proto/app.proto"])?;
+    outpost_build::configure().with_clients().compile(&["../../cluster-cli/template/proto/app.proto"])?;
     outpost_build::compile(&["proto/replies.proto"])?;
     outpost_build::compile(&["helpdesk/proto/app.proto"])?;
     outpost_build::compile(&["travel/proto/app.proto"])?;
-    outpost_build::compile(&["hello/proto/hello.proto"])
+    outpost_build::configure().with_clients().compile(&["hello/proto/hello.proto"])
 }

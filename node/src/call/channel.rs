@@ -25,6 +25,7 @@ use crate::{
         requester::Requester,
     },
     observe::stats::{CallSource, Locality},
+    util::Opaque,
 };
 
 /// An in-process transport for tonic clients.
@@ -49,7 +50,7 @@ use crate::{
 /// ```
 #[derive(Debug, Clone)]
 pub struct Channel {
-    table: Arc<ServiceTable>,
+    table: Opaque<ServiceTable>,
     from: Option<Arc<DeclaredCalls>>,
     /// Whether the channel delivers calls from an outbox. These calls skip the dependency check, because they were
     /// checked when they were saved and the current version may declare different dependencies.
@@ -65,7 +66,7 @@ pub(crate) struct DeclaredCalls {
 
 impl Channel {
     pub(crate) fn new(table: Arc<ServiceTable>) -> Self {
-        Self { table, from: None, is_outbox: false }
+        Self { table: table.into(), from: None, is_outbox: false }
     }
 
     /// Creates a channel that makes calls on behalf of a module.
@@ -83,8 +84,8 @@ impl Channel {
 
     /// Returns a channel that delivers stored calls as if they came from `module`.
     pub(crate) fn on_behalf_of(&self, module: ModuleName) -> Self {
-        Self::of_module(Arc::new(DeclaredCalls { module, calls: BTreeSet::new() }), Arc::clone(&self.table))
-            .for_outbox()
+        let from = Arc::new(DeclaredCalls { module, calls: BTreeSet::new() });
+        Self { table: self.table.clone(), from: Some(from), is_outbox: false }.for_outbox()
     }
 
     /// Checks that `path` belongs to a known service and that the channel's owner is allowed to call it.

@@ -38,7 +38,6 @@ use outpost_proto::{
     options::MethodDelivery,
     v1::Delivery,
 };
-use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
@@ -55,7 +54,7 @@ use crate::{
     context::{
         CallContext,
         arrival::ForwardedContext,
-        message::{PREFIX, Request, message_of},
+        message::{AnyMessage, PREFIX, Request, message_of},
         requester::Requester,
     },
     executor::StreamPlacement,
@@ -146,15 +145,15 @@ impl<'a> FastPath<'a> {
     pub(crate) async fn call(
         &self,
         path: &'static str,
-        request: &tonic::Request<impl Message>,
+        request: &tonic::Request<Box<dyn AnyMessage>>,
         location: &CallLocation,
     ) -> Result<Attempt, Status> {
         let fields = request.metadata().as_ref();
-        if request.get_ref().encoded_len() > Lane::Bulk.max_size() - PREFIX || !frame::fits(fields) {
+        if request.get_ref().size() > Lane::Bulk.max_size() - PREFIX || !frame::fits(fields) {
             return Ok(NOT_SENT);
         }
         let call = EncodedCall::with(
-            request.get_ref(),
+            &**request.get_ref(),
             &self.head(Bytes::from_static(path.as_bytes()), fields, Requester::default()),
         );
         self.send_call(call, Requester::default(), location).await

@@ -18,10 +18,11 @@ use std::{
 };
 
 use arc_swap::Guard;
+use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::uri::PathAndQuery;
 use outpost_proto::{id::ModuleName, shard::AsKey, v1::Delivery};
-use prost::Message;
+use prost::{DecodeError, Message};
 use tokio::time::Instant;
 use tonic::{
     Code, Extensions, Request, Response, Status, codec::Codec, codegen::tokio_stream::Stream, metadata::MetadataMap,
@@ -45,7 +46,7 @@ use crate::{
         direct_response::{BoxStream, CallFuture, strip_reserved},
         error::{CallError, cause},
         headers,
-        message::PREFIX,
+        message::{AnyMessage, PREFIX, decode_error},
         origin::CallOrigin,
         trace::{TRACEPARENT, Trace},
     },
@@ -60,6 +61,9 @@ use transport::{HandleTransport, SlotTransport, TransportKind};
 
 /// A pointer to a method of a service's local trait.
 pub(crate) type Method<L, Req, Res> = for<'a> fn(&'a L, Req) -> CallFuture<'a, Res>;
+
+/// Decodes a response message into a variable of the caller.
+type Decode<'a> = dyn FnMut(Bytes) -> Result<(), DecodeError> + Send + 'a;
 
 /// Boxes a response stream. This allocates once per call, not once per message.
 pub fn box_stream<T>(stream: impl Stream<Item = Result<T, Status>> + Send + 'static) -> BoxStream<T> {
@@ -357,9 +361,7 @@ impl HandleCall<'_> {
         self.leave(CallOrigin::Part);
     }
 
-    /// Makes a unary call through a tonic client.
-    ///
-    /// This is used if the module is on another node, is wrapped in an interceptor, or has not started yet.
+    /// Makes a unary call through a tonic client, with any codec.
     ///
     /// # Errors
     ///
@@ -389,23 +391,19 @@ impl HandleCall<'_> {
     /// # Errors
     ///
     /// Returns the same errors as [`HandleCall::unary`].
-    pub fn message<'c, L, Req, Res, C>(
+    pub fn message<'c, L, Req, Res>(
         &'c self,
         mut request: Request<Req>,
-        codec: C,
         method: Method<L, Request<Req>, Res>,
     ) -> BoxFuture<'c, Result<Response<Res>, Status>>
     where
         L: ?Sized + Send + Sync + 'static,
-        Req: Message + Default + 'static,
+        Req: Message + 'static,
         Res: Message + Default + 'static,
-        C: Codec<Encode = Req, Decode = Res> + Send + 'static,
     {
-        if chain::is_output_held() {
-            return self.unary(request, codec);
-        }
         if let SlotTarget::Local(local) = &**self.target
             && local.has_budget()
+            && !chain::is_output_held()
             && let Some(service) = local.local_trait::<L>()
         {
             return Box::pin(async move {
@@ -414,32 +412,63 @@ impl HandleCall<'_> {
                 let whole =
                     BufferedRequest { headers: request.metadata_mut().as_mut(), extensions: &mut extensions, size };
                 // If the instance did not admit the call, let the general path locate the module.
-                let Some(execution) = self.admit(local, whole).await? else { return self.unary(request, codec).await };
+                let Some(execution) = self.admit(local, whole).await? else { return self.encoded(request).await };
                 *request.extensions_mut() = extensions;
                 let service = Arc::clone(service);
                 let work = Box::pin(async move { Ok(method(&service, request).await?.map(budgeted::erase)) });
                 Ok(self.run(execution, work).await?.map(budgeted::restore))
             });
         }
+        self.encoded(request)
+    }
+
+    /// Makes a unary call with prost messages that are always encoded, even if the module is local.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`HandleCall::unary`].
+    pub fn encoded<Req, Res>(&self, request: Request<Req>) -> BoxFuture<'_, Result<Response<Res>, Status>>
+    where
+        Req: Message + 'static,
+        Res: Message + Default + 'static,
+    {
+        let request = request.map(|message| Box::new(message) as Box<dyn AnyMessage>);
         Box::pin(async move {
-            let Some(fast_path) = self.fast_path() else { return self.message_via(self.via(), request, codec).await };
-            let mut recorder = self.send(request.metadata_mut());
-            let result =
-                deadline::within(self.deadline, pin!(fast_path.call(self.path, &request, recorder.location()))).await;
-            let Ok(Attempt::Message(fields, body)) = result else {
-                return self.message_via(self.take_over(recorder, result), request, codec).await;
-            };
-            // Report decode errors with the same status as tonic's client.
-            let message = Res::decode(body.slice(PREFIX..)).map_err(|error| Status::internal(error.to_string()));
-            let code = message.as_ref().map_or_else(Status::code, |_| Code::Ok);
-            self.slot.succeeded(&mut recorder, code, fast_path.delivery != Delivery::Once);
-            self.outcome(code);
-            Ok(Response::from_parts(MetadataMap::from_headers(fields), message?, Extensions::default()))
+            let mut message = Res::default();
+            let metadata = self.call_encoded(request, &mut |encoded| message.merge(encoded)).await?;
+            Ok(Response::from_parts(metadata, message, Extensions::default()))
         })
+    }
+
+    /// Passes the encoded response to `decode`, and returns its metadata.
+    ///
+    /// The message types are erased so that this code is compiled only once instead of once per method.
+    async fn call_encoded(
+        &self,
+        mut request: Request<Box<dyn AnyMessage>>,
+        decode: &mut Decode<'_>,
+    ) -> Result<MetadataMap, Status> {
+        let Some(fast_path) = self.fast_path() else { return self.message_via(self.via(), request, decode).await };
+        let mut recorder = self.send(request.metadata_mut());
+        let result =
+            deadline::within(self.deadline, pin!(fast_path.call(self.path, &request, recorder.location()))).await;
+        let Ok(Attempt::Message(fields, body)) = result else {
+            return self.message_via(self.take_over(recorder, result), request, decode).await;
+        };
+        let decoded = decode(body.slice(PREFIX..)).map_err(decode_error);
+        let code = decoded.as_ref().map_or_else(Status::code, |()| Code::Ok);
+        self.slot.succeeded(&mut recorder, code, fast_path.delivery != Delivery::Once);
+        self.outcome(code);
+        decoded?;
+        Ok(MetadataMap::from_headers(fields))
     }
 
     fn fast_path(&self) -> Option<FastPath<'_>> {
         let SlotTarget::HostSet(hosts) = &**self.target else { return None };
+        // Only the general path waits for the calling entity's commit.
+        if chain::is_output_held() {
+            return None;
+        }
         FastPath::to(self.slot, hosts, self.slot.service.deliveries.of(self.path), self.context)
     }
 
@@ -472,20 +501,18 @@ impl HandleCall<'_> {
     }
 
     /// Makes a unary call on the general path. The future is boxed to keep the fast path's future small.
-    fn message_via<'c, Req, Res, C>(
+    fn message_via<'c>(
         &'c self,
         via: TransportKind,
-        request: Request<Req>,
-        codec: C,
-    ) -> BoxFuture<'c, Result<Response<Res>, Status>>
-    where
-        Req: Message + Default + 'static,
-        Res: Message + Default + 'static,
-        C: Codec<Encode = Req, Decode = Res> + Send + 'static,
-    {
-        Box::pin(
-            self.over_wire(via, request, None, move |transport, request| transport.message(self.path, request, codec)),
-        )
+        request: Request<Box<dyn AnyMessage>>,
+        decode: &'c mut Decode<'_>,
+    ) -> BoxFuture<'c, Result<MetadataMap, Status>> {
+        let response = self.over_wire(via, request, None, move |transport, request| async move {
+            let (metadata, message, extensions) = transport.message(self.path, request).await?.into_parts();
+            decode(message).map_err(decode_error)?;
+            Ok(Response::from_parts(metadata, (), extensions))
+        });
+        Box::pin(response.map_ok(|response| response.into_parts().0))
     }
 
     fn local_stream<T>(&self, stream: BoxStream<T>) -> StreamSource<T> {

@@ -120,13 +120,43 @@ pub(crate) fn append(read: &mut Bytes, data: Bytes) {
     *read = both.freeze();
 }
 
+/// A dyn-compatible version of [`prost::Message`], so that code which only encodes a message is compiled once.
+pub(crate) trait AnyMessage: Send + Sync {
+    /// Returns the length of the encoded message in bytes.
+    fn size(&self) -> usize;
+
+    /// Appends the encoded message to `out`.
+    fn write_to(&self, out: &mut Vec<u8>);
+
+    fn encoded(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.size());
+        self.write_to(&mut out);
+        out
+    }
+}
+
+impl<M: prost::Message> AnyMessage for M {
+    fn size(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn write_to(&self, out: &mut Vec<u8>) {
+        self.encode_raw(out);
+    }
+}
+
 /// Encodes a message with its gRPC prefix.
-pub(crate) fn prefixed(message: &impl prost::Message) -> Bytes {
-    let length = message.encoded_len();
+pub(crate) fn prefixed(message: &dyn AnyMessage) -> Bytes {
+    let length = message.size();
     let mut bytes = Vec::with_capacity(PREFIX + length);
     put_prefix(length, &mut bytes);
-    message.encode(&mut bytes).expect("encoding into a `Vec` cannot fail");
+    message.write_to(&mut bytes);
     bytes.into()
+}
+
+/// Returns the status with which tonic reports a message that cannot be decoded.
+pub(crate) fn decode_error(error: prost::DecodeError) -> Status {
+    Status::internal(error.to_string())
 }
 
 /// Returns the size of the first message in `bytes`, including its prefix, or `None` if the prefix is incomplete.

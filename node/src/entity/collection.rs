@@ -20,7 +20,7 @@ use crate::{
         Module,
         data::{CollectionDefinition, StateType},
     },
-    state::json,
+    state::{format::StateFormat, json},
     store::{batch::RowValue, range_read::RangeRow},
 };
 
@@ -201,7 +201,7 @@ fn decode<P: IndexValue, V: CollectionValue>(
     value: &RowValue,
 ) -> Result<(P, V), EntityError> {
     let position = ordered::decode(position).ok_or_else(|| EntityError::PositionType(ordered::describe::<P>()))?;
-    Ok((position, versions.read_known_fields(value.version, &value.json)?))
+    Ok((position, versions.read_known_fields(value.version, StateFormat::Json, &value.json)?))
 }
 
 impl<T: 'static, V: CollectionValue> Collection<T, u64, V> {

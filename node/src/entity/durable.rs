@@ -1,13 +1,13 @@
 //! [`Durable`] and [`DurableMap`], which provide persistent state to ordinary services.
 
-use std::sync::Arc;
+use std::{marker::PhantomData, sync::Arc};
 
 use futures_util::FutureExt as _;
 use outpost_proto::shard::{AsKey, Key};
 use tonic::Status;
 
 use super::{
-    entities::{Entities, state_factory},
+    entities::{EntityOptions, state_factory},
     live::EntityRuntime,
     table::EntityCell,
     transaction::{DedupeRecords, EntityTransaction, commits},
@@ -18,6 +18,7 @@ use crate::{
     call::shard::key_field,
     context::chain::{self, EntityFrame},
     module::{FactoryInputs, Parameter, Requirements, StateParameter},
+    util::Opaque,
 };
 
 /// Key under which the value of a [`Durable`] is stored.
@@ -61,7 +62,7 @@ pub struct Durable<T>(DurableMap<T>);
 /// Add a `DurableMap<T>` parameter to a module's factory to obtain one. Doing so makes the module durable. This type is
 /// cheap to clone, and all clones refer to the same map.
 ///
-/// Use this type when [`Entities`] is not a good fit, for example because the service has streaming methods or computes
+/// Use this type when [`Entities`](super::Entities) is not a good fit, for example because the service has streaming methods or computes
 /// its keys instead of reading them from the request.
 ///
 /// Every key maps to `T::default()` until it is first updated. In a sharded module, each shard can only access the
@@ -83,7 +84,7 @@ pub struct Durable<T>(DurableMap<T>);
 /// }
 /// ```
 #[derive(Debug)]
-pub struct DurableMap<T>(pub(super) Arc<EntityRuntime<T>>);
+pub struct DurableMap<T>(pub(super) Opaque<EntityRuntime>, PhantomData<fn() -> T>);
 
 impl<T: EntityState> Durable<T> {
     /// Calls `f` with a reference to the committed value and returns the result.
@@ -167,11 +168,11 @@ impl<T: EntityState> DurableMap<T> {
             && self.0.is_loaded(loaded)
             && self.0.is_committed(&cell)
         {
-            return Ok(f(&entity.state));
+            return Ok(f(entity.downcast_ref::<T>()));
         }
         let mut locked = self.0.lock(&cell).await?;
         self.0.load(&cell, &mut locked).await?;
-        Ok(f(&locked.as_ref().expect("the entity was loaded above").state))
+        Ok(f(locked.as_ref().expect("the entity was loaded above").downcast_ref::<T>()))
     }
 
     /// Modifies the value for `key` with `edit` and waits for the change to be committed.
@@ -235,7 +236,7 @@ impl<T: EntityState> DurableMap<T> {
         let mut transaction = self.0.begin(&cell).boxed().await?;
         // The frame collects the broadcasts that `edit` sends, so that they can be held back until the commit.
         let mut frame = EntityFrame::new("", cell.key.clone(), None);
-        let result = EntityFrame::enter(&mut frame, || edit(&mut transaction.entity));
+        let result = EntityFrame::enter(&mut frame, || edit(transaction.entity.downcast_mut()));
         if !commits(&result) {
             return result;
         }
@@ -261,12 +262,13 @@ impl<T: EntityState> DurableMap<T> {
     pub async fn remove(&self, key: &(impl AsKey + ?Sized)) -> Result<(), Status> {
         let cell = self.cell(Key::new(key)).await?;
         let locked = self.0.lock(&cell).await?;
-        let transaction = EntityTransaction::replace(&self.0, &cell, locked, Entity::empty(cell.key.clone()));
+        let transaction =
+            EntityTransaction::replace(&self.0, &cell, locked, self.0.table.codec.empty(cell.key.clone()));
         let transaction = transaction.boxed().await?;
         Ok(transaction.commit(DedupeRecords::default(), Vec::new()).boxed().await?)
     }
 
-    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<EntityCell<T>>, Status>> + Send {
+    fn cell(&self, key: Key) -> impl Future<Output = Result<Arc<EntityCell>, Status>> + Send {
         async move {
             if self.0.storage.as_ref().is_some_and(|storage| storage.rows.reset_count().is_none()) {
                 return Err(Status::failed_precondition(NOT_ACTIVATED));
@@ -290,7 +292,7 @@ impl<T: EntityState> Parameter for DurableMap<T> {
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        Self(Entities::take(inputs).start())
+        Self(EntityOptions::take(inputs).start().into(), PhantomData)
     }
 }
 
@@ -306,7 +308,7 @@ impl<T: EntityState> Parameter for Durable<T> {
 
 impl<T> Clone for DurableMap<T> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self(self.0.clone(), PhantomData)
     }
 }
 

@@ -1,14 +1,14 @@
 //! The [`Entities`] factory parameter, which gives a module per-key state.
 
-use std::{any::TypeId, fmt, sync::Arc, time::Duration};
+use std::{any::TypeId, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use outpost_placement::StateClass;
 use tokio::sync::Mutex;
 
 use super::{
-    import, live::EntityRuntime, memory::NodeMemory, model::VisibleModels, storage::EntityStorage, table::EntityTable,
-    value::EntityState, versions::Versions,
+    erased::StateCodec, import, live::EntityRuntime, memory::NodeMemory, model::VisibleModels, storage::EntityStorage,
+    table::EntityTable, value::EntityState, versions::Versions,
 };
 use crate::{
     broadcast::hub::BroadcastHub,
@@ -16,6 +16,7 @@ use crate::{
     module::{Context, FactoryInputs, Module, Parameter, Requirements, RestartPolicy, StateFactory, StateParameter},
     state::snapshot::{ErasedState, State},
     store::shard_store::ShardStore,
+    util::Opaque,
 };
 
 /// A collection of entities (virtual actors), each identified by a key and holding a state of type `T`.
@@ -49,7 +50,13 @@ use crate::{
 /// let module = Module::new("counter", new).sharded(Shards::default()).durable();
 /// ```
 pub struct Entities<T> {
-    table: State<EntityTable<T>>,
+    options: EntityOptions,
+    _state: PhantomData<fn() -> T>,
+}
+
+/// Everything that is needed to start an [`EntityRuntime`].
+pub(super) struct EntityOptions {
+    table: State<EntityTable>,
     context: Context,
     class: StateClass,
     /// The shard's view of the node's store, if the module is durable.
@@ -69,14 +76,18 @@ const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Returns a [`StateFactory`] that creates an empty entity table for each instance.
 pub(super) fn state_factory<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateFactory {
-    let described = versions.clone();
-    let erased = Arc::new(versions.clone());
+    erased_state_factory(parameter, TypeId::of::<T>(), Arc::new(versions))
+}
+
+fn erased_state_factory(parameter: StateParameter, state_type: TypeId, codec: Arc<dyn StateCodec>) -> StateFactory {
+    let described = Arc::clone(&codec);
     let schema = Arc::new(move || Some(described.schema().clone()));
+    let table_codec = Arc::clone(&codec);
     let make = Arc::new(move || {
-        let table = Arc::new(EntityTable::new(versions.clone(), parameter));
+        let table = Arc::new(EntityTable::new(Arc::clone(&table_codec), parameter));
         ErasedState::of(Arc::clone(&table), Some(table))
     });
-    StateFactory { parameter, entity_type: Some(TypeId::of::<T>()), versions: Some(erased), make, schema }
+    StateFactory { parameter, entity_type: Some(state_type), versions: Some(codec), make, schema }
 }
 
 impl Module {
@@ -100,24 +111,7 @@ impl<T: EntityState> Parameter for Entities<T> {
     }
 
     fn take(inputs: &mut FactoryInputs) -> Self {
-        let table: State<EntityTable<T>> = State::take(inputs);
-        if inputs.rows.is_some() {
-            table.become_cache();
-        }
-        Self {
-            table,
-            context: inputs.context.clone(),
-            class: inputs.class,
-            rows: inputs.rows.clone(),
-            dispatcher: Dispatcher::of(inputs),
-            topics: Arc::clone(&inputs.topics),
-            store_timeout: Duration::from_secs(10),
-            idle: inputs.rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT),
-            memory: 256 << 20,
-            max_wait: Duration::from_secs(5),
-            max_loads: 256,
-            reminder_rate: 1000,
-        }
+        Self { options: EntityOptions::take(inputs), _state: PhantomData }
     }
 }
 
@@ -127,8 +121,9 @@ impl<T: EntityState> Entities<T> {
     /// A save that times out may still be committed. The next call reloads the entity from the store and sees the
     /// actual outcome.
     #[must_use]
-    pub fn store_timeout(self, limit: Duration) -> Self {
-        Self { store_timeout: limit, ..self }
+    pub fn store_timeout(mut self, limit: Duration) -> Self {
+        self.options.store_timeout = limit;
+        self
     }
 
     /// Sets how long an entity can go without being called before it is evicted from memory.
@@ -141,8 +136,9 @@ impl<T: EntityState> Entities<T> {
     /// In any other module, eviction **discards the entity's state**, which is useful for short-lived data such as
     /// sessions. For this reason there is no timeout by default, and entities with pending reminders are never evicted.
     #[must_use]
-    pub fn idle_timeout(self, after: Duration) -> Self {
-        Self { idle: Some(after), ..self }
+    pub fn idle_timeout(mut self, after: Duration) -> Self {
+        self.options.idle = Some(after);
+        self
     }
 
     /// Sets the maximum amount of memory used by the module's entities on each node, in bytes. Defaults to 256 MiB.
@@ -161,8 +157,9 @@ impl<T: EntityState> Entities<T> {
     ///
     /// A shard that is moved to the node keeps all of its entities, even if that exceeds the limit.
     #[must_use]
-    pub fn memory_limit(self, bytes: u64) -> Self {
-        Self { memory: bytes, ..self }
+    pub fn memory_limit(mut self, bytes: u64) -> Self {
+        self.options.memory = bytes;
+        self
     }
 
     /// Sets how long a call waits for a busy entity or for a free load slot. Defaults to 5 seconds.
@@ -170,16 +167,18 @@ impl<T: EntityState> Entities<T> {
     /// A call that times out fails with `ABORTED` if it was waiting for the entity, or with `RESOURCE_EXHAUSTED` if it
     /// was waiting for a [load slot](Self::max_loads).
     #[must_use]
-    pub fn max_wait(self, wait: Duration) -> Self {
-        Self { max_wait: wait, ..self }
+    pub fn max_wait(mut self, wait: Duration) -> Self {
+        self.options.max_wait = wait;
+        self
     }
 
     /// Sets the maximum number of entities that are loaded from the store concurrently. Defaults to 256.
     ///
     /// The limit is shared by all of the module's shards on a node. A value of 0 is treated as 1.
     #[must_use]
-    pub fn max_loads(self, loads: u16) -> Self {
-        Self { max_loads: loads.max(1), ..self }
+    pub fn max_loads(mut self, loads: u16) -> Self {
+        self.options.max_loads = loads.max(1);
+        self
     }
 
     /// Sets the maximum number of reminders fired per second. Defaults to 1,000.
@@ -187,8 +186,9 @@ impl<T: EntityState> Entities<T> {
     /// The limit is shared by all of the module's shards on a node, and reminders that exceed it are delayed. A value
     /// of 0 is treated as 1.
     #[must_use]
-    pub fn reminder_rate(self, per_second: u32) -> Self {
-        Self { reminder_rate: per_second.max(1), ..self }
+    pub fn reminder_rate(mut self, per_second: u32) -> Self {
+        self.options.reminder_rate = per_second.max(1);
+        self
     }
 
     /// Creates a service that dispatches each call to `methods`, along with the entity for the call's key.
@@ -196,11 +196,35 @@ impl<T: EntityState> Entities<T> {
     /// The returned [`KeyedService`] implements the service trait generated by tonic, so it can be passed to
     /// `FooServer::new`.
     pub fn serve<S>(self, methods: S) -> KeyedService<S, T> {
-        KeyedService(Arc::new(KeyedParts { methods, entities: self.start() }))
+        KeyedService(Arc::new(KeyedParts { methods, entities: self.options.start().into() }), PhantomData)
+    }
+}
+
+impl EntityOptions {
+    /// Returns the default options for the instance that is being created.
+    pub(super) fn take(inputs: &mut FactoryInputs) -> Self {
+        let table: State<EntityTable> = State::take(inputs);
+        if inputs.rows.is_some() {
+            table.become_cache();
+        }
+        Self {
+            table,
+            context: inputs.context.clone(),
+            class: inputs.class,
+            rows: inputs.rows.clone(),
+            dispatcher: Dispatcher::of(inputs),
+            topics: Arc::clone(&inputs.topics),
+            store_timeout: Duration::from_secs(10),
+            idle: inputs.rows.is_some().then_some(DEFAULT_IDLE_TIMEOUT),
+            memory: 256 << 20,
+            max_wait: Duration::from_secs(5),
+            max_loads: 256,
+            reminder_rate: 1000,
+        }
     }
 
     /// Registers the activation hook and background tasks, and returns the entities' runtime state.
-    pub(super) fn start(self) -> Arc<EntityRuntime<T>> {
+    pub(super) fn start(self) -> Arc<EntityRuntime> {
         let Self { table, context, class, rows, topics, .. } = self;
         let schedule = Arc::clone(&table.schedule);
         let has_methods = table.has_methods();
@@ -234,10 +258,7 @@ impl<T: EntityState> Entities<T> {
 }
 
 /// Runs eviction, store maintenance and operator imports. Never returns.
-async fn maintain<T: EntityState>(
-    entities: Arc<EntityRuntime<T>>,
-    topics: Arc<BroadcastHub>,
-) -> Result<(), crate::BoxError> {
+async fn maintain(entities: Arc<EntityRuntime>, topics: Arc<BroadcastHub>) -> Result<(), crate::BoxError> {
     let imports =
         entities.table.imports.serve(|order| import::run(Arc::clone(&entities), Arc::clone(&topics), order).boxed());
     tokio::join!(Arc::clone(&entities).maintain(), imports);
@@ -246,7 +267,7 @@ async fn maintain<T: EntityState>(
 
 impl<T> fmt::Debug for Entities<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Entities").field("shard", self.context.module()).finish_non_exhaustive()
+        f.debug_struct("Entities").field("shard", self.options.context.module()).finish_non_exhaustive()
     }
 }
 
@@ -255,12 +276,12 @@ impl<T> fmt::Debug for Entities<T> {
 /// For each call, the service looks up the entity for the request's key and passes it to the corresponding method of
 /// `S`. This type is created by [`Entities::serve`].
 #[derive(Debug)]
-pub struct KeyedService<S, T>(pub(super) Arc<KeyedParts<S, T>>);
+pub struct KeyedService<S, T>(pub(super) Arc<KeyedParts<S>>, PhantomData<fn() -> T>);
 
 #[derive(Debug)]
-pub(super) struct KeyedParts<S, T> {
+pub(super) struct KeyedParts<S> {
     methods: S,
-    pub(super) entities: Arc<EntityRuntime<T>>,
+    pub(super) entities: Opaque<EntityRuntime>,
 }
 
 impl<S, T> KeyedService<S, T> {
@@ -274,6 +295,6 @@ impl<S, T> KeyedService<S, T> {
 impl<S, T> Clone for KeyedService<S, T> {
     #[inline]
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self(Arc::clone(&self.0), PhantomData)
     }
 }

@@ -21,12 +21,11 @@ use tokio::{
 use super::{
     live::EntityRuntime,
     table::{EntityCell, EntityCells},
-    value::EntityState,
 };
 use crate::{
     context::error::CallError,
     machine::probes::{self, SafetyRule},
-    state::format::write_message_pack,
+    state::format::StateFormat,
 };
 
 /// Maximum interval between eviction sweeps while a shard's entities are changing.
@@ -34,7 +33,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum extra delay before a sweep if no entity has changed since the last one.
 const QUIET_DELAY: Duration = Duration::from_secs(10);
 
-impl<T: EntityState> EntityRuntime<T> {
+impl EntityRuntime {
     /// Runs the eviction loop. Never returns.
     pub(super) async fn eviction_loop(&self) {
         let idle = self.idle.unwrap_or(Duration::MAX);
@@ -65,12 +64,12 @@ impl<T: EntityState> EntityRuntime<T> {
 
     /// Returns the cell for `key`, or `None` if the key is new and the memory limit has been reached.
     #[inline]
-    pub(super) fn try_open_cell(&self, key: &[u8]) -> Option<Arc<EntityCell<T>>> {
+    pub(super) fn try_open_cell(&self, key: &[u8]) -> Option<Arc<EntityCell>> {
         self.table.open(key, &self.memory, self.storage.is_some())
     }
 
     /// Returns the cell for `key`, evicting other entities if necessary to stay within the memory limit.
-    pub(super) async fn open_cell(&self, key: Key) -> Result<Arc<EntityCell<T>>, CallError> {
+    pub(super) async fn open_cell(&self, key: Key) -> Result<Arc<EntityCell>, CallError> {
         let open = async {
             let mut has_capacity = true;
             loop {
@@ -124,7 +123,6 @@ impl<T: EntityState> EntityRuntime<T> {
     ///
     /// This method is cancel safe.
     async fn measure(&self) {
-        let mut encoded = Vec::new();
         // Busy cells are pushed back onto the queue, so only process the entries that are there now.
         let count = self.table.cells().unmeasured.len();
         for _ in 0..count {
@@ -135,10 +133,8 @@ impl<T: EntityState> EntityRuntime<T> {
                 Ok(Some(entity)) if entity.exists => {
                     let mut size = entity.row_size as usize;
                     if self.storage.is_none() {
-                        encoded.clear();
                         // Serialization errors are ignored here. They will be reported by the next move or checkpoint.
-                        let _ = write_message_pack(&entity.state, &mut encoded);
-                        size = encoded.len();
+                        size = entity.state.encode_as(StateFormat::MessagePack).map_or(0, |encoded| encoded.len());
                     }
                     self.table.cells().set_size(&cell, size + entity.extras_size());
                 }
@@ -166,7 +162,7 @@ impl<T: EntityState> EntityRuntime<T> {
     /// Tries to evict an entity from memory.
     ///
     /// Returns `false` if the cell is in use, or if the entity has reminders and there is no store to hold them.
-    pub(super) fn evict(&self, cell: &Arc<EntityCell<T>>) -> bool {
+    pub(super) fn evict(&self, cell: &Arc<EntityCell>) -> bool {
         let Ok(entity) = cell.entity.try_write() else { return false };
         // After a failed commit, the store may have other reminders than the entity, so leave the schedule alone.
         let reminders = match &*entity {

@@ -18,6 +18,7 @@ use outpost_proto::{
 use prost::Message as _;
 
 use super::{
+    erased::BoxedEntity,
     error::{EntityError, IndexError, QueryError},
     live::EntityRuntime,
     metadata::PendingRows,
@@ -25,7 +26,7 @@ use super::{
     ordered::MAX_VALUE_LEN,
     sizes, storage,
     transaction::{DedupeRecords, EntityTransaction},
-    value::{Entity, EntityState},
+    value::Entity,
     value_text,
 };
 use crate::{
@@ -66,18 +67,14 @@ enum ImportError {
 }
 
 /// An entity from an import, which has been validated.
-struct ImportedEntity<T> {
+struct ImportedEntity {
     /// The new version of the entity, or `None` if only rows are added.
-    entity: Option<Entity<T>>,
+    entity: Option<BoxedEntity>,
     rows: PendingRows,
 }
 
 /// Runs an import and returns the number of entities written.
-pub(super) async fn run<T: EntityState>(
-    entities: Arc<EntityRuntime<T>>,
-    topics: Arc<BroadcastHub>,
-    import: Import,
-) -> CommandResult {
+pub(super) async fn run(entities: Arc<EntityRuntime>, topics: Arc<BroadcastHub>, import: Import) -> CommandResult {
     let tasks = entities.context.tasks.clone();
     match import {
         Import::Check(stored) => tasks.finish_command(check(entities, stored).boxed()).await,
@@ -92,7 +89,7 @@ pub(super) async fn run<T: EntityState>(
 }
 
 /// Validates entities without writing them. Conflicts in a unique index are only detected by the write.
-async fn check<T: EntityState>(entities: Arc<EntityRuntime<T>>, stored: Vec<StoredEntity>) -> CommandResult {
+async fn check(entities: Arc<EntityRuntime>, stored: Vec<StoredEntity>) -> CommandResult {
     for stored in stored {
         decode(&entities, &stored).map_err(|error| CommandError::Unreadable(describe(&stored, &error)))?;
         if let Some(storage) = &entities.storage
@@ -107,8 +104,8 @@ async fn check<T: EntityState>(entities: Arc<EntityRuntime<T>>, stored: Vec<Stor
 /// Writes or deletes a single entity while holding its lock.
 ///
 /// Returns 1 if the entity was written, or 0 if it already exists or if `stored` only continues its rows.
-async fn put<T: EntityState>(
-    entities: Arc<EntityRuntime<T>>,
+async fn put(
+    entities: Arc<EntityRuntime>,
     topics: Arc<BroadcastHub>,
     stored: StoredEntity,
     overwrite: bool,
@@ -123,11 +120,11 @@ async fn put<T: EntityState>(
     }
 }
 
-async fn write<T: EntityState>(
-    entities: &EntityRuntime<T>,
+async fn write(
+    entities: &EntityRuntime,
     topics: &BroadcastHub,
     key: Key,
-    ImportedEntity { entity, rows }: ImportedEntity<T>,
+    ImportedEntity { entity, rows }: ImportedEntity,
     overwrite: bool,
     id: &[u8],
 ) -> Result<bool, CallError> {
@@ -168,24 +165,21 @@ async fn write<T: EntityState>(
 }
 
 /// Decodes an imported entity and verifies that it can be saved.
-fn decode<T: EntityState>(
-    entities: &EntityRuntime<T>,
-    stored: &StoredEntity,
-) -> Result<ImportedEntity<T>, ImportError> {
+fn decode(entities: &EntityRuntime, stored: &StoredEntity) -> Result<ImportedEntity, ImportError> {
     let model = entities.storage.as_ref().map(|storage| &*storage.model);
     if stored.is_continuation {
         return Ok(ImportedEntity { entity: None, rows: decode_rows(model, stored)? });
     }
+    let codec = &*entities.table.codec;
     let key = Key::new(&stored.key);
     let Some(state) = &stored.state else {
-        return Ok(ImportedEntity { entity: Some(Entity::empty(key)), rows: PendingRows::default() });
+        return Ok(ImportedEntity { entity: Some(codec.empty(key)), rows: PendingRows::default() });
     };
-    let versions = &entities.table.versions;
-    let decoded = versions.read(stored.version, StateFormat::Json, state.as_bytes())?;
+    let mut entity = codec.decode(key, stored.version, StateFormat::Json, state.as_bytes())?;
     let reminders = SavedReminders::decode(&*stored.reminders).map_err(EntityError::from)?.reminders;
-    let mut entity = Entity::restored(key, decoded, reminders);
-    let values = model.map(|model| model.values_of(&entity)).transpose()?.unwrap_or_default();
-    sizes::check(&storage::encode(&mut entity, values, versions)?.change)?;
+    entity.restore_reminders(reminders);
+    let values = model.map(|model| model.values_of(entity.as_any())).transpose()?.unwrap_or_default();
+    sizes::check(&storage::encode(&mut entity, values, codec)?.change)?;
     Ok(ImportedEntity { entity: Some(entity), rows: decode_rows(model, stored)? })
 }
 

@@ -13,12 +13,12 @@ use tokio::{
 };
 
 use super::{
+    erased::BoxedEntity,
     memory::NodeMemory,
     storage::EntityStorage,
     store_health::StoreOperation,
     table::{EntityCell, EntityTable},
     transaction::{DedupeRecords, EntityTransaction},
-    value::{Entity, EntityState},
 };
 use crate::{
     BoxError,
@@ -32,10 +32,10 @@ use crate::{
 const MAX_ADOPTIONS: usize = 8;
 
 /// A write guard for an entity. The value is `None` if the entity is not loaded.
-pub(super) type EntityWriteGuard<'a, T> = RwLockWriteGuard<'a, Option<Entity<T>>>;
+pub(super) type EntityWriteGuard<'a> = RwLockWriteGuard<'a, Option<BoxedEntity>>;
 
-pub(super) struct EntityRuntime<T> {
-    pub(super) table: State<EntityTable<T>>,
+pub(super) struct EntityRuntime {
+    pub(super) table: State<EntityTable>,
     pub(super) context: Context,
     /// Backing storage, or `None` if the module is not durable.
     pub(super) storage: Option<EntityStorage>,
@@ -47,17 +47,17 @@ pub(super) struct EntityRuntime<T> {
     pub(super) evicting: Mutex<()>,
 }
 
-impl<T> std::fmt::Debug for EntityRuntime<T> {
+impl std::fmt::Debug for EntityRuntime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EntityRuntime").field("shard", self.context.module()).finish_non_exhaustive()
     }
 }
 
-impl<T: EntityState> EntityRuntime<T> {
+impl EntityRuntime {
     /// Acquires an entity's write lock and waits for its commits, for at most [`Entities::max_wait`](super::Entities::max_wait).
     ///
     /// This method is cancel safe.
-    pub(super) async fn lock<'a>(&self, cell: &'a EntityCell<T>) -> Result<EntityWriteGuard<'a, T>, CallError> {
+    pub(super) async fn lock<'a>(&self, cell: &'a EntityCell) -> Result<EntityWriteGuard<'a>, CallError> {
         let locked = timeout(self.max_wait, cell.lock_durable()).await;
         locked.map_err(|_| {
             self.outage_error().unwrap_or_else(|| {
@@ -76,19 +76,19 @@ impl<T: EntityState> EntityRuntime<T> {
 
     /// Returns `true` if a locked entity can be used without calling [`EntityRuntime::load`] first.
     #[inline]
-    pub(super) fn is_loaded(&self, entity: &Option<Entity<T>>) -> bool {
+    pub(super) fn is_loaded(&self, entity: &Option<BoxedEntity>) -> bool {
         entity.is_some() && self.storage.as_ref().is_none_or(|storage| storage.is_cache_valid())
     }
 
     /// Returns `true` if a locked entity contains no uncommitted changes.
     #[inline]
-    pub(super) fn is_committed(&self, cell: &EntityCell<T>) -> bool {
+    pub(super) fn is_committed(&self, cell: &EntityCell) -> bool {
         self.storage.is_none() || cell.output_gate.is_open()
     }
 
     /// Returns the commit that makes a locked entity durable, or `None` if it contains no uncommitted changes.
     #[inline]
-    pub(super) fn last_commit(&self, cell: &EntityCell<T>) -> Option<PendingCommit> {
+    pub(super) fn last_commit(&self, cell: &EntityCell) -> Option<PendingCommit> {
         self.storage.as_ref()?;
         cell.output_gate.last_commit()
     }
@@ -96,7 +96,7 @@ impl<T: EntityState> EntityRuntime<T> {
     /// Loads an entity from the store if it is not already in memory, and waits until it is known to be current.
     ///
     /// This method is cancel safe.
-    pub(super) async fn load(&self, cell: &EntityCell<T>, entity: &mut Option<Entity<T>>) -> Result<(), CallError> {
+    pub(super) async fn load(&self, cell: &EntityCell, entity: &mut Option<BoxedEntity>) -> Result<(), CallError> {
         if let Some(storage) = &self.storage
             && !storage.is_cache_valid()
         {
@@ -106,7 +106,7 @@ impl<T: EntityState> EntityRuntime<T> {
             return Ok(());
         }
         let storage = self.storage.as_ref().expect("entities without a store are always loaded");
-        let loaded = entity.insert(storage.load(&cell.key, &self.table.versions, self.max_wait).boxed().await?);
+        let loaded = entity.insert(storage.load(&cell.key, &*self.table.codec, self.max_wait).boxed().await?);
         self.table.schedule.set(&cell.key, loaded.reminders());
         self.table.changed(cell);
         Ok(())
@@ -115,14 +115,14 @@ impl<T: EntityState> EntityRuntime<T> {
     /// Locks and loads an entity, then starts a transaction on it.
     ///
     /// This method is cancel safe.
-    pub(super) async fn begin<'a>(&'a self, cell: &'a EntityCell<T>) -> Result<EntityTransaction<'a, T>, CallError> {
+    pub(super) async fn begin<'a>(&'a self, cell: &'a EntityCell) -> Result<EntityTransaction<'a>, CallError> {
         let mut locked = self.lock(cell).await?;
         self.load(cell, &mut locked).await?;
         Ok(EntityTransaction::begin(self, cell, locked))
     }
 
     /// Starts a transaction on behalf of the reminder schedule, rather than of a call.
-    async fn begin_for_reminder<'a>(&'a self, cell: &'a EntityCell<T>) -> Result<EntityTransaction<'a, T>, CallError> {
+    async fn begin_for_reminder<'a>(&'a self, cell: &'a EntityCell) -> Result<EntityTransaction<'a>, CallError> {
         let transaction = self.begin(cell).await?;
         let gate = self.context.tasks.gate();
         gate.may_respond().map_err(|rejection| rejection.of(self.context.module(), gate.epoch()))?;
@@ -152,7 +152,7 @@ impl<T: EntityState> EntityRuntime<T> {
         storage.activate(has_unsaved).await?;
         // Drop the cache, since another owner may have modified these entities in the meantime.
         self.table.cells().retain(|cell| cell.is_unsaved.load(Relaxed));
-        self.table.schedule.retain(|_| false);
+        self.table.schedule.retain(&|_| false);
         let unsaved: Vec<Key> = self.table.cells().iter().map(|cell| cell.key.clone()).collect();
         let adoptions = stream::iter(unsaved).map(move |key| Arc::clone(&self).adopt(key).boxed()).boxed();
         adoptions.buffer_unordered(MAX_ADOPTIONS).try_collect().await
@@ -170,7 +170,7 @@ impl<T: EntityState> EntityRuntime<T> {
         entity.attach(&storage.model);
         // Treat the entity as unchanged, so that a duplicate unique value stops the index build instead of the module.
         let previous = entity.working_copy();
-        let prepared = storage.prepare(entity, Some(&previous), &self.table.versions)?;
+        let prepared = storage.prepare(entity, Some(&previous), &*self.table.codec)?;
         storage.save(prepared, Vec::new()).await?;
         self.table.schedule.set(&key, entity.reminders());
         cell.is_unsaved.store(false, Relaxed);
@@ -222,7 +222,7 @@ impl<T: EntityState> EntityRuntime<T> {
 }
 
 #[async_trait::async_trait]
-impl<T: EntityState> ReminderOwner for EntityRuntime<T> {
+impl ReminderOwner for EntityRuntime {
     async fn edit(&self, key: &Key, edit: ReminderEdit<'_>) -> Result<u64, CallError> {
         let cell = self.open_cell(key.clone()).await?;
         let mut transaction = self.begin_for_reminder(&cell).await?;

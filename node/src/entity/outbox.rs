@@ -22,6 +22,7 @@ use crate::{
     },
     module::{Broadcast, Context, FactoryInputs, Module, Parameter, Requirements},
     store::dialect::Dialect,
+    util::Opaque,
 };
 
 /// Maximum size of a single request, in bytes.
@@ -80,7 +81,7 @@ const ENTRY_OVERHEAD: usize = 256;
 /// }
 /// ```
 #[derive(Debug, Clone)]
-pub struct Outbox<R = ()>(Option<Arc<OutboxInner>>, PhantomData<R>);
+pub struct Outbox<R = ()>(Option<Opaque<OutboxInner>>, PhantomData<R>);
 
 /// Node resources that an instance needs in order to send calls and events.
 #[derive(Debug)]
@@ -203,7 +204,7 @@ impl<R: Receivers> Parameter for Outbox<R> {
             dispatcher: Dispatcher::of(inputs),
             written: Broadcast::of(&inputs.topics),
         };
-        Self(Some(Arc::new(inner)), PhantomData)
+        Self(Some(Opaque::new(inner)), PhantomData)
     }
 }
 
@@ -339,7 +340,7 @@ impl<M: Name> Topic<M> {
         let lanes = self.subscribers.iter().map(|method| inner.routes.lane(&call.to_subscriber(method))).collect();
         let written = CommitNotification { hash: key.key_hash().into(), lanes, methods: self.subscribers.to_vec() };
         let sql = insert(inner, &store, &key, &call, &self.subscribers);
-        Ok(Publication { sql, notification: Some((Arc::clone(inner), written)) })
+        Ok(Publication { sql, notification: Some((inner.clone(), written)) })
     }
 }
 
@@ -399,7 +400,7 @@ fn insert(inner: &OutboxInner, store: &str, key: &Key, call: &Call, methods: &[S
 #[must_use]
 pub struct Publication {
     sql: String,
-    notification: Option<(Arc<OutboxInner>, CommitNotification)>,
+    notification: Option<(Opaque<OutboxInner>, CommitNotification)>,
 }
 
 impl Publication {

@@ -18,7 +18,6 @@ use super::{
     live::EntityRuntime,
     storage::EntityStorage,
     transaction::{DedupeRecords, EntityTransaction},
-    value::{Entity, EntityState},
 };
 use crate::{
     BoxError,
@@ -36,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a deletion has to keep failing before it is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(10);
 
-impl<T: EntityState> EntityRuntime<T> {
+impl EntityRuntime {
     /// Carries out the module's pending deletions in this shard. Never returns.
     pub(super) async fn purge_loop(&self, storage: &EntityStorage) {
         let supervisor = self.context.tasks.supervisor();
@@ -146,7 +145,7 @@ impl<T: EntityState> EntityRuntime<T> {
         if !storage.rows.is_deleted(key) {
             return Ok(());
         }
-        let transaction = EntityTransaction::replace(self, &cell, locked, Entity::empty(key.clone())).await?;
+        let transaction = EntityTransaction::replace(self, &cell, locked, self.table.codec.empty(key.clone())).await?;
         transaction.commit(DedupeRecords::default(), Vec::new()).await
     }
 }

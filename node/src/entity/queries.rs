@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     module::{FactoryInputs, Module, Parameter, Requirements, data::StateType},
+    state::format::StateFormat,
     store::{batch::RowValue, range_read::RangeRow},
 };
 
@@ -229,7 +230,7 @@ impl<T: EntityState> Queries<T> {
         let versions = self.model.as_ref().and_then(|model| Arc::clone(&model.versions).downcast().ok());
         let versions: Arc<Versions<T>> = versions.unwrap_or_default();
         Arc::new(move |row: &RangeRow, value: &RowValue| {
-            Ok((row.key.clone(), versions.read_known_fields(value.version, &value.json)?))
+            Ok((row.key.clone(), versions.read_known_fields(value.version, StateFormat::Json, &value.json)?))
         })
     }
 }

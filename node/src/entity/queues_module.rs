@@ -32,6 +32,7 @@ use crate::{
     },
     module::{Context, Dependency, Module, queue_options::QUEUES_MODULE},
     store::batch::{CallDigest, EntityChange, StoredResponse},
+    util::Opaque,
 };
 
 impl Module {
@@ -51,7 +52,7 @@ impl Module {
 
 struct QueueService {
     /// No entity is ever stored. The table only provides a lock for each ID.
-    entities: Arc<EntityRuntime<()>>,
+    entities: Opaque<EntityRuntime>,
     routes: Arc<OutboxRoutes>,
     throttle: Arc<Throttle>,
 }

@@ -5,7 +5,7 @@ use tonic::metadata::MetadataMap;
 use twox_hash::XxHash3_64;
 
 use crate::{
-    context::{caller::BaggageId, delivery, descriptors, error::CallError, idempotency},
+    context::{caller::BaggageId, delivery, descriptors, error::CallError, idempotency, message::AnyMessage},
     store::batch::{CallDigest, StoredResponse},
 };
 
@@ -64,9 +64,9 @@ impl IdentifiedCall {
     }
 
     /// Returns the record to commit along with the call's changes. `response` is `None` if the method failed.
-    pub(super) fn record(&self, response: Option<&impl Message>) -> StoredResponse {
-        let response = response.filter(|response| response.encoded_len() <= MAX_RESPONSE);
-        let response = response.map(|response| [self.fingerprint.encode_to_vec(), response.encode_to_vec()].concat());
+    pub(super) fn record(&self, response: Option<&dyn AnyMessage>) -> StoredResponse {
+        let response = response.filter(|response| response.size() <= MAX_RESPONSE);
+        let response = response.map(|response| [self.fingerprint.encode_to_vec(), response.encoded()].concat());
         StoredResponse { call: self.digest, response }
     }
 }

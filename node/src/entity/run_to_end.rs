@@ -14,15 +14,15 @@
 
 use std::{
     cell::Cell,
+    fmt,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, time::timeout};
 
-use super::entities::KeyedService;
 use crate::{
     context::{CallContext, caller::BaggageGuard},
     host::gate::GateGuard,
@@ -42,17 +42,16 @@ tokio::task_local! {
 /// Signals to the enclosing [`RunToEnd`] that the current call must keep running even if its caller is dropped.
 #[inline]
 pub(super) fn outlive_caller() {
-    // Generated code always wraps the call in `RunToEnd`, so the task-local is always set.
+    // `write_entity` always wraps the call in `RunToEnd`, so the task-local is always set.
     let _ = MUST_COMPLETE
         .try_with(|must_complete| must_complete.set(!probes::is_broken(SafetyRule::WriterRunsToCompletion)));
 }
 
-/// Future returned by [`KeyedService::run_to_end`].
-#[derive(Debug)]
-pub struct RunToEnd<'a, F: Future + Send + 'static> {
+/// Runs a call in the caller's task, and moves it to a background task if it is dropped after the method has started.
+pub struct RunToEnd<'a, R: 'static> {
     tasks: &'a Tasks,
     /// The wrapped call, or `None` once it has completed or panicked.
-    call: Option<Pin<Box<F>>>,
+    call: Option<BoxFuture<'static, R>>,
     /// State needed to detach the call. This is only captured if the call yields while holding the entity's lock.
     detached: Option<Box<DetachedCall>>,
 }
@@ -65,21 +64,24 @@ struct DetachedCall {
     baggage: Option<BaggageGuard>,
 }
 
-impl<S, T> KeyedService<S, T> {
-    /// Runs `call` in the caller's task, moving it to a background task if the returned future is dropped after the
-    /// method has started.
-    #[doc(hidden)]
+impl<'a, R> RunToEnd<'a, R> {
     #[inline]
-    pub fn run_to_end<F: Future + Send + 'static>(&self, call: F) -> RunToEnd<'_, F> {
-        RunToEnd { tasks: &self.0.entities.context.tasks, call: Some(Box::pin(call)), detached: None }
+    pub(super) fn new(tasks: &'a Tasks, call: BoxFuture<'static, R>) -> Self {
+        Self { tasks, call: Some(call), detached: None }
     }
 }
 
-impl<F: Future + Send + 'static> Future for RunToEnd<'_, F> {
-    type Output = F::Output;
+impl<R> fmt::Debug for RunToEnd<'_, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunToEnd").field("detached", &self.detached).finish_non_exhaustive()
+    }
+}
+
+impl<R> Future for RunToEnd<'_, R> {
+    type Output = R;
 
     #[inline]
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
         let this = &mut *self;
         // Take the call out while polling, so that `drop` doesn't try to resume it after a panic.
         let mut call = this.call.take().expect("`RunToEnd` polled after completion");
@@ -107,22 +109,27 @@ impl DetachedCall {
         let context = context.with_baggage(baggage.as_ref().map(BaggageGuard::id));
         Box::new(Self { gate_guard: tasks.gate().part(), context, baggage })
     }
+
+    #[cold]
+    fn spawn(self, tasks: &Tasks, call: BoxFuture<'static, ()>) {
+        let Self { gate_guard, context, baggage } = self;
+        let rest = async move {
+            let _baggage = baggage;
+            // If the timeout elapses, the call logs its own rollback.
+            let _ = timeout(DETACHED_TIMEOUT, call).await;
+        };
+        tasks.finish("detached call", gate_guard, context, rest.boxed());
+    }
 }
 
-impl<F: Future + Send + 'static> Drop for RunToEnd<'_, F> {
+impl<R> Drop for RunToEnd<'_, R> {
     #[inline]
     fn drop(&mut self) {
         let Some(call) = self.call.take() else { return };
         match self.detached.take() {
             Some(detached) if !detached.gate_guard.is_cancelled() && Handle::try_current().is_ok() => {
-                let DetachedCall { gate_guard, context, baggage } = *detached;
-                let rest = async move {
-                    let _baggage = baggage;
-                    // The caller is gone, so discard the response. If the timeout elapses, the call logs its own
-                    // rollback.
-                    let _ = timeout(DETACHED_TIMEOUT, call).await;
-                };
-                self.tasks.finish("detached call", gate_guard, context, rest.boxed());
+                // The caller is gone, so discard the response.
+                detached.spawn(self.tasks, call.map(drop).boxed());
             }
             // Drop the call first, so that it releases the entity's lock before leaving the gate.
             detached => drop((call, detached)),

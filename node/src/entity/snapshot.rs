@@ -19,9 +19,9 @@ use prost::Message;
 use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
+    erased::BoxedEntity,
     error::EntityError,
     table::{EntityCells, EntityTable},
-    value::{Entity, EntityState},
 };
 use crate::{
     BoxError,
@@ -29,7 +29,7 @@ use crate::{
     state::{
         format::StateFormat,
         snapshot::{Snapshot, SnapshotReader, SnapshotWriter},
-        unknown_fields::{self, Decoded},
+        unknown_fields,
     },
 };
 
@@ -73,28 +73,29 @@ impl EntityRecord {
     }
 }
 
-impl<T: EntityState> EntityTable<T> {
+impl EntityTable {
     /// Creates a record containing the entity's key and state, but not its reminders.
-    fn with_state(&self, key: Bytes, entity: &Entity<T>) -> Result<EntityRecord, BoxError> {
-        let fingerprint = if entity.unknown().is_some() { 0 } else { self.versions.fingerprint() };
-        let version = self.versions.current();
+    fn with_state(&self, key: Bytes, entity: &BoxedEntity) -> Result<EntityRecord, BoxError> {
+        let fingerprint = if entity.unknown().is_some() { 0 } else { self.codec.fingerprint() };
+        let version = self.codec.version();
         let mut record =
             EntityRecord { key, version, is_json: self.is_cache(), fingerprint, ..EntityRecord::default() };
-        record.state = entity.with_unknown(record.format(), record.format().encode(&entity.state)?)?.into();
+        record.state = entity.with_unknown(record.format(), entity.state.encode_as(record.format())?)?.into();
         Ok(record)
     }
 
-    fn decode(&self, record: &EntityRecord, is_sample: bool) -> Result<Decoded<T>, EntityError> {
+    fn decode(&self, record: &EntityRecord, is_sample: bool) -> Result<BoxedEntity, EntityError> {
+        let key = Key::new(&record.key);
         let format = record.format();
         // Always check JSON for unknown fields. The fingerprint doesn't cover opaque values, and their fields must not
         // be lost from the store.
-        let decoded = if format == StateFormat::MessagePack && record.fingerprint == self.versions.fingerprint() {
-            format.decode::<T>(&record.state)?.into()
+        let decoded = if format == StateFormat::MessagePack && record.fingerprint == self.codec.fingerprint() {
+            self.codec.decode_known_fields(key, record.version.into(), format, &record.state)?
         } else {
-            self.versions.read(record.version.into(), format, &record.state)?
+            self.codec.decode(key, record.version.into(), format, &record.state)?
         };
-        if is_sample && record.version == self.versions.current() {
-            unknown_fields::check_sample(self.versions.schema(), format, &record.state, &decoded.state)?;
+        if is_sample && record.version == self.codec.version() {
+            unknown_fields::check_sample(self.codec.schema(), format, &record.state, &decoded.state)?;
         }
         Ok(decoded)
     }
@@ -106,7 +107,7 @@ impl<T: EntityState> EntityTable<T> {
     /// read the record back.
     fn default_record(&self) -> Option<EntityRecord> {
         let key = "(any new one)";
-        let default_record = self.with_state(key.into(), &Entity::empty(Key::new(key))).ok()?;
+        let default_record = self.with_state(key.into(), &self.codec.empty(Key::new(key))).ok()?;
         self.decode(&default_record, false).is_ok().then_some(default_record)
     }
 
@@ -159,17 +160,17 @@ impl<T: EntityState> EntityTable<T> {
             return Ok(());
         }
         let remedy = "add `#[serde(default)]` to new fields, or declare a new state version";
-        let decoded = self
+        let mut entity = self
             .decode(&record, is_sample)
             .map_err(|error| format!("failed to decode entity {key:?}: {error}; {remedy}"))?;
-        let entity = Entity::restored(key.clone(), decoded, record.reminders);
+        entity.restore_reminders(record.reminders);
         let size = record.state.len() + entity.extras_size();
         self.cells().insert(key, Some(entity), size).is_unsaved.store(true, Relaxed);
         Ok(())
     }
 }
 
-impl<T: EntityState> Snapshot for EntityTable<T> {
+impl Snapshot for EntityTable {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         out.write(&MAGIC[..]).await?;
         if out.is_sample
@@ -187,7 +188,7 @@ impl<T: EntityState> Snapshot for EntityTable<T> {
             return Err("invalid snapshot header: the state was not written by `Entities`".into());
         }
         self.cells().retain(|_| false);
-        self.schedule.retain(|_| false);
+        self.schedule.retain(&|_| false);
         self.apply(from).await
     }
 
@@ -227,7 +228,7 @@ impl<T: EntityState> Snapshot for EntityTable<T> {
 
     fn retain(&self, range: HashRange) {
         self.cells().retain(|cell| range.contains(&cell.key));
-        self.schedule.retain(|key| range.contains(key));
+        self.schedule.retain(&|key| range.contains(key));
     }
 
     fn size(&self) -> u64 {
@@ -240,22 +241,28 @@ mod tests {
     use std::{collections::BTreeMap, sync::Arc};
 
     use super::*;
-    use crate::state::snapshot::ErasedState;
+    use crate::{
+        entity::{Entity, Versions},
+        module::StateParameter,
+        state::snapshot::ErasedState,
+    };
+
+    type Grid = BTreeMap<(u8, u8), f64>;
 
     #[tokio::test(start_paused = true)]
     async fn snapshot_preserves_non_json_values_and_reports_a_stuck_entity() {
-        let table = Arc::new(EntityTable::default());
-        let state = BTreeMap::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]);
+        let table = Arc::new(EntityTable::new(Arc::new(Versions::<Grid>::default()), StateParameter::Entities));
+        let state = Grid::from([((1, 2), f64::INFINITY), ((3, 4), 0.1 + 0.2)]);
         table.cells().insert(
             Key::new("ada"),
-            Some(Entity::restored(Key::new("ada"), state.clone().into(), Vec::new())),
+            Some(BoxedEntity::new(Entity::restored(Key::new("ada"), state.clone().into()))),
             0,
         );
         let held = ErasedState::of(Arc::clone(&table), None);
         held.load(held.save().await.unwrap()).await.unwrap();
         let cell = table.cells().get(&Key::new("ada")).unwrap();
         let writer = cell.entity.write().await;
-        assert_eq!(**writer.as_ref().unwrap(), state);
+        assert_eq!(**writer.as_ref().unwrap().downcast_ref::<Grid>(), state);
         assert_eq!(
             held.save().await.unwrap_err().to_string(),
             r#"failed to serialize entity "ada": timed out after 10s waiting for its lock"#

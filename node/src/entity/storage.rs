@@ -21,14 +21,13 @@ use tokio::{
 use tracing::{Instrument as _, Span, info_span};
 
 use super::{
+    erased::{BoxedEntity, StateCodec},
     error::{EntityError, IndexError, StoreRequestError},
     metadata::{EntityMetadata, IndexedValue},
     model::EntityModel,
     notices::CommittedChange,
     sizes::SizeTracker,
     store_health::{StoreHealth, StoreOperation},
-    value::{Entity, EntityState},
-    versions::Versions,
 };
 use crate::{
     BoxError,
@@ -43,7 +42,7 @@ use crate::{
         probes::{self, SafetyRule},
     },
     module::Context,
-    state::{format::StateFormat, json},
+    state::format::StateFormat,
     store::{
         batch::{CallDigest, EntityChange, Row, SkipReason, StoredResponse},
         engine::StoreError,
@@ -159,34 +158,36 @@ impl EntityStorage {
     /// Loads an entity, waiting at most `max_wait` for a load permit.
     ///
     /// This method is cancel safe.
-    pub(super) async fn load<T: EntityState>(
+    pub(super) async fn load(
         &self,
         key: &Key,
-        versions: &Versions<T>,
+        codec: &dyn StateCodec,
         max_wait: Duration,
-    ) -> Result<Entity<T>, CallError> {
+    ) -> Result<BoxedEntity, CallError> {
         self.check_not_deleted(key).await?;
         let mut entity = match self.load_row(key, max_wait).await? {
-            Some(row) => self.decode(key, &row, versions)?,
-            None => Entity::empty(key.clone()),
+            Some(row) => self.decode(key, &row, codec)?,
+            None => codec.empty(key.clone()),
         };
         entity.attach(&self.model);
         self.health.succeeded(key, StoreOperation::Load);
         Ok(entity)
     }
 
-    fn decode<T: EntityState>(&self, key: &Key, row: &Row, versions: &Versions<T>) -> Result<Entity<T>, CallError> {
+    fn decode(&self, key: &Key, row: &Row, codec: &dyn StateCodec) -> Result<BoxedEntity, CallError> {
         let Row { version, state, reminders } = row;
         let size = state.len() + reminders.len();
         self.sizes.record(key, size);
         // Decoding runs the application's upgrade functions, which may panic.
-        let decoded = catch_unwind(AssertUnwindSafe(|| versions.read(*version, StateFormat::Json, state)));
+        let decoded = catch_unwind(AssertUnwindSafe(|| codec.decode(key.clone(), *version, StateFormat::Json, state)));
         let decoded = decoded.unwrap_or_else(|panic| Err(EntityError::Panicked(panic_text(&*panic).to_string())));
-        let decoded = decoded.map_err(|error| self.load_error(key, StoreOperation::Load, &error))?;
+        let mut entity = decoded.map_err(|error| self.load_error(key, StoreOperation::Load, &error))?;
         let parts = SavedReminders::decode(&**reminders).and_then(|it| Ok((it, EntityMetadata::decode(&**reminders)?)));
         let (saved, metadata) = parts.map_err(|error| self.load_error(key, StoreOperation::Decode, &error))?;
-        let entity = Entity::restored(key.clone(), decoded, saved.reminders);
-        Ok(Entity { row_size: size as u32, metadata: metadata.into_shared(), ..entity })
+        entity.restore_reminders(saved.reminders);
+        entity.row_size = size as u32;
+        entity.metadata = metadata.into_shared();
+        Ok(entity)
     }
 
     /// Loads the metadata of an entity that is about to be overwritten. This succeeds even if its row is unreadable.
@@ -267,33 +268,33 @@ impl EntityStorage {
     ///
     /// Returns an error if the state or an indexed value is too large, if the state would not survive a serialization
     /// round trip, or if an index function panics.
-    pub(super) fn prepare<T: EntityState>(
+    pub(super) fn prepare(
         &self,
-        entity: &mut Entity<T>,
-        previous: Option<&Entity<T>>,
-        versions: &Versions<T>,
+        entity: &mut BoxedEntity,
+        previous: Option<&BoxedEntity>,
+        codec: &dyn StateCodec,
     ) -> Result<PreparedChange, CallError> {
         let values = match self.indexed_values(entity, previous) {
             Ok(values) => values,
             Err(error @ IndexError::Panicked { .. }) => return Err(self.unsavable(entity.key(), &error)),
             Err(error) => return Err(CallError::InvalidIndexValue(error.to_string())),
         };
-        let prepared = encode(entity, values, versions).map_err(|error| self.unsavable(entity.key(), &error))?;
+        let prepared = encode(entity, values, codec).map_err(|error| self.unsavable(entity.key(), &error))?;
         self.sizes.admit(&prepared.change).map_err(|error| self.unsavable(entity.key(), &error))?;
         entity.row_size = super::sizes::row_size(&prepared.change) as u32;
         entity.metadata.clone_from(&prepared.after);
         Ok(prepared)
     }
 
-    fn indexed_values<T: EntityState>(
+    fn indexed_values(
         &self,
-        entity: &Entity<T>,
-        previous: Option<&Entity<T>>,
+        entity: &BoxedEntity,
+        previous: Option<&BoxedEntity>,
     ) -> Result<Vec<IndexedValue>, IndexError> {
         if !entity.exists {
             return Ok(Vec::new());
         }
-        let mut values = self.model.values_of(entity)?;
+        let mut values = self.model.values_of(entity.as_any())?;
         // The entity may have shared a value with another one since before the index was added. That must not make
         // unrelated changes fail, so leave it to the sweep to claim the values that this change doesn't introduce.
         let stored = entity.stored_metadata();
@@ -302,7 +303,7 @@ impl EntityStorage {
             && values.iter().any(|value| value.is_unique && !stored.contains(value))
             && self.is_sweeping()
         {
-            let inherited = self.model.values_of(previous).unwrap_or_default();
+            let inherited = self.model.values_of(previous.as_any()).unwrap_or_default();
             values.retain(|value| !value.is_unique || stored.contains(value) || !inherited.contains(value));
         }
         Ok(values)
@@ -456,10 +457,10 @@ impl EntityStorage {
 /// # Errors
 ///
 /// Returns an error if the state would not survive a serialization round trip.
-pub(super) fn encode<T: EntityState>(
-    entity: &mut Entity<T>,
+pub(super) fn encode(
+    entity: &mut BoxedEntity,
     values: Vec<IndexedValue>,
-    versions: &Versions<T>,
+    codec: &dyn StateCodec,
 ) -> Result<PreparedChange, EntityError> {
     let mut pending = entity.take_rows();
     pending.is_reset |= !entity.exists;
@@ -469,10 +470,10 @@ pub(super) fn encode<T: EntityState>(
     let reminders = entity.reminders();
     let mut row = None;
     if entity.exists {
-        let state = entity.with_unknown(StateFormat::Json, json::encode_checked(&entity.state)?)?;
+        let state = entity.with_unknown(StateFormat::Json, entity.state.encode_checked()?)?;
         let mut reminders = SavedReminders { reminders: reminders.to_vec() }.encode_to_vec();
         new.encode(&mut reminders).expect("a `Vec` grows as needed");
-        row = Some(Row { version: versions.current().into(), state, reminders });
+        row = Some(Row { version: codec.version().into(), state, reminders });
     }
     let change = EntityChange {
         reminder_count: reminders.len() as i64,

@@ -26,12 +26,12 @@ use super::{
     metadata::EntityMetadata,
     model::add_values,
     storage::{EntityStorage, PreparedChange},
-    value::{Entity, EntityState},
 };
 use crate::{
     BoxError,
     context::error::CallError,
     delivery::reminders::reminder::{SavedReminders, earliest_needed},
+    state::format::StateFormat,
     store::{
         batch::{EntityChange, Row},
         index_stamps::{IndexStamp, KEY_INDEX},
@@ -117,7 +117,7 @@ impl SweepPass<'_> {
     }
 }
 
-impl<T: EntityState> EntityRuntime<T> {
+impl EntityRuntime {
     /// Sweeps the shard until all of its indexes are complete and verified.
     pub(super) async fn sweep(&self, storage: &EntityStorage) {
         let supervisor = self.context.tasks.supervisor();
@@ -238,11 +238,10 @@ impl<T: EntityState> EntityRuntime<T> {
             return inspection;
         }
         let values = &mut inspection.correct.values;
-        match self.table.versions.read_known_fields(row.version, &row.state) {
-            Ok(state) => {
-                let entity = Entity::restored(key.clone(), state.into(), Vec::new());
+        match self.table.codec.decode_known_fields(key.clone(), row.version, StateFormat::Json, &row.state) {
+            Ok(entity) => {
                 for index in indexes {
-                    if let Err(error) = add_values(index, &entity, values) {
+                    if let Err(error) = add_values(index, entity.as_any(), values) {
                         let text = format!("entity {key:?}: {error}; change the entity or the index function");
                         inspection.failures.insert(index.name.to_owned(), text);
                     }

@@ -20,9 +20,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
 
 use super::{
+    erased::{BoxedEntity, StateCodec},
     memory::{NodeMemory, ShardMemory},
     output_gate::OutputGate,
-    value::{Entity, EntityState},
     versions::Versions,
 };
 use crate::{
@@ -34,21 +34,23 @@ use crate::{
     module::StateParameter,
 };
 
-pub(super) struct EntityTable<T> {
-    cells: Mutex<EntityCells<T>>,
+pub(super) struct EntityTable {
+    cells: Mutex<EntityCells>,
     pub(super) schedule: Arc<Schedule>,
     pub(super) imports: CommandQueue<Import>,
-    pub(super) versions: Versions<T>,
+    pub(super) codec: Arc<dyn StateCodec>,
     parameter: StateParameter,
     /// Whether the table is only a cache in front of the store. If so, snapshots omit its entities.
     is_cache: AtomicBool,
 }
 
-pub(super) struct EntityCells<T> {
-    all: HashSet<CellByKey<T>, FixedState>,
+pub(super) struct EntityCells {
+    all: HashSet<CellByKey, FixedState>,
     /// Counter incremented on every access, which provides LRU ordering without reading the clock.
     pub(super) uses: u64,
     pub(super) memory: ShardMemory,
+    /// Fixed size per entity in bytes, covering its box, its cell, the cell's reference counts and its slot in the set.
+    overhead: usize,
     /// Keys whose size may have changed since it was last measured.
     pub(super) unmeasured: VecDeque<Key>,
     /// Notified when `unmeasured` stops being empty.
@@ -59,10 +61,10 @@ pub(super) struct EntityCells<T> {
 
 /// A table slot that holds one entity, its lock and its bookkeeping data.
 #[derive(Debug)]
-pub(super) struct EntityCell<T> {
+pub(super) struct EntityCell {
     pub(super) key: Key,
     /// The entity, or `None` if it is not loaded. The lock is fair, so readers cannot starve a writer.
-    pub(super) entity: RwLock<Option<Entity<T>>>,
+    pub(super) entity: RwLock<Option<BoxedEntity>>,
     /// The changes in `entity` that have not been committed yet.
     pub(super) output_gate: OutputGate,
     /// Value of [`EntityCells::uses`] when the entity was last accessed.
@@ -81,14 +83,14 @@ pub(super) struct EntityCell<T> {
     pub(super) baggage: AtomicU64,
 }
 
-impl<T> EntityCell<T> {
+impl EntityCell {
     /// Returns the entity's most recently measured size, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed).into()
     }
 
     /// Acquires the write lock, and waits until the entity contains no uncommitted changes. This method is cancel safe.
-    pub(super) async fn lock_durable(&self) -> RwLockWriteGuard<'_, Option<Entity<T>>> {
+    pub(super) async fn lock_durable(&self) -> RwLockWriteGuard<'_, Option<BoxedEntity>> {
         let mut entity = self.entity.write().await;
         self.wait_for_commits(&mut entity).await;
         entity
@@ -97,7 +99,7 @@ impl<T> EntityCell<T> {
     /// Waits until all of the entity's commits have ended, and unloads it if one of them has failed.
     ///
     /// This method is cancel safe.
-    pub(super) async fn wait_for_commits(&self, entity: &mut Option<Entity<T>>) {
+    pub(super) async fn wait_for_commits(&self, entity: &mut Option<BoxedEntity>) {
         let mut has_failed = false;
         for commit in self.output_gate.commits() {
             has_failed |= commit.wait().await.is_err();
@@ -109,37 +111,38 @@ impl<T> EntityCell<T> {
     }
 }
 
-struct CellByKey<T>(Arc<EntityCell<T>>);
+struct CellByKey(Arc<EntityCell>);
 
-impl<T> Borrow<[u8]> for CellByKey<T> {
+impl Borrow<[u8]> for CellByKey {
     #[inline]
     fn borrow(&self) -> &[u8] {
         self.0.key.as_bytes()
     }
 }
 
-impl<T> Hash for CellByKey<T> {
+impl Hash for CellByKey {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.0.key.as_bytes().hash(hasher);
     }
 }
 
-impl<T> PartialEq for CellByKey<T> {
+impl PartialEq for CellByKey {
     fn eq(&self, other: &Self) -> bool {
         self.0.key == other.0.key
     }
 }
 
-impl<T> Eq for CellByKey<T> {}
+impl Eq for CellByKey {}
 
-impl<T: EntityState> Default for EntityTable<T> {
+/// Only needed to satisfy the bounds of `Snapshot`. A module's table is created by its `StateFactory`.
+impl Default for EntityTable {
     fn default() -> Self {
-        Self::new(Versions::default(), StateParameter::Entities)
+        Self::new(Arc::new(Versions::<()>::default()), StateParameter::Entities)
     }
 }
 
-impl<T: EntityState> EntityTable<T> {
-    pub(super) fn new(versions: Versions<T>, parameter: StateParameter) -> Self {
+impl EntityTable {
+    pub(super) fn new(codec: Arc<dyn StateCodec>, parameter: StateParameter) -> Self {
         // Keys are chosen by callers, so use a random seed to resist HashDoS attacks.
         #[expect(clippy::mutable_key_type, reason = "only the key is hashed, and it never changes")]
         let all = HashSet::with_hasher(FixedState::with_seed(rand::random()));
@@ -147,6 +150,7 @@ impl<T: EntityState> EntityTable<T> {
             all,
             uses: 0,
             memory: ShardMemory::default(),
+            overhead: codec.entity_size() + size_of::<EntityCell>() + 40,
             unmeasured: VecDeque::new(),
             on_unmeasured: Arc::default(),
             removed: None,
@@ -155,7 +159,7 @@ impl<T: EntityState> EntityTable<T> {
             cells,
             schedule: Arc::default(),
             imports: CommandQueue::default(),
-            versions,
+            codec,
             parameter,
             is_cache: AtomicBool::new(false),
         }
@@ -177,7 +181,7 @@ impl<T: EntityState> EntityTable<T> {
     }
 
     #[inline]
-    pub(super) fn cells(&self) -> MutexGuard<'_, EntityCells<T>> {
+    pub(super) fn cells(&self) -> MutexGuard<'_, EntityCells> {
         self.cells.lock()
     }
 
@@ -185,7 +189,7 @@ impl<T: EntityState> EntityTable<T> {
     ///
     /// Returns `None` if the key is new and the memory limit has been reached.
     #[inline]
-    pub(super) fn open(&self, key: &[u8], node: &Arc<NodeMemory>, has_store: bool) -> Option<Arc<EntityCell<T>>> {
+    pub(super) fn open(&self, key: &[u8], node: &Arc<NodeMemory>, has_store: bool) -> Option<Arc<EntityCell>> {
         let mut cells = self.cells();
         cells.uses += 1;
         if let Some(CellByKey(cell)) = cells.all.get(key) {
@@ -196,7 +200,7 @@ impl<T: EntityState> EntityTable<T> {
             return None;
         }
         let key = Key::new(key);
-        let entity = if has_store { None } else { Some(Entity::empty(key.clone())) };
+        let entity = if has_store { None } else { Some(self.codec.empty(key.clone())) };
         let cell = cells.insert(key, entity, 0);
         // Queue the new cell for measuring, so that it is evicted again if the call leaves it empty.
         cells.queue_for_measuring(&cell);
@@ -205,7 +209,7 @@ impl<T: EntityState> EntityTable<T> {
 
     /// Marks an entity as modified. The caller must hold the entity's lock.
     #[inline]
-    pub(super) fn changed(&self, cell: &EntityCell<T>) {
+    pub(super) fn changed(&self, cell: &EntityCell) {
         cell.is_changed.store(true, Relaxed);
         if !cell.needs_measuring.load(Relaxed) {
             self.cells().queue_for_measuring(cell);
@@ -213,20 +217,17 @@ impl<T: EntityState> EntityTable<T> {
     }
 }
 
-impl<T> EntityCells<T> {
-    /// Fixed overhead per entity in bytes, covering the cell, its reference counts and its slot in the set.
-    const OVERHEAD: usize = size_of::<EntityCell<T>>() + 40;
-
-    pub(super) fn get(&self, key: &Key) -> Option<Arc<EntityCell<T>>> {
+impl EntityCells {
+    pub(super) fn get(&self, key: &Key) -> Option<Arc<EntityCell>> {
         self.all.get(key.as_bytes()).map(|CellByKey(cell)| Arc::clone(cell))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &EntityCell<T>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &EntityCell> {
         self.all.iter().map(|CellByKey(cell)| &**cell)
     }
 
     /// Inserts a cell for `key`, which must not already have one. `size` is the entity's encoded length.
-    pub(super) fn insert(&mut self, key: Key, entity: Option<Entity<T>>, size: usize) -> Arc<EntityCell<T>> {
+    pub(super) fn insert(&mut self, key: Key, entity: Option<BoxedEntity>, size: usize) -> Arc<EntityCell> {
         self.uses += 1;
         let cell = Arc::new(EntityCell {
             key,
@@ -246,7 +247,7 @@ impl<T> EntityCells<T> {
     }
 
     /// Queues an entity to have its size measured.
-    pub(super) fn queue_for_measuring(&mut self, cell: &EntityCell<T>) {
+    pub(super) fn queue_for_measuring(&mut self, cell: &EntityCell) {
         cell.needs_measuring.store(true, Relaxed);
         if self.unmeasured.is_empty() {
             self.on_unmeasured.notify_one();
@@ -255,15 +256,15 @@ impl<T> EntityCells<T> {
     }
 
     /// Records an entity's encoded length. The caller must hold the entity's lock.
-    pub(super) fn set_size(&mut self, cell: &EntityCell<T>, size: usize) {
-        let bytes = u32::try_from(Self::OVERHEAD + cell.key.as_bytes().len() + size).unwrap_or(u32::MAX);
+    pub(super) fn set_size(&mut self, cell: &EntityCell, size: usize) {
+        let bytes = u32::try_from(self.overhead + cell.key.as_bytes().len() + size).unwrap_or(u32::MAX);
         let before = cell.bytes.swap(bytes, Relaxed);
         self.memory.set_bytes((self.memory.bytes() + u64::from(bytes)).saturating_sub(before.into()));
         cell.needs_measuring.store(false, Relaxed);
     }
 
     /// Removes a cell if no other task is using it. The caller must hold the entity's lock.
-    pub(super) fn evict(&mut self, cell: &Arc<EntityCell<T>>) -> bool {
+    pub(super) fn evict(&mut self, cell: &Arc<EntityCell>) -> bool {
         // One reference belongs to the table and the other to the caller.
         let is_unused = Arc::strong_count(cell) == 2;
         if is_unused {
@@ -282,7 +283,7 @@ impl<T> EntityCells<T> {
     }
 
     /// Retains only the cells for which `keep` returns `true`. No calls may be in progress.
-    pub(super) fn retain(&mut self, keep: impl Fn(&EntityCell<T>) -> bool) {
+    pub(super) fn retain(&mut self, keep: impl Fn(&EntityCell) -> bool) {
         self.all.retain(|CellByKey(cell)| keep(cell));
         self.all.shrink_to_fit();
         self.memory.set_bytes(self.iter().map(EntityCell::bytes).sum());
@@ -299,7 +300,7 @@ impl<T> EntityCells<T> {
     }
 }
 
-impl<T: EntityState> EntityAdmin for EntityTable<T> {
+impl EntityAdmin for EntityTable {
     fn entities(&self) -> u64 {
         self.cells().all.len() as u64
     }
@@ -313,7 +314,7 @@ impl<T: EntityState> EntityAdmin for EntityTable<T> {
     }
 }
 
-impl<T> fmt::Debug for EntityTable<T> {
+impl fmt::Debug for EntityTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EntityTable").finish_non_exhaustive()
     }

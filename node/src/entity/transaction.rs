@@ -8,11 +8,11 @@ use futures_util::FutureExt as _;
 use tonic::Status;
 
 use super::{
+    erased::BoxedEntity,
     live::{EntityRuntime, EntityWriteGuard},
     output_gate::{ChangeGroup, GroupRole},
     storage::EntityStorage,
     table::EntityCell,
-    value::{Entity, EntityState},
 };
 use crate::{
     context::{
@@ -50,22 +50,18 @@ pub(super) enum Unlock {
 }
 
 /// An in-progress update to one entity. The update is rolled back if this is dropped without being committed.
-pub(super) struct EntityTransaction<'a, T> {
-    entities: &'a EntityRuntime<T>,
-    cell: &'a EntityCell<T>,
-    locked: EntityWriteGuard<'a, T>,
+pub(super) struct EntityTransaction<'a> {
+    entities: &'a EntityRuntime,
+    cell: &'a EntityCell,
+    locked: EntityWriteGuard<'a>,
     /// Working copy of the entity that the method modifies.
-    pub(super) entity: Entity<T>,
+    pub(super) entity: BoxedEntity,
 }
 
-impl<'a, T: EntityState> EntityTransaction<'a, T> {
+impl<'a> EntityTransaction<'a> {
     /// Starts a transaction on an entity that has already been loaded.
     #[inline]
-    pub(super) fn begin(
-        entities: &'a EntityRuntime<T>,
-        cell: &'a EntityCell<T>,
-        locked: EntityWriteGuard<'a, T>,
-    ) -> Self {
+    pub(super) fn begin(entities: &'a EntityRuntime, cell: &'a EntityCell, locked: EntityWriteGuard<'a>) -> Self {
         let entity = locked.as_ref().expect("the entity must be loaded before starting a transaction").working_copy();
         Self { entities, cell, locked, entity }
     }
@@ -75,14 +71,14 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
     ///
     /// This method is cancel safe.
     pub(super) async fn replace(
-        entities: &'a EntityRuntime<T>,
-        cell: &'a EntityCell<T>,
-        mut locked: EntityWriteGuard<'a, T>,
-        mut entity: Entity<T>,
+        entities: &'a EntityRuntime,
+        cell: &'a EntityCell,
+        mut locked: EntityWriteGuard<'a>,
+        mut entity: BoxedEntity,
     ) -> Result<Self, CallError> {
         if let Some(storage) = &entities.storage {
             entity.metadata = match locked.take() {
-                Some(old) => old.metadata,
+                Some(mut old) => old.metadata.take(),
                 None => storage.load_metadata(&cell.key, entities.max_wait).boxed().await?,
             };
             entity.attach(&storage.model);
@@ -169,7 +165,7 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
         if self.entity.exists || !sent.is_empty() {
             storage.check_not_deleted(&self.cell.key).await?;
         }
-        let mut prepared = match storage.prepare(&mut self.entity, self.locked.as_ref(), &table.versions) {
+        let mut prepared = match storage.prepare(&mut self.entity, self.locked.as_ref(), &*table.codec) {
             Ok(prepared) => prepared,
             Err(error) => {
                 // The error describes the state, which may include changes that are still being committed.
@@ -213,12 +209,12 @@ impl<'a, T: EntityState> EntityTransaction<'a, T> {
     }
 }
 
-impl<T: EntityState> EntityRuntime<T> {
+impl EntityRuntime {
     /// Saves a group of changes, or waits for its leader to do so. Returns `false` if the store has skipped the change.
     async fn commit_group(
         &self,
         storage: &EntityStorage,
-        cell: &EntityCell<T>,
+        cell: &EntityCell,
         role: GroupRole,
     ) -> Result<bool, CallError> {
         let (previous, confirmer) = match role {

@@ -1,6 +1,6 @@
-//! Runs a method call against an entity.
+//! The steps of a method call to an entity.
 //!
-//! Generated code performs the following steps for read-only and mutating methods, respectively:
+//! [`method`](super::method) performs them in the following order for read-only and mutating methods, respectively:
 //!
 //! ```text
 //!               visit ─▶ read ─────────────▶ run
@@ -19,24 +19,25 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use outpost_proto::{
     cluster::v1::entity_chain,
     shard::{AsKey, Key},
 };
 use parking_lot::Mutex;
-use prost::Message;
+use prost::Message as _;
 use tokio::{sync::RwLockReadGuard, time::timeout};
-use tonic::{Request, Response, Status, metadata::MetadataMap};
+use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    entities::KeyedService,
+    erased::BoxedEntity,
     live::{EntityRuntime, EntityWriteGuard},
+    method::EntityService,
     recall::IdentifiedCall,
     run_to_end::outlive_caller,
     table::EntityCell,
     transaction::{DedupeRecords, EntityTransaction, Unlock, commits},
-    value::{Entity, EntityState},
 };
 use crate::{
     call::shard::key_field,
@@ -48,6 +49,7 @@ use crate::{
         error_marks::retryable,
         headers::{CALL_ID, OUTBOX_ENTRY, OUTBOX_REPLIED, OUTBOX_TAKEN},
         idempotency::IDEMPOTENCY_KEY,
+        message::AnyMessage,
     },
     delivery::{
         reminders::reminder::parse_firing_id,
@@ -61,20 +63,10 @@ use crate::{
 /// Maximum number of calls that can be running or waiting on one entity.
 const MAX_WAITING: usize = 4096;
 
-/// A static description of an entity service, emitted by generated code.
-#[derive(Debug)]
-#[expect(clippy::exhaustive_structs, reason = "generated code constructs this in a constant")]
-pub struct EntityService {
-    /// The fully qualified service name.
-    pub name: &'static str,
-    /// The name and key field path of each method.
-    pub methods: &'static [(&'static str, &'static str)],
-}
-
 /// An in-progress call to an entity. The entity cannot be evicted while this value is alive.
-pub struct EntityCall<'a, T> {
-    entities: &'a EntityRuntime<T>,
-    cell: Arc<EntityCell<T>>,
+pub(super) struct EntityCall<'a> {
+    entities: &'a EntityRuntime,
+    cell: Arc<EntityCell>,
     service: &'static EntityService,
     method: u16,
     baggage: Option<BaggageId>,
@@ -84,23 +76,15 @@ pub struct EntityCall<'a, T> {
     broadcasts: OnceLock<Box<Mutex<Vec<AfterCommit>>>>,
 }
 
-impl<T> std::fmt::Debug for EntityCall<'_, T> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EntityCall").field("key", &self.cell.key).finish_non_exhaustive()
-    }
-}
-
-impl<S, T: EntityState> KeyedService<S, T> {
+impl EntityRuntime {
     /// Looks up the entity for `key` and starts a call to it.
-    #[doc(hidden)]
     #[inline]
-    pub async fn visit(
+    pub(super) async fn visit(
         &self,
         service: &'static EntityService,
         method: u16,
         key: Option<&impl AsKey>,
-    ) -> Result<EntityCall<'_, T>, Status> {
-        let entities = &self.0.entities;
+    ) -> Result<EntityCall<'_>, Status> {
         let (_, field) = service.methods[usize::from(method)];
         let key = key.ok_or_else(|| key_field::fault(field, "is missing").into_sourced_status())?;
         let baggage = CallContext::current().baggage;
@@ -109,14 +93,14 @@ impl<S, T: EntityState> KeyedService<S, T> {
             if let Some(baggage) = baggage {
                 reject_cycle(baggage, service.name, key)?;
             }
-            Ok(entities.try_open_cell(key))
+            Ok(self.try_open_cell(key))
         });
         let cell = match found.map_err(CallError::into_sourced_status)? {
             Some(cell) => cell,
-            None => entities.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_sourced_status)?,
+            None => self.open_cell(Key::new(key)).boxed().await.map_err(CallError::into_sourced_status)?,
         };
         Ok(EntityCall {
-            entities,
+            entities: self,
             cell,
             service,
             method,
@@ -157,12 +141,12 @@ fn describe_origin(prefix: &str, baggage: Option<BaggageId>) -> String {
     }
 }
 
-impl<T: EntityState> EntityCall<'_, T> {
+impl EntityCall<'_> {
     /// Acquires shared access to the entity, loading it if necessary.
     ///
     /// This method is cancel safe.
     #[inline]
-    pub async fn read(&self) -> Result<RwLockReadGuard<'_, Entity<T>>, Status> {
+    pub(super) async fn read(&self) -> Result<RwLockReadGuard<'_, BoxedEntity>, Status> {
         let entity = match self.cell.entity.try_read().ok().filter(|entity| self.can_read(entity)) {
             Some(entity) => entity,
             None => self.wait_to_read().await.map_err(CallError::into_sourced_status)?,
@@ -175,7 +159,7 @@ impl<T: EntityState> EntityCall<'_, T> {
     ///
     /// This method is cancel safe.
     #[inline]
-    pub async fn write(&self, metadata: &MetadataMap) -> Result<EntityTurn<'_, T>, Status> {
+    pub(super) async fn write(&self, metadata: &MetadataMap) -> Result<EntityTurn<'_>, Status> {
         let locked = match self.cell.entity.try_write().ok().filter(|entity| self.can_read(entity)) {
             Some(locked) => locked,
             None => self.wait_to_write(can_run_ahead(metadata)).await.map_err(CallError::into_sourced_status)?,
@@ -198,12 +182,14 @@ impl<T: EntityState> EntityCall<'_, T> {
 
     /// Runs `method` with this entity added to the call chain, so that nested calls can detect cycles.
     #[inline]
-    pub fn run<F: Future>(&self, mut method: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    pub(super) fn run<R>(&self, mut method: Pin<&mut (dyn Future<Output = R> + Send)>) -> impl Future<Output = R> {
         let mut frame =
             EntityFrame::new(self.service.name, self.cell.key.clone(), self.entities.last_commit(&self.cell));
         poll_fn(move |cx| {
             let polled = EntityFrame::enter(&mut frame, || method.as_mut().poll(cx));
-            if let Some(frame) = frame.as_mut().filter(|frame| !frame.after_commit.is_empty()) {
+            if let Some(frame) = &mut frame
+                && !frame.after_commit.is_empty()
+            {
                 self.defer_broadcasts(&mut frame.after_commit);
             }
             polled
@@ -230,11 +216,11 @@ impl<T: EntityState> EntityCall<'_, T> {
 
     /// Returns `true` if the locked entity is loaded and durable.
     #[inline]
-    fn can_read(&self, entity: &Option<Entity<T>>) -> bool {
+    fn can_read(&self, entity: &Option<BoxedEntity>) -> bool {
         self.entities.is_loaded(entity) && self.entities.is_committed(&self.cell)
     }
 
-    fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Option<Entity<T>>>, CallError>> {
+    fn wait_to_read(&self) -> BoxFuture<'_, Result<RwLockReadGuard<'_, Option<BoxedEntity>>, CallError>> {
         let lock = async {
             let mut entity = self.cell.entity.read().await;
             // Wait without the lock at first. Readers then come back together, and only hold up the writers once.
@@ -260,7 +246,7 @@ impl<T: EntityState> EntityCall<'_, T> {
     }
 
     /// Locks and loads the entity. If `runs_ahead` is set, it may contain changes that are still being committed.
-    fn wait_to_write(&self, runs_ahead: bool) -> BoxFuture<'_, Result<EntityWriteGuard<'_, T>, CallError>> {
+    fn wait_to_write(&self, runs_ahead: bool) -> BoxFuture<'_, Result<EntityWriteGuard<'_>, CallError>> {
         let lock = async move {
             let mut entity = self.cell.entity.write().await;
             if !runs_ahead || entity.is_none() || self.cell.output_gate.has_failed() {
@@ -323,17 +309,11 @@ impl<T: EntityState> EntityCall<'_, T> {
 
 /// Exclusive access to an entity for the duration of a mutating call. Dropping this value rolls back the call's
 /// changes.
-pub struct EntityTurn<'a, T: EntityState> {
-    visit: &'a EntityCall<'a, T>,
-    transaction: EntityTransaction<'a, T>,
+pub(super) struct EntityTurn<'a> {
+    visit: &'a EntityCall<'a>,
+    transaction: EntityTransaction<'a>,
     origin: Option<Box<IdempotentCall>>,
-    running: InterruptGuard<'a, T>,
-}
-
-impl<T: EntityState> std::fmt::Debug for EntityTurn<'_, T> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EntityTurn").field("visit", self.visit).finish_non_exhaustive()
-    }
+    running: InterruptGuard<'a>,
 }
 
 /// Identifies a call that must take effect at most once.
@@ -346,10 +326,10 @@ enum IdempotentCall {
     Identified(IdentifiedCall),
 }
 
-impl<T: EntityState> EntityTurn<'_, T> {
+impl EntityTurn<'_> {
     /// Returns the working copy of the entity to pass to the method.
     #[inline]
-    pub fn entity(&mut self) -> &mut Entity<T> {
+    pub(super) fn entity(&mut self) -> &mut BoxedEntity {
         // The method is about to run, so arm the guard that logs an interruption.
         self.running.0 = Some(self.visit);
         &mut self.transaction.entity
@@ -378,7 +358,7 @@ impl<T: EntityState> EntityTurn<'_, T> {
 
     /// Returns `true` if the call has an ID that must be looked up with [`recall`](Self::recall).
     #[inline]
-    pub fn needs_recall(&self, metadata: &MetadataMap) -> bool {
+    pub(super) fn needs_recall(&self, metadata: &MetadataMap) -> bool {
         let headers = metadata.as_ref();
         // Deliveries are deduplicated by their own mechanism.
         self.visit.entities.storage.is_some()
@@ -386,7 +366,7 @@ impl<T: EntityState> EntityTurn<'_, T> {
             && (headers.contains_key(IDEMPOTENCY_KEY) || headers.contains_key(CALL_ID))
     }
 
-    /// Returns the cached response if this call has already been applied to the entity.
+    /// Returns the encoded response if this call has already been applied to the entity.
     ///
     /// Otherwise, this returns `None` and arranges for the response to be cached when the call commits. The entity
     /// stays locked in between, so concurrent duplicates cannot both run.
@@ -395,39 +375,43 @@ impl<T: EntityState> EntityTurn<'_, T> {
     ///
     /// Returns an error if the idempotency key is invalid or was used for a different request, if the call was already
     /// applied but its response was not cached, or if the store lookup fails.
-    pub fn recall<R: Message + Default + 'static>(
+    pub(super) fn recall(
         &mut self,
-        request: &Request<impl Message>,
-    ) -> BoxFuture<'_, Result<Option<R>, Status>> {
+        metadata: &MetadataMap,
+        request: &dyn AnyMessage,
+    ) -> BoxFuture<'_, Result<Option<Bytes>, Status>> {
         let visit = self.visit;
-        let message = request.get_ref().encode_to_vec();
         let call =
-            IdentifiedCall::new(visit.service.name, visit.method_name(), visit.baggage, request.metadata(), &message);
+            IdentifiedCall::new(visit.service.name, visit.method_name(), visit.baggage, metadata, &request.encoded());
         Box::pin(async move {
             let Some(call) = call.map_err(CallError::into_sourced_status)? else { return Ok(None) };
             self.look_up(call).await.map_err(CallError::into_sourced_status)
         })
     }
 
-    async fn look_up<R: Message + Default>(&mut self, call: IdentifiedCall) -> Result<Option<R>, CallError> {
+    async fn look_up(&mut self, call: IdentifiedCall) -> Result<Option<Bytes>, CallError> {
         let EntityCall { entities, cell, .. } = self.visit;
         let Some(storage) = &entities.storage else { return Ok(None) };
         let Some(stored) = storage.recall(&cell.key, call.digest).await? else {
             self.origin = Some(Box::new(IdempotentCall::Identified(call)));
             return Ok(None);
         };
-        if stored.response.as_deref().is_some_and(|stored| call.conflicts_with(stored)) {
-            return Err(CallError::IdempotencyKeyReused);
-        }
-        match stored.response.as_deref().map(R::decode) {
-            Some(Ok(response)) => Ok(Some(response)),
-            _ => Err(CallError::EntityResponseNotCached { module: entities.context.module().clone() }),
+        match stored.response {
+            Some(response) if call.conflicts_with(&response) => Err(CallError::IdempotencyKeyReused),
+            Some(response) => Ok(Some(response.into())),
+            None => Err(self.response_not_cached()),
         }
     }
 
-    /// Commits or rolls back the transaction depending on the method's result, and returns the response.
+    /// Returns the error for a call that has already been applied, but whose response is not available.
+    pub(super) fn response_not_cached(&self) -> CallError {
+        CallError::EntityResponseNotCached { module: self.visit.entities.context.module().clone() }
+    }
+
+    /// Commits or rolls back the transaction depending on the method's result. Returns the metadata for the response, or
+    /// the error to respond with.
     #[inline]
-    pub async fn end<R: Message>(self, result: Result<R, Status>) -> Result<Response<R>, Status> {
+    pub(super) async fn end(self, result: Result<&dyn AnyMessage, Status>) -> Result<MetadataMap, Status> {
         let Self { visit, mut transaction, origin, mut running } = self;
         // The method has returned, so it can no longer be interrupted.
         running.0 = None;
@@ -436,9 +420,9 @@ impl<T: EntityState> EntityTurn<'_, T> {
             transaction.roll_back().await.map_err(CallError::into_sourced_status)?;
             // Nothing was committed, so the dedupe cache must not replay the error to a retry with the same key.
             if matches!(origin.as_deref(), Some(IdempotentCall::Identified(call)) if call.has_idempotency_key) {
-                return result.map(Response::new).map_err(retryable);
+                return result.map(|_| MetadataMap::new()).map_err(retryable);
             }
-            return result.map(Response::new);
+            return result.map(|_| MetadataMap::new());
         }
         // From here on, even a delivery must not be cancelled, because the commit is about to start.
         if origin.is_some() {
@@ -459,17 +443,22 @@ impl<T: EntityState> EntityTurn<'_, T> {
                     dedupe_records.taken = Some(end_of_call(entry, &result)?);
                 }
             }
-            Some(IdempotentCall::Identified(call)) => dedupe_records.response = Some(call.record(result.as_ref().ok())),
+            Some(IdempotentCall::Identified(call)) => {
+                dedupe_records.response = Some(call.record(result.as_deref().ok()))
+            }
         }
         let taken = dedupe_records.taken.as_ref().map(|report| (report.id.nonce, report.id.has_reply()));
         let broadcasts = visit.broadcasts.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default();
         let committed = transaction.try_commit(dedupe_records, broadcasts, Unlock::WhenQueued).await;
         let is_applied = committed.map_err(CallError::into_sourced_status)?;
 
-        let mut result = result.map(Response::new);
+        let mut result = result.map(|_| MetadataMap::new());
         if let Some((nonce, has_reply)) = taken {
             // Tell the sender that we already deleted the entry, which saves it a write.
-            let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
+            let metadata = match &mut result {
+                Ok(metadata) => metadata,
+                Err(status) => status.metadata_mut(),
+            };
             metadata.insert(OUTBOX_TAKEN, nonce.into());
             // Otherwise, the stored reply has the outcome of another attempt, and the sender has to read it.
             if has_reply && is_applied {
@@ -481,14 +470,14 @@ impl<T: EntityState> EntityTurn<'_, T> {
 }
 
 /// Returns the update that ends a call from the outbox, when its change is committed with the given result.
-fn end_of_call<R: Message>(id: EntryId, result: &Result<R, Status>) -> Result<OutboxReport, Status> {
+fn end_of_call(id: EntryId, result: &Result<&dyn AnyMessage, Status>) -> Result<OutboxReport, Status> {
     if !id.has_reply() {
         return Ok(OutboxReport { id, update: EntryUpdate::Delete });
     }
     let outcome = match result {
         Ok(response) => {
-            check_response_size(response.encoded_len())?;
-            Outcome::Done(response.encode_to_vec().into())
+            check_response_size(response.size())?;
+            Outcome::Done(response.encoded().into())
         }
         Err(status) => Outcome::Failed(status.clone()),
     };
@@ -496,9 +485,9 @@ fn end_of_call<R: Message>(id: EntryId, result: &Result<R, Status>) -> Result<Ou
 }
 
 /// Drop guard that logs a warning if a method is interrupted before it returns.
-struct InterruptGuard<'a, T: EntityState>(Option<&'a EntityCall<'a, T>>);
+struct InterruptGuard<'a>(Option<&'a EntityCall<'a>>);
 
-impl<T: EntityState> Drop for InterruptGuard<'_, T> {
+impl Drop for InterruptGuard<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(visit) = self.0 {

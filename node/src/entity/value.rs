@@ -28,7 +28,7 @@ use crate::{
     },
     state::{
         error::StateError,
-        format::StateFormat,
+        format::{AnyState, StateFormat},
         unknown_fields::{Decoded, UnknownFields},
     },
     store::batch::RowValue,
@@ -104,9 +104,8 @@ impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> 
 /// # Ok::<_, Status>(())
 /// ```
 #[derive(Debug)]
-pub struct Entity<T> {
+pub struct Entity<T: ?Sized> {
     pub(super) key: Key,
-    pub(super) state: T,
     pub(super) extras: Option<Box<EntityExtras>>,
     /// The index entries and collections that the store has for the entity.
     pub(super) metadata: Option<Arc<EntityMetadata>>,
@@ -116,7 +115,12 @@ pub struct Entity<T> {
     pub(super) exists: bool,
     /// Whether the current transaction has modified the entity.
     pub(super) is_changed: bool,
+    /// This must be the last field, so that its type can be erased.
+    pub(super) state: T,
 }
+
+/// An entity whose state can be encoded, but not inspected.
+pub(super) type ErasedEntity = Entity<dyn AnyState + Send + Sync>;
 
 /// Fields that most entities don't need, stored out of line to keep [`Entity`] small.
 #[derive(Debug, Default, Clone)]
@@ -212,18 +216,19 @@ impl<T: Default> Entity<T> {
 impl<T> Entity<T> {
     /// Creates an entity that is not attached to a node, for use in unit tests.
     pub fn detached(key: &(impl AsKey + ?Sized), state: T) -> DetachedEntity<T> {
-        let mut entity = Self::restored(Key::new(key), state.into(), Vec::new());
+        let mut entity = Self::restored(Key::new(key), state.into());
         entity.extras.get_or_insert_default().row_source = Some(RowSource::Memory);
         DetachedEntity(entity)
     }
 
     /// Creates an entity from state that was read from the store or a snapshot.
-    pub(super) fn restored(key: Key, Decoded { state, unknown }: Decoded<T>, reminders: Vec<SavedReminder>) -> Self {
-        let has_extras = unknown.is_some() || !reminders.is_empty();
-        let extras = has_extras.then(|| Box::new(EntityExtras { reminders, unknown, ..EntityExtras::default() }));
+    pub(super) fn restored(key: Key, Decoded { state, unknown }: Decoded<T>) -> Self {
+        let extras = unknown.is_some().then(|| Box::new(EntityExtras { unknown, ..EntityExtras::default() }));
         Self { key, state, extras, metadata: None, row_size: 0, exists: true, is_changed: false }
     }
+}
 
+impl<T: ?Sized> Entity<T> {
     /// Returns the key that identifies this entity.
     pub fn key(&self) -> &Key {
         &self.key
@@ -375,6 +380,13 @@ impl<T> Entity<T> {
         &mut self.extras.get_or_insert_default().reminders
     }
 
+    /// Adds the reminders that were stored along with the entity's state.
+    pub(super) fn restore_reminders(&mut self, reminders: Vec<SavedReminder>) {
+        if !reminders.is_empty() {
+            *self.reminders_mut() = reminders;
+        }
+    }
+
     pub(super) fn unknown(&self) -> Option<&UnknownFields> {
         self.extras.as_ref()?.unknown.as_deref()
     }
@@ -403,7 +415,7 @@ impl<T> Entity<T> {
 }
 
 /// Access to the entity's collections.
-impl<T> Entity<T> {
+impl<T: ?Sized> Entity<T> {
     pub(super) fn stored_metadata(&self) -> &EntityMetadata {
         self.metadata.as_deref().unwrap_or(EntityMetadata::empty())
     }
@@ -503,19 +515,7 @@ impl<T> Entity<T> {
     }
 }
 
-impl<T: EntityState> Entity<T> {
-    /// Returns a copy of the entity for a transaction to modify.
-    #[inline]
-    pub(super) fn working_copy(&self) -> Self {
-        Self {
-            key: self.key.clone(),
-            state: self.state.clone(),
-            extras: self.extras.clone(),
-            metadata: self.metadata.clone(),
-            ..*self
-        }
-    }
-
+impl ErasedEntity {
     /// Returns `true` if the current transaction has anything to commit.
     #[inline]
     pub(super) fn has_effect(&self) -> bool {

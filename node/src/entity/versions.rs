@@ -168,12 +168,17 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
         }
     }
 
-    /// Decodes a stored value that will not be written back, ignoring unknown fields. A panic is returned as an error.
-    pub(super) fn read_known_fields(&self, version: i64, json: &[u8]) -> Result<T, EntityError> {
+    /// Decodes a value like [`Versions::read`], but ignores unknown fields. A panic is returned as an error.
+    pub(super) fn read_known_fields(
+        &self,
+        version: i64,
+        format: StateFormat,
+        encoded: &[u8],
+    ) -> Result<T, EntityError> {
         let reader = self.earlier_reader(version)?;
         let decoded = catch_unwind(AssertUnwindSafe(|| match reader {
-            Some(read) => read(StateFormat::Json, json),
-            None => StateFormat::Json.decode(json),
+            Some(read) => read(format, encoded),
+            None => format.decode(encoded),
         }));
         Ok(decoded.map_err(|panic| EntityError::Panicked(panic_text(&*panic)))??)
     }

@@ -1,14 +1,23 @@
-//! Invokes a service's unary methods with encoded messages, bypassing the tonic server.
+//! Invokes a service's unary methods with encoded messages.
+//!
+//! The fast paths use this to bypass the tonic server. The generated server uses it too, so that tonic's machinery is
+//! compiled once instead of once per method.
 
-use std::{pin::Pin, sync::Arc};
+use std::{convert::Infallible, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{TryFutureExt as _, future::BoxFuture};
+use outpost_proto::codec::BytesCodec;
 use prost::Message;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, body::Body, codec::EnabledCompressionEncodings, server::Grpc};
 
 use super::{bulkhead::handoff::ThreadHandoff, execution::Invocation};
-use crate::context::{direct_response::CallFuture, error::CallError, message::prefixed};
+use crate::BoxError;
+use crate::context::{
+    direct_response::CallFuture,
+    error::CallError,
+    message::{PREFIX, decode_error, prefixed},
+};
 
 /// A boxed future that resolves to a response with an encoded message.
 pub type EncodedFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, Status>> + Send + 'a>>;
@@ -17,6 +26,19 @@ pub type EncodedFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>,
 pub trait EncodedService: Send + Sync + 'static {
     /// Calls the unary method identified by `path`.
     fn call_encoded<'a>(&'a self, path: &str, request: Request<Bytes>) -> EncodedFuture<'a>;
+}
+
+/// The settings of a generated tonic server.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ServerSettings {
+    /// The encodings with which requests can be compressed.
+    pub accepted: EnabledCompressionEncodings,
+    /// The encodings with which responses are compressed.
+    pub sent: EnabledCompressionEncodings,
+    /// Maximum size of a request message in bytes.
+    pub max_request: Option<usize>,
+    /// Maximum size of a response message in bytes.
+    pub max_response: Option<usize>,
 }
 
 /// A method call with an encoded request message.
@@ -57,9 +79,36 @@ where
             let response = call(Request::from_parts(metadata, extensions, message));
             Box::pin(async move { Ok(response.await?.map(|message| prefixed(&message))) })
         }
-        // Match the status that tonic's server returns for a decode error.
-        Err(error) => Box::pin(std::future::ready(Err(Status::internal(error.to_string())))),
+        Err(error) => Box::pin(std::future::ready(Err(decode_error(error)))),
     }
+}
+
+/// Serves a gRPC request for one of the unary methods of `service`.
+pub fn serve_unary<B>(
+    service: Arc<dyn EncodedService>,
+    request: http::Request<B>,
+    settings: ServerSettings,
+) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>>
+where
+    B: http_body::Body + Send + 'static,
+    B::Error: Into<BoxError> + Send,
+{
+    let mut grpc = Grpc::new(BytesCodec)
+        .apply_compression_config(settings.accepted, settings.sent)
+        .apply_max_message_size_config(settings.max_request, settings.max_response);
+    let uri = request.uri().clone();
+    Box::pin(async move {
+        let method = tower::service_fn(|request| {
+            let response = service.call_encoded(uri.path(), request);
+            response.map_ok(|response| response.map(|message| message.slice(PREFIX..)))
+        });
+        Ok(grpc.unary(method, request).await)
+    })
+}
+
+/// Serves a gRPC request for a method that the service doesn't have, in the same way as tonic's server.
+pub fn serve_unimplemented() -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
+    Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())))
 }
 
 /// Returns an `UNIMPLEMENTED` status, for paths that do not match any unary method of the service.

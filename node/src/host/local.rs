@@ -11,7 +11,7 @@ use tower::ServiceExt as _;
 use super::{
     bulkhead::{Bulkhead, executor::Executor, limiter::Limiter},
     dedupe::Dedupe,
-    encoded::EncodedService,
+    encoded::{EncodedService, ServerSettings},
     gate::Gate,
 };
 use crate::{
@@ -133,12 +133,15 @@ impl Direct {
         Self { local: Arc::new(local), encoded: None }
     }
 
-    /// Adds an entry point for encoded messages.
-    ///
-    /// `max` and `compresses` must match the tonic server's message size limit and whether it compresses responses.
+    /// Adds an entry point for encoded messages, which behaves like a tonic server with the given settings.
     #[must_use]
-    pub fn with_encoded(self, service: Arc<dyn EncodedService>, max: Option<usize>, compresses: bool) -> Self {
-        Self { encoded: Some(EncodedMethods { service, max: max.unwrap_or(usize::MAX), compresses }), ..self }
+    pub fn with_encoded(self, service: Arc<dyn EncodedService>, settings: ServerSettings) -> Self {
+        // Only tonic's server enforces the response size limit, so it cannot be bypassed if a limit is set.
+        if settings.max_response.is_some() {
+            return self;
+        }
+        let max = settings.max_request.unwrap_or(usize::MAX);
+        Self { encoded: Some(EncodedMethods { service, max, compresses: !settings.sent.is_empty() }), ..self }
     }
 }
 

@@ -31,7 +31,7 @@ use crate::context::{
     call_path::CallPath,
     caller::BaggageId,
     deadline, headers,
-    message::{PREFIX, Reply, Request, Response, put_prefix},
+    message::{AnyMessage, PREFIX, Reply, Request, Response, put_prefix},
     requester::Requester,
 };
 
@@ -146,15 +146,15 @@ impl EncodedCall {
     }
 
     /// Encodes a call, serializing `message` directly into the buffer as its body.
-    pub(crate) fn with(message: &impl Message, call: &MuxCall) -> Self {
-        let size = message.encoded_len();
+    pub(crate) fn with(message: &dyn AnyMessage, call: &MuxCall) -> Self {
+        let size = message.size();
         let body = PREFIX + size;
         let mut bytes = Vec::with_capacity(TYPICAL_OVERHEAD + body);
         call.encode(&mut bytes).expect(ENCODE_CANNOT_FAIL);
         bytes.put_u8(BODY);
         encode_length_delimiter(body, &mut bytes).expect(ENCODE_CANNOT_FAIL);
         put_prefix(size, &mut bytes);
-        message.encode(&mut bytes).expect(ENCODE_CANNOT_FAIL);
+        message.write_to(&mut bytes);
         Self { bytes, lane: Lane::of(body) }
     }
 

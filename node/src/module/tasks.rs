@@ -43,6 +43,7 @@ use crate::{
         inbox::{CommandError, CommandResult},
     },
     supervision::{Incident, Problem, Supervisor, TaskState},
+    util::Opaque,
 };
 
 /// Determines whether a supervised task is restarted after it exits.
@@ -101,7 +102,7 @@ struct ServingPeriod {
 
 /// A handle to the background tasks of a module instance. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Tasks(Arc<TaskSet>);
+pub(crate) struct Tasks(Opaque<TaskSet>);
 
 #[derive(Debug)]
 struct TaskSet {
@@ -136,7 +137,7 @@ impl Tasks {
         let runs = TaskTracker::new();
         // A closed tracker still accepts new tasks. Closing it up front makes `wait` return whenever it is empty.
         runs.close();
-        Self(Arc::new(TaskSet {
+        Self(Opaque::new(TaskSet {
             shard,
             supervisor,
             gate,

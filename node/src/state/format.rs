@@ -38,7 +38,9 @@ impl StateFormat {
             Self::Json => json::encode(value),
             Self::MessagePack => {
                 let mut encoded = Vec::with_capacity(64);
-                write_message_pack(value, &mut encoded).map_err(StateError::WriteMessagePack)?;
+                // Encode structs as maps, so that their field names are preserved.
+                let mut writer = rmp_serde::Serializer::new(&mut encoded).with_struct_map().with_human_readable();
+                value.serialize(&mut writer).map_err(StateError::WriteMessagePack)?;
                 Ok(encoded)
             }
         }
@@ -109,9 +111,22 @@ impl StateFormat {
     }
 }
 
-/// Appends `value` to `out` as MessagePack, encoding structs as maps so that field names are preserved.
-pub(crate) fn write_message_pack(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
-    value.serialize(&mut rmp_serde::Serializer::new(out).with_struct_map().with_human_readable())
+/// A state that can be encoded without knowing its type.
+pub(crate) trait AnyState {
+    fn encode_as(&self, format: StateFormat) -> Result<Vec<u8>, StateError>;
+
+    /// See [`json::encode_checked`].
+    fn encode_checked(&self) -> Result<Vec<u8>, StateError>;
+}
+
+impl<T: Serialize + DeserializeOwned> AnyState for T {
+    fn encode_as(&self, format: StateFormat) -> Result<Vec<u8>, StateError> {
+        format.encode(self)
+    }
+
+    fn encode_checked(&self) -> Result<Vec<u8>, StateError> {
+        json::encode_checked(self)
+    }
 }
 
 /// Splits the first MessagePack value off the front of `rest`.

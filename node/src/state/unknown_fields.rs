@@ -16,7 +16,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     error::StateError,
-    format::{EncodedMember, StateFormat},
+    format::{AnyState, EncodedMember, StateFormat},
     json,
 };
 
@@ -101,7 +101,7 @@ pub(crate) fn check_sample(
     schema: &StateSchema,
     format: StateFormat,
     sample: &[u8],
-    state: &impl Serialize,
+    state: &dyn AnyState,
 ) -> Result<(), StateError> {
     let mut theirs = OpaqueFields::new();
     let mut ours = OpaqueFields::new();
@@ -110,7 +110,7 @@ pub(crate) fn check_sample(
     if theirs.is_empty() {
         return Ok(());
     }
-    walker.list_opaque(&schema.root, &format.encode(state)?, "state", &mut ours);
+    walker.list_opaque(&schema.root, &state.encode_as(format)?, "state", &mut ours);
     for (path, theirs) in &theirs {
         if let Some(field) = ours.get(path).and_then(|ours| ours.symmetric_difference(theirs).next()) {
             return Err(StateError::OpaqueFieldDiffers { field: field.clone() });
@@ -134,10 +134,10 @@ impl UnknownFields {
     /// inherit them.
     ///
     /// This must be called after every change to the state.
-    pub(crate) fn follow(unknown: &mut Option<Box<Self>>, state: &impl Serialize) {
+    pub(crate) fn follow(unknown: &mut Option<Box<Self>>, state: &dyn AnyState) {
         let Some(fields) = unknown.as_mut().filter(|fields| fields.can_vanish) else { return };
         // An encoding error can be ignored here, because the next save or snapshot will report it.
-        if let Ok(encoded) = fields.format.encode(state) {
+        if let Ok(encoded) = state.encode_as(fields.format) {
             fields.root.prune(fields.format, &encoded);
         }
         unknown.take_if(|fields| fields.root.is_empty());

@@ -17,6 +17,12 @@ impl<T: Send + Sync + 'static> Opaque<T> {
     }
 }
 
+impl<T: Send + Sync + 'static> From<Arc<T>> for Opaque<T> {
+    fn from(shared: Arc<T>) -> Self {
+        Self(shared)
+    }
+}
+
 impl<T> Deref for Opaque<T> {
     type Target = T;
 

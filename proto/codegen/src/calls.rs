@@ -41,15 +41,15 @@ fn method_id(path: &str) -> Literal {
 
 fn constructor(Method { ident, path, request, response, options, .. }: &Method) -> TokenStream {
     let key = match options.key.as_slice() {
-        [] => quote!(::std::option::Option::None::<&str>),
+        [] => quote!(None::<&str>),
         fields => key_accessor(fields, &quote!(request)).1,
     };
     let id = method_id(path);
     quote! {
-        /// Creates a deferred call to this method, which can be passed to `Outbox::send` or `JobQueue::enqueue`, or
-        /// scheduled as a reminder.
+        /// Creates a deferred call to this method, for an `Outbox`, a `JobQueue` or a reminder.
         pub fn #ident(request: &#request) -> ::outpost::Call<#request, #response, #id> {
-            ::outpost::Call::new(#path, #key, request).typed()
+            let key = #key;
+            ::outpost::Call::new(#path, key, request).typed()
         }
     }
 }

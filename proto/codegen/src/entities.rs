@@ -17,7 +17,7 @@ pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item>
     for (index, method) in (0_u16..).zip(methods) {
         let Method { ident, path, docs, request, response, options, .. } = method;
         let name = path.rsplit('/').next();
-        let (field, key) = key_accessor(&options.key, &quote!(request.get_ref()));
+        let (field, key) = key_accessor(&options.key, &quote!(request));
         names.push(quote! { (#name, #field) });
         if options.key.is_empty() {
             declared.push(keyless_declaration(method));
@@ -35,39 +35,18 @@ pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item>
                 &self,
                 entity: &#mutable ::outpost::Entity<Self::State>,
                 #parameter,
-            ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
+            ) -> impl std::future::Future<Output = std::result::Result<#response, tonic::Status>> + std::marker::Send;
         });
         let receiver = receiver(method);
-        let visit = quote! { let visit = keyed.visit(&OUTPOST_ENTITIES, #index, #key).await?; };
-        let body = if options.reads {
-            let read = invocation(keyed, method, &quote!(&entity));
-            quote! {
-                let keyed: &Self = &self;
-                #visit
-                let entity = visit.read().await?;
-                #read.map(::tonic::Response::new)
-            }
+        let call = if options.reads {
+            quote!(::outpost::codegen::read_entity)
         } else {
-            let write = invocation(keyed, method, &quote!(turn.entity()));
-            quote! {
-                let keyed = <Self as ::std::clone::Clone>::clone(&self);
-                ::outpost::KeyedService::run_to_end(&self, async move {
-                    #visit
-                    let mut turn = visit.write(request.metadata()).await?;
-                    if turn.needs_recall(request.metadata()) {
-                        if let ::std::option::Option::Some(response) = turn.recall(&request).await? {
-                            return ::std::result::Result::Ok(::tonic::Response::new(response));
-                        }
-                    }
-                    let result = #write;
-                    turn.end(result).await
-                })
-                .await
-            }
+            quote!(::outpost::codegen::write_entity)
         };
+        let decode = if method.reply.is_some() { quote!(::outpost::Reply::decode) } else { quote!(Ok) };
         served.push(quote! {
-            async fn #ident(#receiver, request: ::tonic::Request<#request>) -> ::std::result::Result<::tonic::Response<#response>, ::tonic::Status> {
-                #body
+            async fn #ident(#receiver, request: tonic::Request<#request>) -> ::outpost::codegen::CallResult<#response> {
+                #call(&self, &OUTPOST_ENTITIES, #index, request, |request| #key, #decode, <M as #keyed>::#ident).await
             }
         });
     }
@@ -91,7 +70,7 @@ pub(crate) fn items(generated: &GeneratedNames, methods: &[Method]) -> Vec<Item>
 
         const OUTPOST_ENTITIES: ::outpost::codegen::EntityService = ::outpost::codegen::EntityService { name: #service, methods: &[#(#names),*] };
 
-        #[allow(clippy::collapsible_if, clippy::needless_borrow, clippy::unit_arg)]
+        #[allow(clippy::needless_borrow)]
         #[async_trait]
         impl<T: ::outpost::EntityState, M: #keyed<State = T>> #service_trait for ::outpost::KeyedService<M, T> {
             #(#served)*
@@ -116,22 +95,6 @@ fn entity_server(GeneratedNames { server, keyed_trait, handle_mod, handle, .. }:
     }
 }
 
-/// Generates an expression that calls a keyed method of the `KeyedFoo` trait and awaits its result.
-fn invocation(keyed: &Ident, method: &Method, entity: &TokenStream) -> TokenStream {
-    let ident = &method.ident;
-    let argument = if method.reply.is_some() { quote!(reply) } else { quote!(request.into_inner()) };
-    let run = quote! { visit.run(::std::pin::pin!(<M as #keyed>::#ident(keyed.methods(), #entity, #argument))).await };
-    if method.reply.is_none() {
-        return run;
-    }
-    quote! {
-        match ::outpost::Reply::decode(request.into_inner()) {
-            ::std::result::Result::Ok(reply) => #run,
-            ::std::result::Result::Err(status) => ::std::result::Result::Err(status),
-        }
-    }
-}
-
 fn receiver(method: &Method) -> TokenStream {
     if method.takes_arc { quote!(self: ::std::sync::Arc<Self>) } else { quote!(&self) }
 }
@@ -145,7 +108,7 @@ fn keyless_declaration(method: &Method) -> TokenStream {
         fn #ident(
             &self,
             request: #request,
-        ) -> impl ::std::future::Future<Output = ::std::result::Result<#response, ::tonic::Status>> + ::std::marker::Send;
+        ) -> impl std::future::Future<Output = std::result::Result<#response, tonic::Status>> + std::marker::Send;
     }
 }
 
@@ -157,7 +120,7 @@ fn keyless_adapter(keyed: &Ident, method: &Method) -> TokenStream {
     let stream_type = stream_type.as_ref().map(|name| quote! { type #name = #response; });
     quote! {
         #stream_type
-        async fn #ident(#receiver, request: ::tonic::Request<#request>) -> ::std::result::Result<::tonic::Response<#response>, ::tonic::Status> {
+        async fn #ident(#receiver, request: tonic::Request<#request>) -> ::outpost::codegen::CallResult<#response> {
             let methods = ::outpost::KeyedService::<M, T>::methods(&self);
             <M as #keyed>::#ident(methods, request.into_inner()).await.map(::tonic::Response::new)
         }

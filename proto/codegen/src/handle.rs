@@ -9,9 +9,9 @@ use heck::ToSnakeCase as _;
 use prost_build::{Service, ServiceGenerator};
 use quote::{format_ident, quote};
 use syn::{
-    Attribute, Expr, ExprCall, File, FnArg, GenericArgument, Ident, ImplItem, Item, ItemImpl, ItemMod, ItemTrait, Path,
-    PathArguments, ReturnType, Stmt, TraitItem, TraitItemFn, TraitItemType, Type, TypeParamBound, parse_quote,
-    visit::Visit,
+    Attribute, Expr, ExprCall, ExprLit, File, FnArg, GenericArgument, Ident, ImplItem, Item, ItemImpl, ItemMod,
+    ItemTrait, Lit, Pat, Path, PathArguments, ReturnType, Stmt, TraitItem, TraitItemFn, TraitItemType, Type,
+    TypeParamBound, parse_quote, visit::Visit,
 };
 
 use crate::{
@@ -143,6 +143,7 @@ fn add_handle(
         .extend([reach(&names, has_encoded_path), local(&names, &methods, has_encoded_path)].into_iter().flatten());
     let mut exports = vec![names.server.clone()];
     if has_encoded_path {
+        server.serve_unary_methods(&methods);
         server.items().extend(calls::items(&names, &methods));
         exports.push(names.call.clone());
     }
@@ -271,20 +272,23 @@ impl<'a> ServerModule<'a> {
         find.0
     }
 
-    /// Patches `FooServer<T>` so that constructing it registers an accessor for the inner `T`, once per type.
-    ///
-    /// Only `from_arc` needs to be patched, because all of tonic's other constructors call it.
-    fn register_on_construction(&mut self) {
+    fn inherent_impl(&mut self) -> &mut ItemImpl {
         let server = self.struct_name.clone();
-        let service_trait = self.trait_name.clone();
-        let inherent = self
-            .items()
+        self.items()
             .iter_mut()
             .find_map(|item| match item {
                 Item::Impl(found) if found.trait_.is_none() && is_named(&found.self_ty, &server) => Some(found),
                 _ => None,
             })
-            .expect("tonic's server should have an inherent impl");
+            .expect("tonic's server should have an inherent impl")
+    }
+
+    /// Patches `FooServer<T>` so that constructing it registers an accessor for the inner `T`, once per type.
+    ///
+    /// Only `from_arc` needs to be patched, because all of tonic's other constructors call it.
+    fn register_on_construction(&mut self) {
+        let service_trait = self.trait_name.clone();
+        let inherent = self.inherent_impl();
         inherent.generics.make_where_clause().predicates.push(parse_quote! { T: #service_trait });
         let from_arc = find_function(inherent, "from_arc").expect("tonic's server should define `from_arc`");
         let Some(Stmt::Expr(tail, None)) = from_arc.block.stmts.last_mut() else {
@@ -292,6 +296,45 @@ impl<'a> ServerModule<'a> {
         };
         let built: ExprCall = parse_quote! { ::outpost::codegen::built(#tail) };
         *tail = Expr::Call(built);
+    }
+
+    /// Replaces the match arms for unary methods in tonic's `Service::call` with a single arm.
+    ///
+    /// tonic emits about 45 lines for each method, and instantiates its whole request pipeline for them.
+    fn serve_unary_methods(&mut self, methods: &[Method]) {
+        let paths: Vec<&String> =
+            methods.iter().filter(|method| method.is_unary()).map(|method| &method.path).collect();
+        let call = self.items().iter_mut().find_map(|item| match item {
+            Item::Impl(found) => find_function(found, "call"),
+            _ => None,
+        });
+        let Some(Stmt::Expr(Expr::Match(dispatch), None)) = call.and_then(|call| call.block.stmts.last_mut()) else {
+            panic!("expected tonic's `Service::call` to match on the request path")
+        };
+        dispatch.arms.retain(|arm| match &arm.pat {
+            Pat::Lit(ExprLit { lit: Lit::Str(path), .. }) => !paths.contains(&&path.value()),
+            Pat::Wild(_) => false,
+            _ => true,
+        });
+        let arm = parse_quote! {
+            #(#paths)|* => ::outpost::codegen::serve_unary(
+                Arc::new(OutpostLocal(Arc::clone(&self.inner))),
+                req,
+                self.settings(),
+            ),
+        };
+        dispatch.arms.push(arm);
+        dispatch.arms.push(parse_quote! { _ => ::outpost::codegen::serve_unimplemented(), });
+        self.inherent_impl().items.push(parse_quote! {
+            fn settings(&self) -> ::outpost::codegen::ServerSettings {
+                ::outpost::codegen::ServerSettings {
+                    accepted: self.accept_compression_encodings,
+                    sent: self.send_compression_encodings,
+                    max_request: self.max_decoding_message_size,
+                    max_response: self.max_encoding_message_size,
+                }
+            }
+        });
     }
 }
 
@@ -414,28 +457,19 @@ impl Method {
 /// Generates the impl that gives a node direct access to the `T` inside a `FooServer<T>`.
 fn reach(names: &GeneratedNames, has_encoded_path: bool) -> Vec<Item> {
     let GeneratedNames { server, service_trait, handle_mod, .. } = names;
-    let with_encoded = has_encoded_path.then(|| {
-        quote! {
-            // Only tonic's server enforces the response size limit, so it cannot be bypassed if a limit is set.
-            let direct = match self.max_encoding_message_size {
-                ::std::option::Option::Some(_) => direct,
-                ::std::option::Option::None => direct.with_encoded(
-                    std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner))),
-                    self.max_decoding_message_size,
-                    !self.send_compression_encodings.is_empty(),
-                ),
-            };
-        }
-    });
+    let direct = quote! { ::outpost::codegen::Direct::new::<dyn Local>(local.clone()) };
+    let body = if has_encoded_path {
+        quote! { #direct.with_encoded(local, self.settings()) }
+    } else {
+        direct
+    };
     vec![parse_quote! {
         impl<T: #service_trait> ::outpost::codegen::DirectAccess for #server<T> {
-            #[allow(clippy::let_and_return)]
+            #[allow(clippy::redundant_clone)]
             fn direct(&self) -> ::outpost::codegen::Direct {
-                let local: std::sync::Arc<dyn super::#handle_mod::Local> =
-                    std::sync::Arc::new(OutpostLocal(std::sync::Arc::clone(&self.inner)));
-                let direct = ::outpost::codegen::Direct::new(local);
-                #with_encoded
-                direct
+                use super::#handle_mod::Local;
+                let local = Arc::new(OutpostLocal(Arc::clone(&self.inner)));
+                #body
             }
 
             fn with_limits(self, limits: &::outpost::codegen::Limits) -> Self {
@@ -489,24 +523,25 @@ fn encoded_service_impl(names: &GeneratedNames, methods: &[Method]) -> Item {
     let GeneratedNames { service_trait, handle_mod, .. } = names;
     let arms = methods.iter().filter(|method| method.is_unary()).map(|method| {
         let Method { ident, path, .. } = method;
-        let call = quote! { <Self as super::#handle_mod::Local>::#ident(self, request) };
-        quote! { #path => ::outpost::codegen::call_encoded(request, |request| #call) }
+        quote! { #path => call_encoded(request, |it| Local::#ident(self, it)) }
     });
     parse_quote! {
-        #[allow(deprecated)]
-        impl<T: #service_trait> ::outpost::codegen::EncodedService for OutpostLocal<T> {
-            fn call_encoded<'a>(
-                &'a self,
-                path: &str,
-                request: ::tonic::Request<::outpost::codegen::Bytes>,
-            ) -> ::outpost::codegen::EncodedFuture<'a> {
-                match path {
-                    #(#arms,)*
-                    _ => ::outpost::codegen::unknown_method(),
-                }
-            }
-        }
-    }
+           #[allow(deprecated)]
+           impl<T: #service_trait> ::outpost::codegen::EncodedService for OutpostLocal<T> {
+               fn call_encoded<'a>(
+                   &'a self,
+                   path: &str,
+                   request: ::tonic::Request<::outpost::codegen::Bytes>,
+               ) -> ::outpost::codegen::EncodedFuture<'a> {
+                   use ::outpost::codegen::call_encoded;
+    use super::#handle_mod::Local;
+                   match path {
+                       #(#arms,)*
+                       _ => ::outpost::codegen::unknown_method(),
+                   }
+               }
+           }
+       }
 }
 
 /// Returns `true` if `codec` is the default prost codec rather than a custom one.
@@ -518,7 +553,7 @@ fn local_signature(method: &Method) -> proc_macro2::TokenStream {
     let Method { ident, .. } = method;
     let request = method.trait_request();
     let response = method.local_response();
-    quote! { fn #ident<'a>(&'a self, request: #request) -> ::outpost::codegen::CallFuture<'a, #response> }
+    quote! { fn #ident(&self, request: #request) -> ::outpost::codegen::CallFuture<'_, #response> }
 }
 
 fn handle_module(names: &GeneratedNames, methods: &[Method], docs: &[Attribute], codec: Option<&Expr>) -> ItemMod {
@@ -601,15 +636,20 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
     let local = if method.options.dedupe { quote!(()) } else { quote!(dyn Local) };
     // For a streaming request the key is not known yet, so the node reads it from the first message instead.
     let (begin, route) = if method.options.key.is_empty() || method.client_streams {
-        (quote! { begin::<#local, _>(#path, &mut request) }, quote! { self.route })
+        (quote! { let call = self.route.begin::<#local, _>(#path, &mut request)?; }, quote! { self.route })
     } else {
         let (field, key) = key_accessor(&method.options.key, &quote!(request.get_ref()));
         let shard = quote! { self.route.shard(#field, #key)? };
-        (quote! { begin_at::<#local, _>(#shard, #path, &mut request) }, quote! { self.route.to(#shard) })
+        let begin = quote! {
+            let shard = #shard;
+            let path = #path;
+            let call = self.route.begin_at::<#local, _>(shard, path, &mut request)?;
+        };
+        (begin, quote! { self.route.to(#shard) })
     };
     let begin = quote! {
         let mut request = request.into_request();
-        let call = self.route.#begin?;
+        #begin
     };
     let body = match (stream_fn, &method.options.resume) {
         // Deduplicated calls never take the direct path, because only the gRPC path checks the dedupe cache.
@@ -621,7 +661,7 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         // copy the request or response again.
         (None, _) => {
             let fallback = if codec.is_some_and(is_prost) {
-                quote!(message::<dyn Local, _, _, _>(request, #codec, |service, request| service.#ident(request)))
+                quote!(message(request, <dyn Local>::#ident))
             } else {
                 quote!(unary(request, #codec))
             };
@@ -638,11 +678,11 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
             quote! {
                 let request = request.#into();
                 #route
-                    .resumed_stream::<dyn Local, _, _, _>(
+                    .resumed_stream(
                         #path,
                         request,
                         || #codec,
-                        |service, request| service.#ident(request),
+                        <dyn Local>::#ident,
                         #resume_closure,
                     )
                     .await
@@ -653,7 +693,7 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
             quote! {
                 let request = request.#into();
                 #route
-                    .#stream_fn::<dyn Local, _, _, _>(#path, request, #codec, |service, request| service.#ident(request))
+                    .#stream_fn(#path, request, #codec, <dyn Local>::#ident)
                     .await
             }
         }
@@ -675,16 +715,27 @@ pub(crate) fn key_accessor(
     fields: &[FieldRef],
     message: &proc_macro2::TokenStream,
 ) -> (String, proc_macro2::TokenStream) {
-    let steps = fields.iter().map(|step| {
+    let mut key = message.clone();
+    let mut is_optional = false;
+    for step in fields {
         let name = field(step);
-        if step.optional {
-            quote! { .and_then(|it| it.#name.as_ref()) }
-        } else {
-            quote! { .map(|it| &it.#name) }
-        }
-    });
+        key = match (is_optional, step.optional) {
+            (false, false) => quote! { #key.#name },
+            (false, true) => quote! { #key.#name.as_ref() },
+            (true, false) => quote! { #key.map(|it| &it.#name) },
+            (true, true) => quote! { #key.and_then(|it| it.#name.as_ref()) },
+        };
+        is_optional |= step.optional;
+    }
     let path: Vec<&str> = fields.iter().map(|step| step.name.as_str()).collect();
-    (path.join("."), quote! { ::std::option::Option::Some(#message) #(#steps)* })
+    (
+        path.join("."),
+        if is_optional {
+            key
+        } else {
+            quote! { Some(&#key) }
+        },
+    )
 }
 
 /// Generates a closure that updates a request so that the stream resumes after the last message received.

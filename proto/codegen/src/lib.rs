@@ -1,7 +1,7 @@
 //! Compiles `.proto` files for an Outpost application. Call this crate from your `build.rs`.
 //!
 //! ```text
-//! .proto ──protox──▶ descriptors ─┬─ tonic-prost-build ─▶ messages, FooClient, FooServer   (as in tonic)
+//! .proto ──protox──▶ descriptors ─┬─ tonic-prost-build ─▶ messages, FooServer             (as in tonic)
 //!                                 ├─ handle ────────────▶ FooHandle: direct if local, gRPC otherwise
 //!                                 └─────────────────────▶ PACKAGE.descriptors.bin          (reflection)
 //! ```
@@ -14,8 +14,8 @@
 //! ```
 //!
 //! Include the generated code as you would with tonic, using `tonic::include_proto!("shop.v1")`. For a service named
-//! `Cart`, it contains a `CartHandle` in addition to the usual `cart_client::CartClient` and
-//! `cart_server::{Cart, CartServer}`. `protoc` is not required.
+//! `Cart`, it contains the usual `cart_server::{Cart, CartServer}`, and a `CartHandle` that takes the place of tonic's
+//! client. See [`Builder::with_clients`] if you need that as well. `protoc` is not required.
 //!
 //! Messages implement serde's `Serialize` and `Deserialize`, so you can use them as entity state, as JSON and as form
 //! data. See [`Builder::without_serde`] for the format and the exceptions.
@@ -67,7 +67,7 @@ pub fn configure() -> Builder {
         out_dir: None,
         handles: Some("Handle".to_owned()),
         derives_serde: true,
-        tonic: tonic_prost_build::configure(),
+        tonic: tonic_prost_build::configure().build_client(false),
         prost: prost_build::Config::new(),
     }
 }
@@ -110,6 +110,15 @@ impl Builder {
         self
     }
 
+    /// Also generates tonic's client for each service, such as `cart_client::CartClient`.
+    ///
+    /// Most applications don't need clients. Modules call each other through handles, and `Handle::over` connects a
+    /// handle to a tonic channel.
+    #[must_use]
+    pub fn with_clients(self) -> Self {
+        self.tonic(|tonic| tonic.build_client(true))
+    }
+
     /// Disables handle generation, so that the output is the same as tonic's.
     ///
     /// Without handles, calls between modules in the same process have to be serialized, and the services are not
@@ -117,7 +126,7 @@ impl Builder {
     #[must_use]
     pub fn without_handles(mut self) -> Self {
         self.handles = None;
-        self.without_serde()
+        self.without_serde().with_clients()
     }
 
     /// Stops messages from deriving serde's `Serialize` and `Deserialize`.
@@ -627,7 +636,7 @@ mod tests {
         assert!(code.contains("pubfnadd(request:") && !code.contains("pubfngift(request:"), "{code}");
         assert!(code.contains("#[deprecated]pubasyncfngift(&self,"), "{code}");
         assert!(!code.contains("#[deprecated]pubasyncfnadd("), "{code}");
-        assert!(code.contains(r#""/shop.Cart/Gift"=>"#), "the server must still route stored calls: {code}");
+        assert!(code.contains("Local::gift(self,it)"), "the server must still route stored calls: {code}");
     }
 
     #[test]

@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let files: Vec<_> = files.split(',').map(|file| dir.join(file)).collect();
         let compiled = imports
             .split(',')
-            .fold(outpost_build::configure(), |builder, import| builder.include(dir.join(import)))
+            .fold(outpost_build::configure().with_clients(), |builder, import| builder.include(dir.join(import)))
             .out_dir(generated)
             .tonic(|tonic| tonic.include_file("mod.rs"))
             .compile(&files);

@@ -24,7 +24,6 @@ use outpost_proto::{
 };
 use tokio::{sync::oneshot, task::yield_now, time::timeout};
 use tonic::{Code, Request, Response, Status, body::Body};
-use tonic_prost::ProstCodec;
 
 use super::initial_placement;
 use crate::{
@@ -133,7 +132,7 @@ struct Nodes {
 impl Nodes {
     async fn start(delivery: Delivery, limiter: Option<Arc<Limiter>>, executor: Option<Executor>) -> Self {
         let echo = Arc::new(Echo::default());
-        let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), None, false);
+        let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), Default::default());
         let local = Local::new(Some(direct), Box::new(GeneralPath)).within(limiter, executor);
         let host = slot(delivery, SlotTarget::Local(local));
         let front = Frontend::for_nodes(Arc::new(ServiceTable::new([Arc::clone(&host)]))).with_mux();
@@ -161,8 +160,7 @@ impl Nodes {
         let route = Route::new(Arc::clone(&self.caller));
         let mut request = Request::new(text.to_owned());
         let call = route.begin::<(), _>(PATH, &mut request)?;
-        let codec = ProstCodec::default();
-        let response = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is not local"));
+        let response = call.encoded(request);
         timeout(TIMEOUT, response).await.unwrap().map(Response::into_inner)
     }
 
@@ -295,7 +293,7 @@ struct LocalModule {
 impl LocalModule {
     fn new(delivery: Delivery) -> Self {
         let echo = Arc::new(Echo::default());
-        let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), None, false);
+        let direct = Direct::new(Arc::new(())).with_encoded(Arc::<Echo>::clone(&echo), Default::default());
         Self { slot: slot(delivery, SlotTarget::Local(Local::new(Some(direct), Box::new(GeneralPath)))), echo }
     }
 

@@ -7,11 +7,12 @@ use std::{
     task::{Context, Poll},
 };
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, StatusCode, Version, header, uri::PathAndQuery};
 use http_body_util::Full;
-use prost::Message;
-use tonic::{Code, Extensions, Status, body::Body, client::Grpc, codec::Codec, metadata::MetadataMap};
+use outpost_proto::codec::BytesCodec;
+use tonic::{Code, Extensions, Status, body::Body, client::Grpc, metadata::MetadataMap};
 
 use crate::{
     BoxError,
@@ -23,7 +24,7 @@ use crate::{
         target::RemoteTransport,
         upload::Upload,
     },
-    context::message::{PREFIX, Reply, Request, Response, code_in, message_of, prefixed},
+    context::message::{AnyMessage, PREFIX, Reply, Request, Response, code_in, message_of, prefixed},
     observe::{observation::Observation, stats::CallSource},
 };
 
@@ -70,26 +71,20 @@ impl HandleTransport {
         Ok(client)
     }
 
-    /// Makes a unary call with prost messages, avoiding a copy through the tonic client's buffers.
-    pub(super) async fn message<Req, Res, C>(
+    /// Makes a unary call and returns the encoded response, avoiding a copy through the tonic client's buffers.
+    pub(super) async fn message(
         mut self,
         path: &'static str,
-        request: tonic::Request<Req>,
-        codec: C,
-    ) -> Result<tonic::Response<Res>, Status>
-    where
-        Req: Message + Default + 'static,
-        Res: Message + Default + 'static,
-        C: Codec<Encode = Req, Decode = Res> + Send + 'static,
-    {
+        request: tonic::Request<Box<dyn AnyMessage>>,
+    ) -> Result<tonic::Response<Bytes>, Status> {
         let path = PathAndQuery::from_static(path);
+        // This frees the message, so that it isn't held next to its encoded copy for the duration of the call.
+        let request = request.map(|message| prefixed(&*message));
         let TransportKind::Slot(via) = &mut self.via else {
-            return Box::pin(async move { self.client().await?.unary(request, path, codec).await }).await;
+            let request = request.map(|encoded| encoded.slice(PREFIX..));
+            return Box::pin(async move { self.client().await?.unary(request, path, BytesCodec).await }).await;
         };
-        let (metadata, _, message) = request.into_parts();
-        let encoded = prefixed(&message);
-        // Free the message now, so that it isn't held next to its encoded copy for the duration of the call.
-        drop(message);
+        let (metadata, _, encoded) = request.into_parts();
         let request = grpc_request(path.clone(), metadata, Body::new(Full::new(encoded.clone())));
         let call = IncomingCall { upload: Upload::Whole(encoded), ..via.call(request) };
         let (fields, message) = match call.respond().await {
@@ -104,7 +99,7 @@ impl HandleTransport {
                     // would.
                     let responded = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
                     let mut client = Grpc::new(responded).max_decoding_message_size(usize::MAX);
-                    return Box::pin(client.unary(tonic::Request::new(Req::default()), path, codec)).await;
+                    return Box::pin(client.unary(tonic::Request::new(Bytes::new()), path, BytesCodec)).await;
                 };
                 let Reply { mut headers, trailers, .. } = reply;
                 // tonic merges the trailers of a unary response into its metadata, so we do the same.
@@ -112,7 +107,6 @@ impl HandleTransport {
                 (headers, message)
             }
         };
-        let message = Res::decode(message).map_err(|error| Status::internal(error.to_string()))?;
         Ok(tonic::Response::from_parts(MetadataMap::from_headers(fields), message, Extensions::default()))
     }
 }

@@ -174,7 +174,7 @@ impl Schedule {
         }
     }
 
-    pub(crate) fn retain(&self, keep: impl Fn(&Key) -> bool) {
+    pub(crate) fn retain(&self, keep: &dyn Fn(&Key) -> bool) {
         let mut alarms = self.alarms.lock();
         alarms.by_key.retain(|key, _| keep(key));
         alarms.queue.retain(|(_, key)| keep(key));
