@@ -29,7 +29,7 @@ use outpost_proto::id::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use toml::{Table, Value};
 
-pub(crate) use external_and_pool::{ExternalSettings, PoolSettings};
+pub(crate) use external_and_pool::{ExternalSettings, PoolSettings, parse_external_address};
 pub use layers::{ConfigSources, Origin};
 use layers::{Layers, flatten, join};
 pub use secret::Secret;

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, net::SocketAddr};
 
 use outpost_identity::secret::ClusterSecret;
 use tracing_subscriber::filter::LevelFilter;
-use url::Url;
 
 use super::{
     AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, PlaintextGossip, Seed, Settings, TrustSettings,
@@ -179,11 +178,8 @@ impl Settings {
 
     fn check_output(&self, errors: &mut ValidationErrors) {
         let Self { checkpoints, log, .. } = self;
-        if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
-            errors.add(
-                "checkpoints.url",
-                "expected a URL, such as \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"",
-            );
+        if let Some(problem) = checkpoint_url_problem(&checkpoints.url) {
+            errors.add("checkpoints.url", problem);
         }
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.filter) {
             let problem = format!(
@@ -317,6 +313,21 @@ fn check_ingress(ingress: &IngressSettings, errors: &mut ValidationErrors) {
                 "expected an origin without a path, such as \"https://shop.example\", or \"*\" to allow any origin",
             );
         }
+    }
+}
+
+/// Returns the reason why this build cannot store checkpoints at `url`, if there is one.
+fn checkpoint_url_problem(url: &str) -> Option<&'static str> {
+    match url.split_once(':') {
+        None if url.is_empty() => None,
+        None => Some("expected a URL, such as \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\""),
+        Some(("s3", _)) if !cfg!(feature = "s3") => {
+            Some("S3 requires the `s3` feature of `outpost-rs`; enable it, or remove this setting to use the store")
+        }
+        Some(_) if !cfg!(feature = "object-store") => Some(
+            "this requires the `object-store` feature of `outpost-rs`; enable it, or remove this setting to use the store",
+        ),
+        Some(_) => None,
     }
 }
 

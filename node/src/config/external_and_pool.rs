@@ -8,6 +8,21 @@ use outpost_proto::external::Address;
 use serde::{Deserialize, Serialize};
 
 use super::{ByteSize, Settings};
+use crate::BoxError;
+
+/// Parses the address of an external module, and checks that this build can resolve it.
+pub(crate) fn parse_external_address(text: &str) -> Result<Address, BoxError> {
+    let address: Address = text.parse()?;
+    let needs_resolver = address.port.is_none() || address.name_server.is_some();
+    if needs_resolver && !cfg!(feature = "dns") {
+        return Err(format!(
+            "`{text}` uses SRV records or a specific name server, which requires the `dns` feature of `outpost-rs`; \
+             enable it, or use a host and port"
+        )
+        .into());
+    }
+    Ok(address)
+}
 
 /// Settings for connecting to an external module. The files are reloaded when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +71,7 @@ impl Settings {
             ));
         }
         for (name, external) in &self.external {
-            if let Some(Err(error)) = external.address.as_deref().map(str::parse::<Address>) {
+            if let Some(Err(error)) = external.address.as_deref().map(parse_external_address) {
                 errors.push((format!("external.{name}.address"), error.to_string()));
             }
             if external.certificate.is_some() != external.key.is_some() {

@@ -8,6 +8,8 @@
 
 mod connection;
 mod details;
+#[cfg(feature = "dns")]
+mod dns;
 mod error;
 mod health;
 mod interface;

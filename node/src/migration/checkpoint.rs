@@ -44,7 +44,12 @@ use outpost_proto::{
 };
 use tokio::{sync::OnceCell, time::timeout};
 
-use crate::{BoxError, host::dedupe::Dedupe, machine::disk, state::snapshot::ErasedState};
+use crate::{
+    BoxError,
+    host::dedupe::Dedupe,
+    machine::{clock, disk},
+    state::snapshot::ErasedState,
+};
 pub(crate) use backend::CheckpointStore;
 use loss::RestoredCheckpoint;
 pub(crate) use writer::CheckpointWriter;
@@ -64,7 +69,7 @@ const MAX_LISTED_FILES: usize = 100_000;
 /// This type is cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoints {
-    backend: CheckpointStore,
+    backend: Arc<dyn CheckpointStore>,
     /// The cluster ID, or that of the first cluster in a line of successors.
     cluster: String,
     /// Maximum size of a module's state, in bytes.
@@ -123,7 +128,7 @@ pub(crate) struct RecoveryParams {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(backend: CheckpointStore, cluster: String, limit: u64, timeout: Duration) -> Self {
+    pub(crate) fn new(backend: Arc<dyn CheckpointStore>, cluster: String, limit: u64, timeout: Duration) -> Self {
         Self { backend, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
     }
 
@@ -233,8 +238,9 @@ impl Checkpoints {
         self.numbers.fetch_max(newest.number.saturating_add(1), Ordering::Relaxed);
         for &name in names {
             let checkpoint = self.path(module, name);
-            let (object, age) =
+            let (object, written_at) =
                 self.with_timeout("reading the checkpoint", self.backend.read(&self.of(module), &name.file())).await?;
+            let age = clock::wall().saturating_duration_since(written_at);
             let Some((kept, content)) = disk::blocking(move || content(object)).await? else {
                 tracing::warn!(%module, %checkpoint, "skipping corrupt checkpoint");
                 continue;

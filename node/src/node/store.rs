@@ -37,7 +37,7 @@ pub(super) struct StorageBackends {
     pub(super) store: Option<Arc<NodeStore>>,
     /// Whether any module uses the durable store.
     is_needed: bool,
-    pub(super) checkpoints: CheckpointStore,
+    pub(super) checkpoints: Arc<dyn CheckpointStore>,
 }
 
 impl StorageBackends {
@@ -73,9 +73,11 @@ impl StorageBackends {
             location.map(|location| Arc::new(StoreDatabase::new(location, timeout, Arc::clone(&app.store_faults))));
         let checkpoints = match &database {
             // Durable modules need this too, to read checkpoints written by an earlier, checkpointed version.
-            _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => CheckpointStore::at(object_url)?,
-            Some(database) => CheckpointStore::in_store(Arc::clone(database)),
-            None => CheckpointStore::in_memory(),
+            _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => {
+                <dyn CheckpointStore>::at(object_url)?
+            }
+            Some(database) => <dyn CheckpointStore>::in_store(Arc::clone(database)),
+            None => <dyn CheckpointStore>::in_memory(),
         };
         let store = match &database {
             Some(database) if durable.is_some() => Some(Arc::new(NodeStore::new(Arc::clone(database), settings))),

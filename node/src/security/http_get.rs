@@ -2,11 +2,11 @@
 //!
 //! A general-purpose client would add its dependencies to every application, and would bypass the `machine` layer.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::select_ok;
-use http::{Request, StatusCode, header};
+use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -18,7 +18,6 @@ use tokio_rustls::{
     TlsConnector,
     rustls::{ClientConfig, crypto::aws_lc_rs, pki_types::ServerName},
 };
-use url::{Host, Position, Url};
 
 use super::external_trust::system_roots;
 use crate::machine::{TcpStream, net::lookup_host};
@@ -52,30 +51,28 @@ pub(super) enum GetError {
 ///
 /// The caller must set a timeout. This function is cancel safe.
 pub(super) async fn get(url: &str, allow_plaintext: bool) -> Result<Bytes, GetError> {
-    let url = Url::parse(url).map_err(|_| GetError::InvalidUrl)?;
-    let (name, is_loopback) = match url.host().ok_or(GetError::InvalidUrl)? {
-        Host::Domain(name) => (name.to_owned(), name == "localhost"),
-        Host::Ipv4(address) => (address.to_string(), address.is_loopback()),
-        Host::Ipv6(address) => (address.to_string(), address.is_loopback()),
-    };
-    match url.scheme() {
+    let url: Uri = url.parse().map_err(|_| GetError::InvalidUrl)?;
+    // An IPv6 address is enclosed in brackets.
+    let name = url.host().ok_or(GetError::InvalidUrl)?.trim_matches(['[', ']']).to_ascii_lowercase();
+    let is_loopback = name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    match url.scheme_str().unwrap_or_default() {
         "https" => {
             let name = ServerName::try_from(name).map_err(|_| GetError::InvalidUrl)?;
             let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
             let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
             let config = config.with_root_certificates(system_roots().await?).with_no_client_auth();
-            let stream = TlsConnector::from(Arc::new(config)).connect(name, connect(&url).await?).await;
+            let stream = TlsConnector::from(Arc::new(config)).connect(name, connect(&url, 443).await?).await;
             request(stream.map_err(GetError::Tls)?, &url).await
         }
-        "http" if is_loopback || allow_plaintext => request(connect(&url).await?, &url).await,
+        "http" if is_loopback || allow_plaintext => request(connect(&url, 80).await?, &url).await,
         "http" => Err(GetError::Plaintext),
         _ => Err(GetError::InvalidUrl),
     }
 }
 
 /// Connects to the first of the host's addresses that responds.
-async fn connect(url: &Url) -> io::Result<TcpStream> {
-    let host = format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
+async fn connect(url: &Uri, default_port: u16) -> io::Result<TcpStream> {
+    let host = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(default_port));
     let mut attempts = Vec::new();
     for (number, address) in (0..).zip(lookup_host(host.as_str()).await?) {
         attempts.push(Box::pin(async move {
@@ -89,9 +86,15 @@ async fn connect(url: &Url) -> io::Result<TcpStream> {
     Ok(select_ok(attempts).await?.0)
 }
 
-async fn request(stream: impl AsyncRead + AsyncWrite + Unpin, url: &Url) -> Result<Bytes, GetError> {
-    let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
-        .header(header::HOST, &url[Position::BeforeHost..Position::AfterPort])
+async fn request(stream: impl AsyncRead + AsyncWrite + Unpin, url: &Uri) -> Result<Bytes, GetError> {
+    let target = match url.query() {
+        Some(query) => format!("{}?{query}", url.path()),
+        None => url.path().to_owned(),
+    };
+    // Leave out the credentials, if the URL has any.
+    let host = url.authority().and_then(|authority| authority.as_str().rsplit('@').next());
+    let request = Request::get(target)
+        .header(header::HOST, host.unwrap_or_default())
         .header(header::ACCEPT, "application/json, application/jwk-set+json")
         .header(header::USER_AGENT, concat!("outpost/", env!("CARGO_PKG_VERSION")))
         .body(Empty::<Bytes>::new())

@@ -2,13 +2,6 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use hickory_resolver::{
-    TokioResolver,
-    config::{NameServerConfig, ResolverConfig},
-    net::runtime::TokioRuntimeProvider,
-    proto::rr::RData,
-};
 use outpost_proto::external::Address;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::JoinMap;
@@ -75,40 +68,12 @@ impl UpstreamMonitor {
 /// Resolves an address to a map from socket address to SRV priority.
 async fn resolve(address: &Address) -> Result<BTreeMap<SocketAddr, u16>, BoxError> {
     let host = address.host.as_str();
-    // Only SRV lookups and custom name servers need our own resolver. Everything else is either an IP address or goes
-    // through the system resolver.
-    let resolver = match (host.parse(), address.port, address.name_server) {
-        (Ok(ip), Some(port), _) => return Ok([(SocketAddr::new(ip, port), 0)].into()),
-        (_, Some(port), None) => {
-            return Ok(lookup_host(&format!("{host}:{port}")).await?.map(|server| (server, 0)).collect());
-        }
-        (_, None, None) => TokioResolver::builder_tokio()?.build()?,
-        (_, _, Some(server)) => {
-            let mut config = NameServerConfig::udp_and_tcp(server.ip());
-            for connection in config.connections.iter_mut() {
-                connection.port = server.port();
-            }
-            TokioResolver::builder_with_config(
-                ResolverConfig::from_name_servers(vec![config]),
-                TokioRuntimeProvider::default(),
-            )
-            .build()?
-        }
-    };
-    let targets = match address.port {
-        Some(port) => vec![(host.to_owned(), port, 0)],
-        None => {
-            let lookup = resolver.srv_lookup(host).await?;
-            let records =
-                lookup.answers().iter().filter_map(|it| if let RData::SRV(srv) = &it.data { Some(srv) } else { None });
-            records.map(|srv| (srv.target.to_ascii(), srv.port, srv.priority)).collect()
-        }
-    };
-    let lookups: Vec<_> = targets.iter().map(|(target, ..)| resolver.lookup_ip(target.clone())).collect();
-    let mut found = BTreeMap::new();
-    for (ips, (_, port, priority)) in join_all(lookups).await.into_iter().zip(targets) {
-        // Ignore lookup errors here, so that one stale SRV target doesn't hide the others.
-        found.extend(ips.iter().flat_map(|ips| ips.iter()).map(|ip| (SocketAddr::new(ip, port), priority)));
+    match (host.parse(), address.port, address.name_server) {
+        (Ok(ip), Some(port), _) => Ok([(SocketAddr::new(ip, port), 0)].into()),
+        (_, Some(port), None) => Ok(lookup_host(&format!("{host}:{port}")).await?.map(|server| (server, 0)).collect()),
+        #[cfg(feature = "dns")]
+        _ => super::dns::resolve(address).await,
+        #[cfg(not(feature = "dns"))]
+        _ => Err("this address requires the `dns` feature of `outpost-rs`".into()),
     }
-    Ok(found)
 }

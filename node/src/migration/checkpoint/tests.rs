@@ -37,7 +37,7 @@ impl Snapshot for TestState {
 }
 
 fn open(url: Option<&str>) -> Result<Checkpoints, StartError> {
-    let backend = url.map_or_else(|| Ok(CheckpointStore::in_memory()), CheckpointStore::at)?;
+    let backend = url.map_or_else(|| Ok(<dyn CheckpointStore>::in_memory()), <dyn CheckpointStore>::at)?;
     Ok(Checkpoints::new(backend, "c1".to_owned(), 1 << 20, TIMEOUT))
 }
 
@@ -171,7 +171,7 @@ async fn unreadable_state_does_not_displace_good_checkpoint() {
 async fn unresponsive_store_or_hook_times_out() {
     let store = Arc::new(ThrottledStore::new(InMemory::new(), ThrottleConfig::default()));
     let checkpoints = Checkpoints {
-        backend: CheckpointStore::Objects { store: Arc::clone(&store) as _, root: "".into() },
+        backend: Arc::new(backend::objects::ObjectFiles { store: Arc::clone(&store) as _, root: "".into() }),
         ..open(None).unwrap()
     };
     let owner = owner(&checkpoints, 1);

@@ -424,7 +424,7 @@ impl Joiner<'_> {
                 &registration.node,
                 &registration.record,
                 interfaces,
-                cfg!(debug_assertions),
+                cfg!(dev_profile),
             );
             let stranded = self.check_removed_methods(&state, registration).await;
             let is_checked = stranded.is_ok();

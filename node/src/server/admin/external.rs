@@ -8,13 +8,14 @@ use outpost_placement::{
 };
 use outpost_proto::{
     admin::v1::{Changed, ClusterModule, MoveRequest, NodeVerdict},
-    external::{Address, TARGET},
+    external::TARGET,
     id::{ModuleName, NodeId},
 };
 use tonic::{Response, Status};
 
 use super::{AdminError, AdminService, MoveError, with_reason};
 use crate::{
+    config::parse_external_address,
     membership::{Members, Reachability},
     security::Operator,
 };
@@ -35,9 +36,8 @@ impl AdminService {
         let known = rules.address.clone().or_else(|| self.externals.contract(&module)?.address.clone());
         let address = Some(request.address).filter(|address| !address.is_empty()).or(known.clone());
         let address = address.ok_or_else(|| AdminError::cannot_move(&module, TARGET, MoveError::NoAddress))?;
-        address
-            .parse::<Address>()
-            .map_err(|error| AdminError::cannot_move(&module, TARGET, MoveError::InvalidAddress(error.into())))?;
+        parse_external_address(&address)
+            .map_err(|error| AdminError::cannot_move(&module, TARGET, MoveError::InvalidAddress(error)))?;
         // The server receives the module's calls along with the node's credentials, so changing the address requires
         // unrestricted access.
         if known.as_ref() != Some(&address) {
