@@ -66,7 +66,7 @@ struct AuthFiles {
 impl AuthFiles {
     fn new(policy: &str) -> Self {
         let this = Self { dir: tempfile::tempdir().unwrap(), issuer: TokenIssuer::new("first") };
-        this.put("policy.toml", policy);
+        this.put("policy.toml", &format!("{policy}\n# End of the policy"));
         this.put("keys.json", &key_set(&[&this.issuer]));
         this
     }

@@ -28,6 +28,10 @@ use super::client::{ClientIdentity, Token};
 pub(crate) enum PolicyError {
     #[error("{}", .0.to_string().trim_end())]
     Toml(toml::de::Error),
+    #[error(
+        "policy file is empty, so it may have been truncated; to allow all calls, add a comment or unset `auth.policy`"
+    )]
+    Empty,
     #[error("policy requires tokens, but token validation is not configured; set `auth.jwt`")]
     TokensNotConfigured,
     #[error("policy requires client certificates, but no client CA is configured; set `ingress.tls.client_ca`")]

@@ -191,6 +191,10 @@ impl CallPolicy {
         let policy = settings.policy.as_ref().map(|path| {
             FileValue::load(vec![ConfiguredFile::new("auth.policy", path)], move |files, contents| {
                 let text = String::from_utf8_lossy(&contents[0]);
+                // A failed `generate > policy.toml` must not open every module.
+                if text.trim().is_empty() {
+                    return Err(files[0].invalid(PolicyError::Empty));
+                }
                 let policy = AuthPolicy::parse(&text).map_err(|error| files[0].invalid(error))?;
                 validate_policy(&policy, &known, tokens, certificates).map_err(|error| files[0].invalid(error))?;
                 Ok(policy)

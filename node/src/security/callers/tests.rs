@@ -21,7 +21,7 @@ fn known() -> BTreeMap<ModuleName, Vec<String>> {
 fn load(dir: &Path, policy: &str, mode: AuthMode) -> (CallPolicy, Issuer) {
     let issuer = Issuer::new("1");
     fs::write(dir.join("keys.json"), json!({ "keys": [issuer.jwk()] }).to_string()).unwrap();
-    fs::write(dir.join("policy.toml"), policy).unwrap();
+    fs::write(dir.join("policy.toml"), format!("# Test policy\n{policy}")).unwrap();
     let tokens = JwtSettings { keys: dir.join("keys.json").display().to_string(), ..settings() };
     let callers = AuthSettings { policy: Some(dir.join("policy.toml")), mode, jwt: Some(tokens) };
     (CallPolicy::load(&callers, known(), true).unwrap(), issuer)
@@ -44,6 +44,18 @@ fn allows(
 /// Returns a token that expires far in the future.
 fn good(issuer: &Issuer) -> String {
     issuer.token(&claims(&json!({ "exp": 99_999_999_999_u64 })))
+}
+
+#[test]
+fn truncated_policy_is_rejected_and_the_previous_one_stays_in_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let (policy, _issuer) = load(dir.path(), "[cart]\nclients = []", AuthMode::Enforce);
+    fs::write(dir.path().join("policy.toml"), "\n").unwrap();
+    let file = policy.watched_files().next().unwrap();
+    file.reload();
+    file.reload();
+    assert!(file.fault().unwrap().contains("policy file is empty"));
+    assert!(allows(&policy, &module("cart"), "/shop.v1.Cart/Add", None).is_err());
 }
 
 #[test]
@@ -123,7 +135,7 @@ fn changed_policy_applies_to_existing_handles() {
     assert!(!allows("Get") && !allows("Get"));
     change("[orders]\n[orders.methods.\"shop.v1.Orders/Refund\"]\nmodules = []");
     assert!(allows("Get") && !allows("Refund") && allows("Get"));
-    change("");
+    change("# No restrictions");
     assert!(allows("Get") && allows("Refund") && allows("Refund"));
     change("[orders]\nmodules = [\"payment\"]");
     assert!(!allows("Get") && !allows("Refund"));
