@@ -52,6 +52,10 @@ mod exit {
 const EPOCH_OFFSET: &str = "OUTPOST_CLUSTER__EPOCH_OFFSET";
 /// The environment variable for `cluster.takeover`, which is turned off once a node has made way for another.
 const TAKEOVER: &str = "OUTPOST_CLUSTER__TAKEOVER";
+/// Environment variable for the `auth.jwt.fallback_keys` setting.
+const FALLBACK_KEYS: &str = "OUTPOST_AUTH__JWT__FALLBACK_KEYS";
+/// Maximum size of the key set that is passed to a restarted program. Linux limits a variable to 128 KiB.
+const MAX_FALLBACK_KEYS: usize = 64 << 10;
 
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true, after_help = EXAMPLES)]
@@ -445,6 +449,9 @@ async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -
         NodeFailure::Takeover => tracing::info!(reason = %failure, "stopping gracefully"),
         _ => tracing::error!(%failure, "node failed; shutting down"),
     }
+    // Pass on the token signing keys, so that a restart doesn't depend on the issuer being reachable.
+    let key_set = node.issuer_keys.as_ref().map(|keys| keys.key_set()).filter(|keys| keys.len() <= MAX_FALLBACK_KEYS);
+    let mut variables: Vec<(&str, &str)> = key_set.iter().map(|keys| (FALLBACK_KEYS, keys.as_str())).collect();
     // Only some failures allow a graceful shutdown. After the others, the modules may already belong to other nodes, so we
     // must not hand them over or keep responding to calls.
     match failure {
@@ -452,11 +459,13 @@ async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -
             node.stop().await;
             // If the deploy fails, the platform expects this container to keep serving. Let the new node go first.
             tokio::time::sleep(settings.cluster.lease_duration.get() / 2).await;
-            reexec(&[(TAKEOVER, "false")])
+            variables.push((TAKEOVER, "false"));
+            reexec(&variables)
         }
         NodeFailure::LogLost { epoch, .. } => {
             node.stop().await;
-            reexec(&[(EPOCH_OFFSET, &epoch.to_string())])
+            let epoch = epoch.to_string();
+            reexec(&[&variables[..], &[(EPOCH_OFFSET, &epoch)]].concat())
         }
         NodeFailure::AddressChanged { .. } => {
             node.stop().await;
@@ -466,7 +475,7 @@ async fn handle_failure(node: Node, failure: NodeFailure, settings: &Settings) -
             node.stop().await;
             ExitCode::from(exit::STUCK)
         }
-        NodeFailure::Evicted(_) => reexec(&[]),
+        NodeFailure::Evicted(_) => reexec(&variables),
         NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => ExitCode::from(exit::SUPERSEDED),
         NodeFailure::Gossip(_) | NodeFailure::Log(_) => ExitCode::from(exit::DISCONNECTED),
         NodeFailure::Modules => ExitCode::from(exit::FAILED),

@@ -375,6 +375,9 @@ pub(crate) struct JwtSettings {
     /// Path or URL of a JWK Set containing the issuer's keys. If empty, the URL is discovered from the issuer.
     #[serde(default)]
     pub(crate) keys: String,
+    /// JSON text of a JWK Set to use if the keys cannot be fetched at startup. A node sets this when it restarts itself.
+    #[serde(default)]
+    pub(crate) fallback_keys: String,
     /// Whether keys can be fetched over plain HTTP from a host other than loopback.
     #[serde(default)]
     pub(crate) allow_plaintext: bool,

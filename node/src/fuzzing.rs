@@ -158,6 +158,7 @@ pub fn tokens(data: &[u8]) {
     const KEYS: &[u8] = br#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "1",
         "x": "wbvOhIRfqYpXfQUOaa-WF9VQLnUjpYBiN6vBJ4sED1U", "y": "qOjppfQyeH9mBZwikAJ11KwsX3l-j7ew7e6NoFuQjSw"}]}"#;
     let settings = JwtSettings {
+        fallback_keys: String::new(),
         keys: String::new(),
         allow_plaintext: false,
         claims: None,

@@ -39,6 +39,7 @@ use crate::{
     migration::DriverCommand,
     module::{Broadcast, Program, StartError},
     observe::export::Exporter,
+    security::IssuerKeys,
     server::{IngressServer, NodeInfo, NodePhase, SocketTracker},
     store::node_store::NodeStore,
     util::first_value,
@@ -83,6 +84,8 @@ pub struct Node {
     store: Option<Arc<NodeStore>>,
     topics: Arc<BroadcastHub>,
     sockets: Arc<SocketTracker>,
+    /// The token signing keys, if they are fetched from the issuer.
+    pub(crate) issuer_keys: Option<Arc<IssuerKeys>>,
     /// The module driver and other background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
     /// If a module gets stuck, this receives its name after all modules have been moved off this node.

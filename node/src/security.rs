@@ -53,6 +53,7 @@ pub(crate) use external_trust::ExternalTrust;
 pub(crate) use files::{Reloadable, watch_files};
 pub(crate) use gossip_crypto::DatagramStats;
 pub(crate) use gossip_keys::GossipKeys;
+pub(crate) use issuer_keys::IssuerKeys;
 pub(crate) use node_tls::{NodeTls, Peer, verify_peer_node, verify_sender};
 pub(crate) use operator_admission::OperatorAdmission;
 pub(crate) use operators::{Operator, OperatorDenial};

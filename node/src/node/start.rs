@@ -95,6 +95,7 @@ pub(super) async fn wire(
     let health_address = listeners.health.and_then(|listener| startup.serve_probes(listener));
     let metrics_address = listeners.metrics.and_then(|listener| startup.serve_metrics(listener));
     Box::pin(startup.follow_issuer_keys()).await?;
+    let issuer_keys = startup.credentials.callers.issuer_keys().cloned();
     // Check that the database is ours before the application's own code gets to use it.
     let succession = startup.open_cluster_record().await?;
     let resources = startup.build_resources(resource_configs).await?;
@@ -129,6 +130,7 @@ pub(super) async fn wire(
         store: storage.store,
         topics,
         sockets,
+        issuer_keys,
         _tasks: tasks,
         stuck,
         traces,

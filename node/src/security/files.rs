@@ -213,17 +213,19 @@ fn digests(contents: &[Vec<u8>]) -> Vec<blake3::Hash> {
     contents.iter().map(|content| blake3::hash(content)).collect()
 }
 
-/// A value that can be reloaded from its files.
+/// A credential or policy that changes at runtime, and whose problems are reported in the node's status.
 pub(crate) trait Reloadable: fmt::Debug + Send + Sync {
-    /// Checks the files for changes, using blocking I/O. A change only takes effect once two consecutive calls have
-    /// seen it.
-    fn reload(&self);
+    /// Checks the value's files for changes if it has any, using blocking I/O. A change only takes effect once two
+    /// consecutive calls have seen it.
+    fn reload(&self) {}
 
     /// Returns the error from the last reload, if it failed.
     fn fault(&self) -> Option<String>;
 
     /// Returns a warning if the current value is overdue for renewal.
-    fn overdue(&self) -> Option<String>;
+    fn overdue(&self) -> Option<String> {
+        None
+    }
 }
 
 impl<T: Send + Sync> Reloadable for FileValue<T> {

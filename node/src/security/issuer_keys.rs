@@ -93,12 +93,23 @@ impl IssuerKeys {
         self.validator.load()
     }
 
+    /// Returns the JSON text of the current JWK Set.
+    pub(crate) fn key_set(&self) -> String {
+        String::from_utf8_lossy(&self.key_set.lock()).into_owned()
+    }
+
     /// Fetches the keys for the first time.
     ///
     /// # Errors
-    /// Returns the last error if several attempts fail. A node without keys would reject every token, so it must not
-    /// start and replace one that works.
+    /// Returns the last error if several attempts fail and there are no usable fallback keys. A node without keys would
+    /// reject every token, so it must not start and replace one that works.
     pub(crate) async fn load(&self) -> Result<(), TrustError> {
+        let fallback = Bytes::from(self.settings.fallback_keys.clone());
+        if let Ok(validator) = JwtValidator::new(&fallback, &self.settings) {
+            self.install(validator, fallback);
+            self.set_fault(self.refresh().await.err().map(|error| error.to_string()));
+            return Ok(());
+        }
         for _ in 1..STARTUP_ATTEMPTS {
             if self.refresh().await.is_ok() {
                 return Ok(());
@@ -111,13 +122,11 @@ impl IssuerKeys {
     /// Fetches the keys periodically and on demand. Never returns.
     pub(crate) async fn keep_fresh(self: Arc<Self>) {
         let mut demand = self.demand.subscribe();
-        let mut delay = REFRESH_INTERVAL;
         loop {
+            let delay = if self.fault().is_some() { RETRY_DELAY } else { REFRESH_INTERVAL };
             // Only a fetch that starts after a demand satisfies it, since an earlier one can predate the new key.
             let is_demanded = timeout(delay, demand.wait_for(|demand| demand.is_pending)).await.is_ok();
-            let fault = self.refresh().await.err().map(|error| error.to_string());
-            delay = if fault.is_some() { RETRY_DELAY } else { REFRESH_INTERVAL };
-            self.set_fault(fault);
+            self.set_fault(self.refresh().await.err().map(|error| error.to_string()));
             if is_demanded {
                 self.demand.send_modify(|demand| demand.is_pending = false);
             }
@@ -176,9 +185,13 @@ impl IssuerKeys {
         let validator =
             JwtValidator::new(&key_set, &self.settings).map_err(|error| FetchError::KeySet { url, error })?;
         tracing::info!(?validator, "fetched the token signing keys");
+        self.install(validator, key_set);
+        Ok(())
+    }
+
+    fn install(&self, validator: JwtValidator, key_set: Bytes) {
         self.validator.store(Some(Arc::new(validator)));
         *self.key_set.lock() = key_set;
-        Ok(())
     }
 
     /// Returns the URL of the issuer's JWK Set (OpenID Connect Discovery 1.0, section 4).
@@ -200,16 +213,9 @@ impl IssuerKeys {
     }
 }
 
-/// The keys have no file to poll, but a failed fetch is reported in the same way as a failed reload.
 impl Reloadable for IssuerKeys {
-    fn reload(&self) {}
-
     fn fault(&self) -> Option<String> {
         self.fault.lock().clone()
-    }
-
-    fn overdue(&self) -> Option<String> {
-        None
     }
 }
 

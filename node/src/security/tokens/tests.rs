@@ -30,6 +30,7 @@ impl Issuer {
 
 pub(in crate::security) fn settings() -> JwtSettings {
     JwtSettings {
+        fallback_keys: String::new(),
         keys: String::new(),
         allow_plaintext: false,
         claims: None,
