@@ -15,7 +15,7 @@ use crate::{
     store::{
         engine::StoreError,
         node_store::NodeStore,
-        tombstones::{Deletion, DeletionState, covered_hashes, is_separator},
+        tombstones::{Deletion, DeletionState, PendingCalls, covered_hashes, is_separator},
     },
 };
 
@@ -28,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// A deletion applies to **every durable module** in the application. It removes the entities along with their index
 /// entries, collections, reminders and cached responses, and the events and one-way calls that they have sent but that
-/// have not been delivered. It runs in the background, and continues after moves and crashes.
+/// have not been delivered. To have those delivered, use [`PrefixDeleter::delete_keeping_calls`]. A deletion runs in the
+/// background, and continues after moves and crashes.
 ///
 /// Within about a second, the prefix is *blocked*: calls to its keys fail with `NOT_FOUND`, and events and one-way calls
 /// for them are dropped. Nothing that was already under way can therefore bring an entity back. The prefix stays blocked
@@ -99,7 +100,27 @@ impl PrefixDeleter {
     ///
     /// If the future is dropped, the deletion may or may not have started.
     pub async fn delete(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
-        let prefix = checked(prefix)?;
+        self.request(checked(prefix)?, PendingCalls::Discard).await
+    }
+
+    /// Starts a deletion like [`PrefixDeleter::delete`], but still delivers the events, one-way calls and jobs that the
+    /// entities have already sent, such as refunds and cancellation emails.
+    ///
+    /// The deletion doesn't wait for these calls, and any that fail remain as dead letters. Calls to the deleted keys
+    /// themselves are still dropped, and so are replies, so a saga ends with its current step.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`PrefixDeleter::delete`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the deletion may or may not have started.
+    pub async fn delete_keeping_calls(&self, prefix: &(impl AsKey + ?Sized)) -> Result<(), Status> {
+        self.request(checked(prefix)?, PendingCalls::Keep).await
+    }
+
+    async fn request(&self, prefix: Key, calls: PendingCalls) -> Result<(), Status> {
         let store = self.store()?;
         chain::wait_until_durable().await?;
         let mut requested = BTreeSet::new();
@@ -109,7 +130,13 @@ impl PrefixDeleter {
             let mut statements = Vec::new();
             for module in modules.difference(&requested) {
                 let has_data = module != store.future_modules();
-                statements.push(store.database.request_deletion(module, prefix.as_bytes(), has_data, self.clock.now()));
+                statements.push(store.database.request_deletion(
+                    module,
+                    prefix.as_bytes(),
+                    has_data,
+                    calls,
+                    self.clock.now(),
+                ));
             }
             if statements.is_empty() {
                 return Ok(());

@@ -24,7 +24,7 @@ use crate::{
     context::error::CallError,
     store::{
         index_stamps::KEY_INDEX,
-        tombstones::{Deletion, covered_hashes},
+        tombstones::{Deletion, PendingCalls, covered_hashes},
     },
     supervision::Problem,
 };
@@ -89,20 +89,32 @@ impl EntityRuntime {
                 return Ok(());
             }
             self.delete_entities(storage, &deletion.prefix).await?;
-            let discarded = node.database.discard_sent(deletion, range).await;
-            // Even a failed statement may have deleted some entries.
-            if discarded != Ok(0)
-                && let Some(dispatcher) = &storage.dispatcher
-            {
-                dispatcher.rescan();
+            if deletion.calls == PendingCalls::Discard {
+                self.discard_calls(storage, deletion).await?;
             }
-            discarded?;
             storage.rows.confirm_deletion(deletion, range).await?;
         }
         if covered_hashes(&node.database.deleted_ranges(deletion).await?, HashRange::ALL) == HashRange::ALL.size() {
             node.database.discard_responses(deletion, self.context.clock.now()).await?;
             while node.database.remove_detached_rows(&deletion.module).await? {}
             node.update_deletions(vec![node.database.finish_deletion(deletion)]).await?;
+        }
+        Ok(())
+    }
+
+    /// Discards the undelivered calls that the deleted entities of this shard have sent.
+    async fn discard_calls(&self, storage: &EntityStorage, deletion: &Deletion) -> Result<(), BoxError> {
+        let discarded = storage.rows.node.database.discard_sent(deletion, self.context.range()).await;
+        // Even a failed statement may have deleted some entries.
+        if discarded != Ok(0)
+            && let Some(dispatcher) = &storage.dispatcher
+        {
+            dispatcher.rescan();
+        }
+        let count = discarded?;
+        if count > 0 {
+            let prefix = Key::new(&deletion.prefix);
+            tracing::warn!(module = %self.context.module(), ?prefix, count, "discarded undelivered calls of a deleted prefix");
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::{
     engine::{StoreError, StoreValue, sql_time},
     index_stamps::KEY_INDEX_DEFINITION,
     range_read::prefix_end,
-    tombstones::{Deletion, DeletionState},
+    tombstones::{Deletion, DeletionState, PendingCalls},
 };
 
 /// Maximum number of rows that one statement reads or deletes.
@@ -36,11 +36,16 @@ impl StoreDatabase {
         let mut changes = Vec::new();
         for mut row in self.query_for_activation(READ, vec![revision.into(), (CHUNK as i64).into()]).await? {
             let revision = row.number();
+            let module = row.text();
+            let prefix = row.bytes();
+            let id = row.number();
+            let state = row.text();
             let deletion = Deletion {
-                module: row.text(),
-                prefix: row.bytes(),
-                id: row.number(),
-                state: DeletionState::parse(&row.text()),
+                module,
+                prefix,
+                id,
+                state: DeletionState::parse(&state),
+                calls: PendingCalls::of_state(&state),
                 requested_at: row.time(),
             };
             changes.push((revision, deletion));
@@ -59,8 +64,15 @@ impl StoreDatabase {
 
     /// Returns a statement that blocks a prefix, unless it is blocked already. If `has_data` is set, the module's shards
     /// then delete its entities.
-    pub(crate) fn request_deletion(&self, module: &str, prefix: &[u8], has_data: bool, now: Timestamp) -> String {
-        let state = if has_data { "pending" } else { "done" };
+    pub(crate) fn request_deletion(
+        &self,
+        module: &str,
+        prefix: &[u8],
+        has_data: bool,
+        calls: PendingCalls,
+        now: Timestamp,
+    ) -> String {
+        let state = if has_data { calls.state() } else { "done" };
         format!(
             "INSERT INTO outpost_deletions (module, prefix, id, state, requested_ms, revision) \
              VALUES ('{module}', {}, {NEXT_REVISION}, '{state}', {}, {NEXT_REVISION}) \
@@ -74,7 +86,7 @@ impl StoreDatabase {
 
     /// Returns statements that mark a pending deletion as done.
     pub(crate) fn finish_deletion(&self, deletion: &Deletion) -> String {
-        let update = self.change_state(deletion, "pending", "done");
+        let update = self.change_state(deletion, deletion.calls.state(), "done");
         format!("{update}; DELETE FROM outpost_deletion_ranges WHERE id = {}", deletion.id)
     }
 

@@ -11,6 +11,32 @@ pub(crate) fn is_separator(byte: u8) -> bool {
     byte.is_ascii() && !byte.is_ascii_alphanumeric()
 }
 
+/// The stored state of a pending deletion that discards the calls that its entities have sent.
+const PENDING: &str = "pending";
+/// The stored state of a pending deletion that leaves those calls to be delivered.
+const PENDING_KEEP_CALLS: &str = "pending-keep-calls";
+
+/// What a deletion does with the calls that its entities have sent, but that have not been delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PendingCalls {
+    Discard,
+    Keep,
+}
+
+impl PendingCalls {
+    pub(super) fn of_state(text: &str) -> Self {
+        if text == PENDING_KEEP_CALLS { Self::Keep } else { Self::Discard }
+    }
+
+    /// Returns the state that is stored while the deletion is pending.
+    pub(super) fn state(self) -> &'static str {
+        match self {
+            Self::Discard => PENDING,
+            Self::Keep => PENDING_KEEP_CALLS,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeletionState {
     /// Some shards have not removed their entities yet.
@@ -24,7 +50,7 @@ pub(crate) enum DeletionState {
 impl DeletionState {
     pub(super) fn parse(text: &str) -> Self {
         match text {
-            "pending" => Self::Pending,
+            PENDING | PENDING_KEEP_CALLS => Self::Pending,
             "released" => Self::Released,
             _ => Self::Done,
         }
@@ -39,6 +65,8 @@ pub(crate) struct Deletion {
     /// Distinguishes this request from earlier ones for the same prefix.
     pub(crate) id: i64,
     pub(crate) state: DeletionState,
+    /// Only meaningful while the deletion is pending.
+    pub(crate) calls: PendingCalls,
     pub(crate) requested_at: Timestamp,
 }
 
@@ -123,7 +151,14 @@ mod tests {
     use super::*;
 
     fn deletion(prefix: &str, id: i64, state: DeletionState) -> Deletion {
-        Deletion { module: "tickets".to_owned(), prefix: prefix.into(), id, state, requested_at: Timestamp::MIN }
+        Deletion {
+            module: "tickets".to_owned(),
+            prefix: prefix.into(),
+            id,
+            state,
+            calls: PendingCalls::Discard,
+            requested_at: Timestamp::MIN,
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::*;
 on_both_engines!(
     prefix_is_deleted_in_every_module_until_it_is_released,
     deletion_covers_modules_that_are_added_later_or_return_after_a_rollback,
+    deletion_can_keep_undelivered_calls,
     #[ignore = "slow"]
     deletion_continues_after_a_crash,
 );
@@ -149,6 +150,26 @@ async fn deletion_continues_after_a_crash(engine: Engine) {
     refused(cards.edit("acme/7", &[Op::Visit]).await, Code::NotFound, DELETED);
     deleter.release("acme/").await.unwrap();
     cards.edit("acme/7", &[Op::Visit]).await.expect("a release should take effect on other nodes at once");
+}
+
+async fn deletion_can_keep_undelivered_calls(engine: Engine) {
+    let (cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cluster.pause("Cards/Edit").await;
+    for sender in ["kept/1", "dropped/1"] {
+        let outside = Op::Send(format!("from-{sender}"), vec![push("farewell")]);
+        let inside = Op::Send(format!("{sender}0"), vec![push("late")]);
+        cards.edit(sender, &[push("line"), outside, inside]).await.unwrap();
+    }
+    deleter.delete_keeping_calls("kept/").await.unwrap();
+    deleter.delete("dropped/").await.unwrap();
+    cluster.wait_deleted().await;
+    assert_eq!(count(&engine, "outpost_entities").await, 0);
+
+    cluster.resume("Cards/Edit").await;
+    wait_for_count(&engine, "outpost_outbox", 0).await;
+    let keys: Vec<String> = queries.keys("").await.unwrap().items.iter().map(|(key, _)| key.to_string()).collect();
+    assert_eq!(keys, ["from-kept/1"]);
 }
 
 async fn deploy(cluster: &mut TestCluster, rig: &Arc<CardRig>, has_counter: bool) {
