@@ -137,6 +137,44 @@ impl<T: EntityState> Queries<T> {
         pages.map_ok(|page| page.items.first().map(|(_, state)| state.clone())).boxed()
     }
 
+    /// Waits until an entity exists and its committed state satisfies `condition`, and returns that state.
+    ///
+    /// Use this to respond to a request with the outcome of a saga. Like [`Queries::watch`], it can skip intermediate
+    /// states, so the condition should remain true once it is met. It waits indefinitely, so wrap it in a timeout unless
+    /// the request has one. Don't call it from a method of the same entity, which cannot change until that method returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`Queries::watch`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost_docs::v1::Count;
+    /// async fn wait_for_quorum(votes: &outpost::Queries<Count>) -> Result<Count, tonic::Status> {
+    ///     votes.wait_for("motion-7", |count| count.value >= 3).await
+    /// }
+    /// ```
+    pub async fn wait_for(
+        &self,
+        key: &(impl AsKey + ?Sized),
+        mut condition: impl FnMut(&T) -> bool,
+    ) -> Result<T, Status> {
+        let mut states = self.watch(key);
+        while let Some(state) = states.try_next().await? {
+            if let Some(state) = state
+                && condition(&state)
+            {
+                return Ok(state);
+            }
+        }
+        unreachable!("a live query only ends after an error")
+    }
+
     fn entity(&self, key: &Key) -> Query<(Key, T)> {
         let mut query = self.keys(key);
         if let Ok(plan) = &mut query.plan {

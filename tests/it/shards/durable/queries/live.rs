@@ -8,6 +8,7 @@ use super::*;
 on_both_engines!(
     streams_continue_through_moves,
     entity_watcher_sees_only_its_own_key,
+    wait_for_returns_the_first_matching_state,
     follower_fails_if_its_rows_are_lost_or_its_entity_is_gone,
     #[ignore = "slow"]
     streams_continue_through_a_crash_and_an_outage,
@@ -203,4 +204,24 @@ async fn entity_watcher_sees_only_its_own_key(engine: Engine) {
     }
     cards.edit("room", &[Op::Delete]).await.unwrap();
     assert_eq!(next(&mut watcher).await.unwrap(), None);
+}
+
+async fn wait_for_returns_the_first_matching_state(engine: Engine) {
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
+    let queries = rig.queries("n1").await;
+    let (seen, mut last_seen) = tokio::sync::watch::channel(0);
+    let waiting = queries.wait_for("room", |card| {
+        seen.send_replace(card.visits);
+        card.visits >= 2
+    });
+    let visiting = async {
+        for visits in 1..=2 {
+            cards.edit("room", &[Op::Visit]).await.unwrap();
+            last_seen.wait_for(|seen| *seen == visits).await.unwrap();
+        }
+    };
+    let (card, ()) = within("the second visit", async { tokio::join!(waiting, visiting) }).await;
+    assert_eq!(card.unwrap().visits, 2);
+    let current = within("a condition that is already met", queries.wait_for("room", |_| true)).await;
+    assert_eq!(current.unwrap().visits, 2);
 }
