@@ -22,6 +22,7 @@
 
 mod cluster;
 mod data;
+mod http;
 mod network;
 mod pause;
 mod port;

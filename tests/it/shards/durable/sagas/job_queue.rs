@@ -1,21 +1,15 @@
 //! Tests calls that are stored through a `JobQueue`.
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
 use super::*;
 
 const ENQUEUING: Program = Program { enqueues: true, ..Program::PLAIN };
 
 on_both_engines!(enqueued_call_survives_a_crash, unique_id_is_in_use_while_its_call_is_pending);
 
-/// Requests a path from the `site` module, and returns the whole response.
+/// Requests a path from the `site` module, and returns the response body.
 async fn visit(steps: &Steps, node: &str, path: &str) -> String {
-    let mut stream = tokio::net::TcpStream::connect(steps.cluster.node(node).ingress_address()).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: site\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    within("the response", stream.read_to_string(&mut response)).await.unwrap();
-    response
+    let response = steps.cluster.http(node, http::Request::get(path).body("").unwrap()).await;
+    response.into_body()
 }
 
 async fn enqueued_call_survives_a_crash(engine: Engine) {
