@@ -71,7 +71,8 @@ fn text(cluster: &Cluster) -> String {
         ("nodes", tally(nodes::listed(cluster).map(|node| node.state.as_str()))),
     ];
     let attributes: String = attributes.iter().map(|(name, value)| format!("{name:13} {value}\n")).collect();
-    let rows = nodes::listed(cluster).map(|node| {
+    // Every rolling deployment leaves such nodes behind. They are still counted above, and shown by `node list`.
+    let rows = nodes::listed(cluster).filter(|node| node.state != "left").map(|node| {
         let modules = node.modules.len().to_string();
         [node.name.clone(), nodes::state(node), dash(&node.role), modules, node.calls_in_flight.to_string()]
     });

@@ -247,7 +247,11 @@ impl<'a> Dispatch<'a> {
                     Ok(AttemptResponse { shard: response.shard.or_else(|| Some(Arc::clone(slot))), ..response })
                 }
                 Some(ShardAddress::Each(range)) => fan_out::each(self, range, request?).await.map(AttemptResponse::of),
-                None => Err(CallError::UnknownService(self.path.to_owned()).into()),
+                None => Err(CallError::UnknownMethod {
+                    module: self.slot.module_info().name.clone(),
+                    path: self.path.to_owned(),
+                }
+                .into()),
             }
         })
     }

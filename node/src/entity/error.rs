@@ -60,10 +60,10 @@ pub(super) enum QueryError {
     Undecodable { subject: String },
     #[error("invalid page token: it was modified, or belongs to a different query")]
     InvalidToken,
-    #[error("page token has expired, because {subject} was rebuilt or deleted; start again from the first page")]
-    StaleToken { subject: String },
-    #[error("value for {subject} is {size} bytes, which exceeds the limit of {limit}")]
-    ValueTooLarge { subject: String, size: usize, limit: usize },
+    #[error("page token has expired, because the list was rebuilt or deleted; start again from the first page")]
+    StaleToken,
+    #[error("query value is {size} bytes, which exceeds the limit of {limit}")]
+    ValueTooLarge { size: usize, limit: usize },
     #[error("key is {size} bytes, which exceeds the limit of {limit}")]
     KeyTooLarge { size: usize, limit: usize },
     #[error("the entity that owned {subject} was deleted or replaced")]
@@ -90,7 +90,7 @@ impl From<QueryError> for Status {
         let code = match error {
             QueryError::NotReady { .. } | QueryError::Store { .. } => Code::Unavailable,
             QueryError::RowsLost { .. } => Code::DataLoss,
-            QueryError::NoStore | QueryError::StaleToken { .. } | QueryError::ImportUnfinished { .. } => {
+            QueryError::NoStore | QueryError::StaleToken | QueryError::ImportUnfinished { .. } => {
                 Code::FailedPrecondition
             }
             QueryError::Undeclared { .. } | QueryError::Undecodable { .. } | QueryError::UnserializableRow { .. } => {

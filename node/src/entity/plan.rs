@@ -98,7 +98,7 @@ impl QueryPlan {
         let mut value = self.prefix.clone();
         part.encode(&mut value);
         if value.len() > MAX_VALUE_LEN {
-            return Err(QueryError::ValueTooLarge { subject: self.subject(), size: value.len(), limit: MAX_VALUE_LEN });
+            return Err(QueryError::ValueTooLarge { size: value.len(), limit: MAX_VALUE_LEN });
         }
         Ok(value)
     }
@@ -183,7 +183,7 @@ impl QueryPlan {
         while has_more && rows.len() <= limit && rows.iter().map(RangeRow::size).sum::<usize>() <= MAX_PAGE_BYTES {
             let page = self.read_stored(&remaining).await?;
             if id.is_some() && id != page.id {
-                return Err(QueryError::StaleToken { subject: self.subject() });
+                return Err(QueryError::StaleToken);
             }
             has_more = remaining.is_truncated(&page);
             let mut merged = remaining.clone();

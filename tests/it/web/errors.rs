@@ -60,5 +60,9 @@ fn only_the_rejections_of_modules_keep_their_message() {
     let mut of_a_node = Status::permission_denied("module `site` may not call module `payment`");
     of_a_node.metadata_mut().insert("outpost-outcome", "not-executed".parse().unwrap());
     assert_eq!(error(of_a_node).body(), "Forbidden\n");
+    let mut duplicate = Status::already_exists("another entity already has this value in unique index `email`");
+    duplicate.metadata_mut().insert("outpost-outcome", "unknown".parse().unwrap());
+    duplicate.metadata_mut().insert("outpost-reason", "unique-violation".parse().unwrap());
+    assert_eq!(error(duplicate).body(), "this value is already in use\n");
     assert_eq!(error(std::io::Error::other("/etc/secret")).body(), "Internal Server Error\n");
 }

@@ -84,6 +84,9 @@ pub(crate) fn error(status: Status) -> Response<String> {
     };
     let text = if is_safe_to_expose(&status) {
         status.message()
+    } else if reason.is_some_and(|reason| reason == headers::UNIQUE_VIOLATION) {
+        // The user has caused this error, but its message names an index.
+        "this value is already in use"
     } else {
         log(&status, http);
         // Status 499 is nonstandard, so it has no canonical reason phrase.
