@@ -128,7 +128,7 @@ impl Action {
         let Some(remaining) = outpost::remaining() else { return };
         if rand::random_ratio(1, 8) {
             // A method that yields is cancelled at its deadline, so it only finishes late if two timers happen to race.
-            // One that blocks cannot be cancelled, and tries to commit after a remote sender has given up.
+            // A method that blocks cannot be cancelled, so it tries to commit after a remote sender has given up.
             tokio::task::block_in_place(|| std::thread::sleep(remaining + OVERRUN));
         } else {
             tokio::time::sleep(remaining.mul_f64(rand::random_range(0.75..1.75))).await;

@@ -147,7 +147,7 @@ impl ProstType<'_> {
         self.attributes.push(parse_quote!(#[serde(crate = "::outpost::codegen::serde")]));
         // Attributes from the build script take precedence over the following ones.
         if self.is_message && !mentions(self.attributes, "serde", "default") {
-            // As in protobuf, a missing field has its default value. This is what allows stored messages to gain fields.
+            // Give missing fields their default value, as protobuf does, so that stored messages can gain fields.
             self.attributes.push(parse_quote!(#[serde(default)]));
         }
         if !self.is_message && !mentions(self.attributes, "serde", "rename_all") {

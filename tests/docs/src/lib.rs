@@ -60,6 +60,7 @@ pub fn app() -> outpost::App {
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/axum.md")]
 #[doc = include_str!("../../../docs/entities.md")]
+#[doc = include_str!("../../../docs/modeling.md")]
 #[doc = include_str!("../../../docs/state.md")]
 #[doc = include_str!("../../../docs/resources.md")]
 #[doc = include_str!("../../../docs/security.md")]
