@@ -64,6 +64,7 @@ impl QueryPlan {
             to: vec![END],
             is_descending: false,
             limit: DEFAULT_LIMIT as usize,
+            is_count: false,
         };
         Self { model, read, prefix: Vec::new(), token: String::new(), has_stored_rows: true, pending: BTreeMap::new() }
     }
@@ -204,6 +205,26 @@ impl QueryPlan {
         }
         rows.truncate(limit);
         Ok(EncodedPage { rows, next_token, covered })
+    }
+
+    /// Counts up to `max` items in the range. This method is cancel safe.
+    pub(super) async fn count(mut self, max: u32) -> Result<u32, QueryError> {
+        if self.pending.is_empty() {
+            let read = RangeRead { limit: max as usize, is_count: true, ..self.read.clone() };
+            return Ok(self.read_stored(&read).await?.count);
+        }
+        // A pending write can add, replace or remove a row, and only the stored rows tell which.
+        self.set_limit(max);
+        self.token.clear();
+        let mut count: u32 = 0;
+        loop {
+            let page = self.fetch().await?;
+            count = count.saturating_add(page.rows.len() as u32);
+            if count >= max || page.next_token.is_empty() {
+                return Ok(count.min(max));
+            }
+            self.token = page.next_token;
+        }
     }
 
     /// Applies the pending writes in `range` to the rows that the store has for it.

@@ -97,6 +97,37 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
         self
     }
 
+    /// Counts the matching items, and stops once it has found `max`.
+    ///
+    /// The store counts them without reading their states, but the cost still grows with the result, so choose the
+    /// largest number that you would display. The query's limit and page token are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as the query itself.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::{Index, Queries};
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Player { score: u32 }
+    /// const SCORE: Index<Player, u32> = Index::new("score", |player| Some(player.score));
+    ///
+    /// async fn rank(players: &Queries<Player>, score: u32) -> Result<u32, tonic::Status> {
+    ///     let better = players.index(SCORE).range(score + 1..).count_up_to(100_000).await?;
+    ///     Ok(better + 1)
+    /// }
+    /// ```
+    pub fn count_up_to(self, max: u32) -> impl Future<Output = Result<u32, Status>> + Send + use<I, V> {
+        let plan = self.plan;
+        async move { Ok(plan?.count(max).await?) }
+    }
+
     /// Returns a stream of all matching items, which reads one page at a time.
     ///
     /// The stream ends after the first error.

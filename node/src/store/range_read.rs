@@ -29,6 +29,8 @@ pub(crate) struct RangeRead {
     pub(crate) to: Vec<u8>,
     pub(crate) is_descending: bool,
     pub(crate) limit: usize,
+    /// Whether to count the entries instead of returning them.
+    pub(crate) is_count: bool,
 }
 
 /// An index entry along with its entity's state, or a collection row.
@@ -55,6 +57,8 @@ pub(crate) struct RangePage {
     /// This is `None` if the index is not ready, or if the entity has no collections.
     pub(crate) id: Option<Vec<u8>>,
     pub(crate) rows: Vec<RangeRow>,
+    /// The number of entries, up to the read's limit. This is only set if the read asked for a count.
+    pub(crate) count: u32,
 }
 
 impl RangeRead {

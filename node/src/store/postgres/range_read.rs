@@ -1,4 +1,4 @@
-//! Reads a range of an index or collection with the `outpost_read_4` SQL function.
+//! Reads or counts a range of an index or collection with the `outpost_read_4` and `outpost_count_8` SQL functions.
 
 use outpost_proto::shard::Key;
 use tokio_postgres::{
@@ -12,6 +12,7 @@ use crate::store::{
 };
 
 const READ: &str = "SELECT * FROM outpost_read_4($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
+const COUNT: &str = "SELECT * FROM outpost_count_8($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
 
 pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead) -> Result<RangePage, Error> {
     let mut definition = None;
@@ -23,7 +24,7 @@ pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead)
     let module = &*read.module;
     let limit = read.limit as i64;
     let max_bytes = MAX_PAGE_BYTES as i64;
-    let parameters: [(&(dyn ToSql + Sync), Type); 13] = [
+    let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![
         (&after.store.instance, Type::TEXT),
         (&after.writer, Type::TEXT),
         (&after.position.generation, Type::INT8),
@@ -34,10 +35,16 @@ pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead)
         (&key, Type::BYTEA),
         (&read.from, Type::BYTEA),
         (&read.to, Type::BYTEA),
-        (&read.is_descending, Type::BOOL),
-        (&limit, Type::INT8),
-        (&max_bytes, Type::INT8),
     ];
+    if read.is_count {
+        parameters.push((&limit, Type::INT8));
+        let found = client.query_typed_one(COUNT, &parameters).await?;
+        let count = found.try_get::<_, i64>(1)? as u32;
+        return Ok(RangePage { id: found.try_get(0)?, rows: Vec::new(), count });
+    }
+    parameters.push((&read.is_descending, Type::BOOL));
+    parameters.push((&limit, Type::INT8));
+    parameters.push((&max_bytes, Type::INT8));
     let found = client.query_typed(READ, &parameters).await?;
     let Some((header, found)) = found.split_first() else { return Ok(RangePage::default()) };
     let mut rows = Vec::with_capacity(found.len());
@@ -49,5 +56,5 @@ pub(super) async fn run(client: &Client, after: &CommitMarker, read: &RangeRead)
         let key = Key::new(row.try_get::<_, Option<&[u8]>>(1)?.unwrap_or_default());
         rows.push(RangeRow { entry: row.try_get(0)?, key, value });
     }
-    Ok(RangePage { id: header.try_get(0)?, rows })
+    Ok(RangePage { id: header.try_get(0)?, rows, count: 0 })
 }

@@ -85,8 +85,11 @@ macro_rules! collection_page {
 }
 
 pub(super) fn read(sql: &Connection, read: &RangeRead) -> rusqlite::Result<RangePage> {
-    let RangeRead { module, name, source, from, to, is_descending, limit } = read;
+    let RangeRead { module, name, source, from, to, is_descending, limit, is_count } = read;
     let Some(id) = source_id(sql, read)? else { return Ok(RangePage::default()) };
+    if *is_count {
+        return Ok(RangePage { count: count(sql, read, &id)?, id: Some(id), rows: Vec::new() });
+    }
     let mut statement = sql.prepare_cached(match (source, is_descending) {
         (RangeSource::Index { .. }, false) => index_page!("ASC"),
         (RangeSource::Index { .. }, true) => index_page!("DESC"),
@@ -107,7 +110,24 @@ pub(super) fn read(sql: &Connection, read: &RangeRead) -> rusqlite::Result<Range
         bytes += row.size();
         rows.push(row);
     }
-    Ok(RangePage { id: Some(id), rows })
+    Ok(RangePage { id: Some(id), rows, count: 0 })
+}
+
+fn count(sql: &Connection, read: &RangeRead, id: &[u8]) -> rusqlite::Result<u32> {
+    const ENTRIES: &str = "SELECT count(*) FROM (SELECT 1 FROM outpost_index_entries \
+         WHERE module = ?1 AND name = ?2 AND entry >= ?3 AND entry < ?4 LIMIT ?5)";
+    const ROWS: &str = "SELECT count(*) FROM (SELECT 1 FROM outpost_collection_rows \
+         WHERE id = ?1 AND name = ?2 AND entry >= ?3 AND entry < ?4 LIMIT ?5)";
+    let RangeRead { module, name, source, from, to, .. } = read;
+    let limit = read.limit as i64;
+    match source {
+        RangeSource::Index { .. } => {
+            sql.prepare_cached(ENTRIES)?.query_one(params![&**module, name, from, to, limit], |row| row.get(0))
+        }
+        RangeSource::Collection { .. } => {
+            sql.prepare_cached(ROWS)?.query_one(params![id, name, from, to, limit], |row| row.get(0))
+        }
+    }
 }
 
 fn source_id(

@@ -52,6 +52,8 @@ const REQUIRED: &[&str] = &[
     "INSERT INTO outpost_index_entries",
     "DELETE FROM outpost_index_entries",
     "SELECT page.entry",
+    "AS counted_entries",
+    "AS counted_rows",
     "INSERT INTO outpost_index_ranges",
     "FROM outpost_index_ranges AS ranges",
     "FROM (SELECT hash FROM outpost_entities",
@@ -230,6 +232,8 @@ async fn use_queries(cluster: &TestCluster, rig: &CardRig, tenant: &str) {
     until("the index to be ready", async || queries.find(EMAIL, &card.email).await.map_err(|it| it.to_string())).await;
     assert_eq!(queries.index(RANK).prefix(tenant).descending().await.unwrap().items.len(), 1);
     assert_eq!(queries.collection(LINES, &key).await.unwrap().items.len(), 1);
+    assert_eq!(queries.index(RANK).prefix(tenant).count_up_to(100).await.unwrap(), 1);
+    assert_eq!(queries.collection(LINES, &key).count_up_to(100).await.unwrap(), 1);
     deleter.delete(&prefix).await.unwrap();
     within("the deletion", deleter.wait(&prefix)).await.unwrap();
 }

@@ -64,7 +64,12 @@ async fn check_own_writes(cards: &CardClient, queries: &Queries<Card>) {
     let range = queries.collection(LINES, "ada").range(2..=10).descending().await.unwrap();
     assert_eq!(range.items, [line(10, "10\0"), line(5, "back"), line(2, "new")]);
 
-    cards.edit("ada", &[Op::Remove(14)]).await.unwrap();
+    assert_eq!(queries.collection(LINES, "ada").range(2..=10).count_up_to(100).await.unwrap(), 3);
+    assert_eq!(queries.collection(LINES, "nobody").count_up_to(100).await.unwrap(), 0);
+
+    // Removing a row that doesn't exist and replacing one that does must not change the count.
+    let edits = [Op::Remove(14), Op::Remove(3), Op::Put(2, "newer".to_owned()), Op::CountRows(100), Op::CountRows(2)];
+    assert_eq!(cards.edit("ada", &edits).await.unwrap(), [line(5, ""), line(2, "")]);
     assert_eq!(cards.edit("ada", &[push("15"), Op::ReadRow(15)]).await.unwrap(), [line(15, "15")]);
 }
 

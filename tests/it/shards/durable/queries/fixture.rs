@@ -87,6 +87,8 @@ pub(crate) enum Op {
     ReadRows {
         is_descending: bool,
     },
+    /// Adds an empty row to the response, whose position is the number of rows up to a maximum.
+    CountRows(u32),
     /// Sends a one-way call to another card.
     Send(String, Vec<Op>),
     /// Calls another card and propagates its error.
@@ -217,6 +219,7 @@ impl CardMethods {
                 let query = if is_descending { query.descending() } else { query };
                 rows.extend(query.stream().try_collect::<Vec<_>>().await?);
             }
+            Op::CountRows(max) => rows.push((LINES.query(card).count_up_to(max).await?.into(), String::new())),
             Op::Send(other, operations) => self.outbox.send(card, CardsCall::edit(&script(&other, &operations)))?,
             Op::Call(other, operations) => drop(self.others.edit(script(&other, &operations)).await?),
             Op::Remind(delay, operations) => {

@@ -71,6 +71,9 @@ async fn check_selections(queries: &Queries<Card>, model: &Model) {
 async fn check_pages<V>(query: Query<(Key, Card), V>, all: &[(String, Card)], selects: impl Fn(&str, &Card) -> bool) {
     const LIMIT: usize = 5;
     let mut expected: Vec<_> = all.iter().filter(|(key, card)| selects(key, card)).cloned().collect();
+    for max in [0, 3, u32::MAX] {
+        assert_eq!(query.clone().limit(1).count_up_to(max).await.unwrap(), max.min(expected.len() as u32));
+    }
     for query in [query.clone(), query.descending()] {
         let mut token = String::new();
         for number in 0..expected.len().div_ceil(LIMIT).max(1) {
