@@ -2,13 +2,18 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
+use tonic::Status;
+
 use super::{
     ordered::{self, IndexValue},
     value::{Entity, EntityState},
 };
-use crate::module::{
-    Module,
-    data::{IndexDefinition, StateType},
+use crate::{
+    context::error::CallError,
+    module::{
+        Module,
+        data::{IndexDefinition, StateType},
+    },
 };
 
 /// A secondary index that maps entities with the state `T` to values of type `V`.
@@ -100,6 +105,26 @@ impl<T, V: IndexValue> Index<T, V> {
     /// Creates a [unique](Index::unique) index with any number of values per entity, such as a user's email addresses.
     pub const fn unique_many(name: &'static str, values: fn(&Entity<T>) -> Vec<V>) -> Self {
         Self { name, function: ValueFunction::Many(values), is_unique: true }
+    }
+
+    /// Returns `true` if a call failed because another entity already has its value in this unique index.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::Index;
+    /// # use tonic::Status;
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct User { email: Option<String> }
+    /// const EMAIL: Index<User, String> = Index::unique("email", |user| user.email.clone());
+    ///
+    /// fn explain(error: Status) -> Status {
+    ///     if EMAIL.is_violated_by(&error) { Status::already_exists("This address is taken.") } else { error }
+    /// }
+    /// ```
+    pub fn is_violated_by(&self, error: &Status) -> bool {
+        let violation = Status::from(CallError::UniqueViolation { index: self.name.to_owned() });
+        error.code() == violation.code() && error.message() == violation.message()
     }
 
     /// Returns the values that the index has for an entity. This is mainly useful in unit tests.

@@ -28,11 +28,12 @@ async fn callers_on_two_nodes_race_for_values(engine: Engine) {
     let results = join_all(claims.iter().map(|(key, card)| cards.set(key, card))).await;
     let mut winners = Model::new();
     for ((key, card), result) in claims.into_iter().zip(results) {
-        if result.is_ok() {
-            winners.insert(key, card);
-        } else {
+        if let Err(error) = &result {
+            assert!(EMAIL.is_violated_by(error) && !TAGS.is_violated_by(error), "{error}");
             refused(result, Code::AlreadyExists, "unique index `email`");
             assert_eq!(cards.get(&key).await.unwrap(), Card::default());
+        } else {
+            winners.insert(key, card);
         }
     }
     assert_eq!(winners.len(), VALUES);
