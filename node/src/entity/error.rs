@@ -66,10 +66,13 @@ pub(super) enum QueryError {
     ValueTooLarge { size: usize, limit: usize },
     #[error("key is {size} bytes, which exceeds the limit of {limit}")]
     KeyTooLarge { size: usize, limit: usize },
-    #[error("the entity that owned {subject} was deleted or replaced")]
-    EntityDeleted { subject: String },
+    // Web modules show this message to their users, so it doesn't name the collection.
+    #[error("the entity was deleted or replaced")]
+    EntityDeleted,
     #[error("the store has lost rows of {subject} in a failover or restore; start again from the beginning")]
     RowsLost { subject: String },
+    #[error("entity did not reach the expected state within {timeout:?}")]
+    WaitTimedOut { timeout: Duration },
     #[error("cannot write to collection `{name}` until the import of this entity has finished")]
     ImportUnfinished { name: &'static str },
     #[error("{part} for collection `{name}` is {size} bytes, which exceeds the limit of {limit}")]
@@ -90,6 +93,7 @@ impl From<QueryError> for Status {
         let code = match error {
             QueryError::NotReady { .. } | QueryError::Store { .. } => Code::Unavailable,
             QueryError::RowsLost { .. } => Code::DataLoss,
+            QueryError::WaitTimedOut { .. } => Code::DeadlineExceeded,
             QueryError::NoStore | QueryError::StaleToken | QueryError::ImportUnfinished { .. } => {
                 Code::FailedPrecondition
             }

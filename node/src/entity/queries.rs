@@ -1,6 +1,6 @@
 //! The [`Queries`] factory parameter.
 
-use std::{fmt, marker::PhantomData, sync::Arc};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use outpost_proto::shard::{AsKey, Key, MAX_KEY};
@@ -140,12 +140,12 @@ impl<T: EntityState> Queries<T> {
     /// Waits until an entity exists and its committed state satisfies `condition`, and returns that state.
     ///
     /// Use this to respond to a request with the outcome of a saga. Like [`Queries::watch`], it can skip intermediate
-    /// states, so the condition should remain true once it is met. It waits indefinitely, so wrap it in a timeout unless
-    /// the request has one. Don't call it from a method of the same entity, which cannot change until that method returns.
+    /// states, so the condition should remain true once it is met. Don't call it from a method of the same entity,
+    /// which cannot change until that method returns.
     ///
     /// # Errors
     ///
-    /// Fails under the same conditions as [`Queries::watch`].
+    /// Fails with `DEADLINE_EXCEEDED` after `timeout`, and under the same conditions as [`Queries::watch`].
     ///
     /// # Cancel safety
     ///
@@ -154,25 +154,30 @@ impl<T: EntityState> Queries<T> {
     /// # Examples
     ///
     /// ```
+    /// # use std::time::Duration;
     /// # use outpost_docs::v1::Count;
     /// async fn wait_for_quorum(votes: &outpost::Queries<Count>) -> Result<Count, tonic::Status> {
-    ///     votes.wait_for("motion-7", |count| count.value >= 3).await
+    ///     votes.wait_for("motion-7", Duration::from_secs(10), |count| count.value >= 3).await
     /// }
     /// ```
     pub async fn wait_for(
         &self,
         key: &(impl AsKey + ?Sized),
+        timeout: Duration,
         mut condition: impl FnMut(&T) -> bool,
     ) -> Result<T, Status> {
         let mut states = self.watch(key);
-        while let Some(state) = states.try_next().await? {
-            if let Some(state) = state
-                && condition(&state)
-            {
-                return Ok(state);
+        let wait = async {
+            while let Some(state) = states.try_next().await? {
+                if let Some(state) = state
+                    && condition(&state)
+                {
+                    return Ok(state);
+                }
             }
-        }
-        unreachable!("a live query only ends after an error")
+            unreachable!("a live query only ends after an error")
+        };
+        tokio::time::timeout(timeout, wait).await.map_err(|_| QueryError::WaitTimedOut { timeout })?
     }
 
     fn entity(&self, key: &Key) -> Query<(Key, T)> {

@@ -210,7 +210,7 @@ async fn wait_for_returns_the_first_matching_state(engine: Engine) {
     let (_cluster, cards, rig) = start_cards(engine.nodes(1), unindexed).await;
     let queries = rig.queries("n1").await;
     let (seen, mut last_seen) = tokio::sync::watch::channel(0);
-    let waiting = queries.wait_for("room", |card| {
+    let waiting = queries.wait_for("room", Duration::MAX, |card| {
         seen.send_replace(card.visits);
         card.visits >= 2
     });
@@ -222,6 +222,8 @@ async fn wait_for_returns_the_first_matching_state(engine: Engine) {
     };
     let (card, ()) = within("the second visit", async { tokio::join!(waiting, visiting) }).await;
     assert_eq!(card.unwrap().visits, 2);
-    let current = within("a condition that is already met", queries.wait_for("room", |_| true)).await;
+    let current = within("a condition that is already met", queries.wait_for("room", Duration::MAX, |_| true)).await;
     assert_eq!(current.unwrap().visits, 2);
+    let never = queries.wait_for("room", Duration::from_millis(50), |card| card.visits > 2);
+    refused(within("the timeout", never).await, Code::DeadlineExceeded, "within 50ms");
 }
