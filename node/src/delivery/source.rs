@@ -116,14 +116,19 @@ impl DeliveryEngine {
     fn cause_of_delay(&self, backlog: &Backlog) -> String {
         let mut methods = backlog.methods.iter();
         if let Some(paused) = methods.find(|calls| calls.pending > 0 && self.context.is_paused(&calls.method)) {
-            format!("`{}` is paused", paused.method.trim_start_matches('/'))
-        } else if !backlog.error.is_empty() {
-            backlog.error.clone()
-        } else if let Some(throttled) = backlog.methods.iter().find(|calls| calls.throttled > 0) {
-            format!("`{}` has reached its concurrency or rate limit", throttled.method.trim_start_matches('/'))
-        } else {
-            "the receiver is not keeping up".to_owned()
+            return format!("`{}` is paused", paused.method.trim_start_matches('/'));
         }
+        // Methods wait separately, so the most recent error may have nothing to do with the oldest call.
+        let oldest = backlog.methods.iter().max_by_key(|calls| (calls.lag_ms, calls.pending));
+        if let Some(oldest) = oldest
+            && oldest.throttled > 0
+            && !backlog.error.starts_with(MISSING_METHOD_PREFIX)
+        {
+            let cause =
+                format!("`{}` has reached its concurrency or rate limit", oldest.method.trim_start_matches('/'));
+            return if oldest.error.is_empty() { cause } else { format!("{cause} (last error: {})", oldest.error) };
+        }
+        if backlog.error.is_empty() { "the receiver is not keeping up".to_owned() } else { backlog.error.clone() }
     }
 
     fn is_late(&self, backlog: &Backlog) -> bool {
