@@ -114,6 +114,30 @@ impl<R: Message + Default + 'static> Queue<R> {
         self
     }
 
+    /// Counts this method's attempts toward the limits of another one, for example because both use the same provider.
+    ///
+    /// `method` must belong to the same module, and its queue must be added first. If that queue has per-key limits, this
+    /// one needs a [key](Queue::key) as well. Timeouts and retry policies are not shared.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::{Module, Queue, Rate};
+    /// # use outpost_docs::replies::payment_server::PaymentCall;
+    /// fn limited(payment: Module) -> Module {
+    ///     payment
+    ///         .queue(Queue::new(PaymentCall::charge).rate(Rate::per_second(5)))
+    ///         .queue(Queue::new(PaymentCall::refund).share_limits_with(PaymentCall::charge))
+    /// }
+    /// ```
+    pub fn share_limits_with<Req, Res, const METHOD: u32>(mut self, method: fn(&Req) -> Call<Req, Res, METHOD>) -> Self
+    where
+        Req: Message + Default + 'static,
+    {
+        self.options.shared_with = Some(Queue::new(method).options.method);
+        self
+    }
+
     /// Delivers every call to the method as if it were [unordered](Call::unordered). This also applies to events.
     pub fn unordered(mut self) -> Self {
         self.options.is_unordered = true;
@@ -133,7 +157,9 @@ impl Module {
     /// The application fails to start if a value in the [`Queue`] is out of range.
     #[must_use]
     pub fn queue<R>(mut self, queue: Queue<R>) -> Self {
-        self.queues.push(Arc::new(queue.options));
+        let mut options = queue.options;
+        options.inherit_limits(&self.queues);
+        self.queues.push(Arc::new(options));
         self
     }
 }

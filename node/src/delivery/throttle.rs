@@ -140,8 +140,8 @@ impl Throttle {
         let ticket = Arc::new(Ticket {
             throttle: Arc::clone(self),
             limiters: [
-                self.limiter(&queue.method, Some(key), queue.key_limits),
-                self.limiter(&queue.method, None, queue.limits),
+                self.limiter(queue.limits_owner(), Some(key), queue.key_limits),
+                self.limiter(queue.limits_owner(), None, queue.limits),
             ],
             max_hold: queue.timeout.unwrap_or(self.engine.policy.timeout).saturating_add(HOLD_MARGIN),
         });

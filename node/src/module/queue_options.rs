@@ -96,6 +96,8 @@ pub(crate) struct QueueOptions {
     pub(crate) limits: CallLimits,
     pub(crate) key: Option<QueueKeyFn>,
     pub(crate) key_limits: CallLimits,
+    /// The method whose limits also count the calls to this one.
+    pub(crate) shared_with: Option<String>,
     pub(crate) is_unordered: bool,
 }
 
@@ -105,6 +107,40 @@ impl QueueOptions {
     /// Returns `true` if each attempt needs a permit from the built-in module.
     pub(crate) fn has_limits(&self) -> bool {
         self.limits != CallLimits::default() || self.key_limits != CallLimits::default()
+    }
+
+    /// Returns the method that the limits belong to.
+    pub(crate) fn limits_owner(&self) -> &str {
+        self.shared_with.as_ref().unwrap_or(&self.method)
+    }
+
+    /// Returns the queue in `earlier` whose limits this one shares.
+    fn shared_queue<'a>(&self, earlier: &'a [Arc<Self>]) -> Option<&'a Arc<Self>> {
+        let method = self.shared_with.as_ref()?;
+        earlier.iter().find(|queue| queue.method == *method && queue.shared_with.is_none())
+    }
+
+    /// Copies the shared limits from the queue that declares them.
+    pub(crate) fn inherit_limits(&mut self, earlier: &[Arc<Self>]) {
+        if let Some(shared) = self.shared_queue(earlier)
+            && !self.has_limits()
+        {
+            self.limits = shared.limits;
+            self.key_limits = shared.key_limits;
+        }
+    }
+
+    fn sharing_problem(&self, earlier: &[Arc<Self>]) -> Option<&'static str> {
+        self.shared_with.as_ref()?;
+        match self.shared_queue(earlier) {
+            None => {
+                Some("`share_limits_with` must name a method whose queue declares the limits; add that queue first")
+            }
+            Some(shared) if (shared.limits, shared.key_limits) != (self.limits, self.key_limits) => {
+                Some("a queue that shares another method's limits cannot have its own; remove them")
+            }
+            Some(_) => None,
+        }
     }
 
     /// Returns the key of an encoded request. Requests without one share the empty key.
@@ -150,7 +186,7 @@ pub(super) fn errors(queues: &[Arc<QueueOptions>], services: &[String]) -> Vec<(
         } else if queues[..index].iter().any(|earlier| earlier.method == *method) {
             Some("the method has two queues; merge them into one")
         } else {
-            queue.problem()
+            queue.sharing_problem(&queues[..index]).or(queue.problem())
         };
         if let Some(problem) = problem {
             errors.push(("queue", format!("`{method}`: {problem}")));

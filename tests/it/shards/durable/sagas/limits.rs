@@ -93,6 +93,33 @@ async fn rate_is_limited_overall_and_per_key() {
 }
 
 #[tokio::test]
+async fn methods_can_share_limits() {
+    let program = Program::with_provider(|it| {
+        it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_hour(1)))
+            .queue(Queue::new(ProviderCall::notify).share_limits_with(ProviderCall::mail))
+    });
+    let steps = Steps::start(with_store(1), program).await;
+    steps.send_many(2, |number| ProviderCall::mail(&numbered("mail", number, 1))).await;
+    steps.send_many(2, |number| ProviderCall::notify(&numbered("notify", number, 1))).await;
+    for (time, total) in [(Duration::ZERO, 1), (HOUR, 2), (HOUR, 3), (HOUR, 4)] {
+        steps.cluster.advance(time).await;
+        assert_eq!(steps.rig.count("mail") + steps.rig.count("notify"), total);
+    }
+}
+
+#[tokio::test]
+async fn status_blames_a_backlog_on_its_limit_rather_than_on_another_method() {
+    let program = Program::with_provider(|it| it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_hour(1))));
+    let steps = Steps::start(with_store(1), program).await;
+    steps.send("ada", [0, 1, 2].map(|number| ProviderCall::mail(&numbered("mail", number, 1)))).await;
+    steps.rig.fail("charge", 1, outage());
+    steps.send("ada", [ProviderCall::charge(&task("charge"))]).await;
+    steps.rig.attempted("charge", 2).await;
+    steps.cluster.advance(2 * MINUTE).await;
+    shown_for(&steps.cluster, "sender", "Mail` has reached its concurrency or rate limit").await;
+}
+
+#[tokio::test]
 async fn advancing_the_clock_releases_a_slow_rate() {
     let program = Program::with_provider(|it| {
         let keyed = Queue::new(ProviderCall::notify).key(|task| task.group.clone());

@@ -116,7 +116,7 @@ async fn operator_can_skip_the_wait_for_a_retry(engine: Engine) {
 
 #[tokio::test]
 async fn invalid_queue_fails_startup() {
-    let cases: [(Register, &str); 10] = [
+    let cases: [(Register, &str); 12] = [
         (|it| it.queue(Queue::new(ProviderCall::mail).concurrency(0)), "a concurrency limit must be at least 1"),
         (|it| it.queue(Queue::new(ProviderCall::mail).rate(Rate::per_second(0))), "must be greater than zero"),
         (|it| it.queue(Queue::new(ProviderCall::mail).rate(Rate::new(1, Duration::ZERO))), "must be greater than zero"),
@@ -127,6 +127,14 @@ async fn invalid_queue_fails_startup() {
         (|it| it.queue(Queue::new(ProviderCall::mail).backoff(HOUR, SECOND)), "must not exceed the maximum"),
         (|it| it.queue(Queue::new(ProviderCall::mail)).queue(Queue::new(ProviderCall::mail)), "has two queues"),
         (|it| it.queue(Queue::new(LedgerCall::apply)), "belongs to another module"),
+        (|it| it.queue(Queue::new(ProviderCall::mail).share_limits_with(ProviderCall::notify)), "add that queue first"),
+        (
+            |it| {
+                let mail = Queue::new(ProviderCall::mail).share_limits_with(ProviderCall::notify);
+                it.queue(Queue::new(ProviderCall::notify).concurrency(1)).queue(mail.concurrency(2))
+            },
+            "cannot have its own",
+        ),
     ];
     for (provider, part) in cases {
         let app = Program::with_provider(provider).app(&Arc::default(), "n1");
