@@ -373,7 +373,7 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     };
     let admin = node.admin_address().map(tracing::field::display);
     // Tests and benchmarks wait for this line and parse the addresses from its fields.
-    tracing::info!(application = name, ingress = %node.ingress_address(), admin, "serving");
+    tracing::info!(application = name, node = %settings.node.name, ingress = %node.ingress_address(), admin, "serving");
     tokio::select! {
         _ = signals.recv() => {}
         failure = node.failed() => {

@@ -21,7 +21,7 @@ pub(crate) struct StatusArgs {
     /// Show only the node that the CLI connects to.
     #[arg(long)]
     pub(crate) local: bool,
-    /// Exit with code 7 if the cluster has a problem or a module is not serving.
+    /// Exit with code 7 if the cluster has a problem, a module is not serving, or a node has yet to become a voter.
     #[arg(long, conflicts_with = "local")]
     pub(crate) check: bool,
     /// With --check, wait up to this long for the cluster to become healthy.

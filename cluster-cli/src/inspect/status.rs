@@ -51,8 +51,10 @@ fn health_problem(cluster: &Cluster) -> Option<String> {
     if cluster.modules.is_empty() {
         return Some("no modules are running".to_owned());
     }
-    let module = cluster.placed().find(|module| !matches!(module.state.as_str(), "serving" | "moving"))?;
-    Some(format!("module `{}` is {}", module.name, module.state))
+    if let Some(module) = cluster.placed().find(|module| !matches!(module.state.as_str(), "serving" | "moving")) {
+        return Some(format!("module `{}` is {}", module.name, module.state));
+    }
+    voters::shortage(cluster)
 }
 
 fn text(cluster: &Cluster) -> String {

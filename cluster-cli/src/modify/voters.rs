@@ -56,8 +56,23 @@ fn text(cluster: &Cluster) -> String {
     format!("{}\n{set}\n{note}", table(["NODE", "STATE", "ID"], rows))
 }
 
-/// Returns a warning if the cluster has fewer than three voters and therefore cannot tolerate the loss of one.
+/// Returns the reason why the voters cannot tolerate as many failures as the number of nodes would allow.
+pub(crate) fn shortage(cluster: &Cluster) -> Option<String> {
+    if cluster.is_changing_voters {
+        return Some("the voters are changing, so the cluster still depends on the previous ones".to_owned());
+    }
+    let running = cluster.voters.iter().filter(|voter| voter.state != "unreachable").count();
+    let expected = cluster.expected_voters as usize;
+    (running < expected).then(|| format!("waiting for nodes to become voters ({running} of {expected})"))
+}
+
+/// Returns a warning if the cluster is short of voters, or has too few to tolerate the loss of one.
 pub(crate) fn note(cluster: &Cluster) -> Option<String> {
+    if !cluster.voters.is_empty()
+        && let Some(shortage) = shortage(cluster)
+    {
+        return Some(shortage);
+    }
     let nodes = if cluster.era > 0 { "nodes" } else { "nodes with a data_dir" };
     let end = format!("run at least 3 {nodes} for fault tolerance");
     match cluster.voters.len() {

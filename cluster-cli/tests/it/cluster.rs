@@ -98,6 +98,14 @@ async fn status_check_fails_while_the_cluster_has_a_problem() {
     assert!(checked.out.contains("  cart: on node-1, no store\n"), "{}", checked.out);
 
     fake.change(|cluster| cluster.problems.clear());
+    fake.change(|cluster| cluster.expected_voters = 5);
+    assert!(fake.run(&["status", "--check"]).await.failed(7).contains("waiting for nodes to become voters"));
+
+    fake.change(|cluster| cluster.expected_voters = 1);
+    fake.change(|cluster| cluster.is_changing_voters = true);
+    assert!(fake.run(&["status", "--check"]).await.failed(7).contains("the voters are changing"));
+
+    fake.change(|cluster| cluster.is_changing_voters = false);
     fake.change_module("cart", |cart| cart.state = "starting".to_owned());
     assert_eq!(fake.run(&["status", "--check", "-o", "json"]).await.code, Some(7));
     let recover = async {

@@ -315,6 +315,11 @@ impl Log {
         self.inner.shared.leadership.subscribe()
     }
 
+    /// Returns the number of voters that the cluster will have once its ready nodes have been promoted.
+    pub(crate) fn expected_voters(&self, state: &State, members: &Members) -> usize {
+        autopilot::expected_voters(state, members, self.inner.shared.max_voters)
+    }
+
     /// Subscribes to reports that the log has been permanently lost.
     ///
     /// Once the log is lost, no leader can be elected again and this node has to be restarted.

@@ -28,10 +28,7 @@ use super::{
     succession::{Eviction, Succession},
 };
 use crate::{
-    consensus::{
-        Departure, Leadership, Log, LogLoss, ProposeError,
-        log::autopilot::{odd, usual_voters},
-    },
+    consensus::{Departure, Leadership, Log, LogLoss, ProposeError, log::autopilot::target_voters},
     machine::LeaseExpiry,
     membership::{Lifecycle, Member, Membership, NodeLoad, own_address},
     migration::MoveOffers,
@@ -362,11 +359,7 @@ impl Cluster {
                         nodes += 1;
                     }
                 }
-                // A value of 0 means that no operator has set the number of voters.
-                let wanted = match state.desired_voters {
-                    0 => usual_voters(nodes).min(max as usize),
-                    set => odd((set as usize).min(nodes)),
-                };
+                let wanted = target_voters(nodes, state.desired_voters, max);
                 let Leadership { voters, is_reconfiguring, .. } = leadership.borrow_and_update().clone();
                 // If our data directory was wiped, our old Raft ID still counts as a voter but will never vote again.
                 let has_stale_raft_id = state

@@ -183,8 +183,10 @@ impl Deployment {
 
     /// Waits until a node sees `nodes` ready nodes and `voters` voters, and all modules are being served.
     pub(super) async fn settled(&self, number: usize, nodes: usize, voters: usize) -> Cluster {
-        let is_settled =
-            |view: &Cluster| ready_nodes(view).len() == nodes && view.voters.len() == voters && all_served(view);
+        let is_settled = |view: &Cluster| {
+            let has_voters = view.voters.len() == voters && !view.is_changing_voters;
+            ready_nodes(view).len() == nodes && has_voters && all_served(view)
+        };
         self.view(number, "the cluster to settle", is_settled).await
     }
 

@@ -59,7 +59,7 @@ use super::{
     shared::SharedState,
     types::{RaftMember, RaftTypes},
 };
-use crate::membership::{Lifecycle, Member};
+use crate::membership::{Lifecycle, Member, Members};
 
 /// Maximum number of entries by which a learner may lag and still be promoted to voter.
 const MAX_LAG: u64 = 16;
@@ -128,6 +128,11 @@ impl AutopilotView {
             .filter_map(|raft_id| self.nodes.get(raft_id))
             .any(|it| it.shutting_down && it.alive)
     }
+
+    /// Returns `true` if a node is about to become a spare, which may allow the voter set to grow.
+    fn expects_spare(&self) -> bool {
+        self.nodes.values().any(|node| node.ready && !node.spare)
+    }
 }
 
 /// The status of a single node, as seen by the autopilot.
@@ -186,7 +191,7 @@ enum AutopilotStep {
 }
 
 /// Returns the default number of voters for the given number of eligible nodes.
-pub(crate) fn usual_voters(nodes: usize) -> usize {
+fn usual_voters(nodes: usize) -> usize {
     match nodes {
         0..=2 => 1,
         3..=6 => 3,
@@ -194,8 +199,31 @@ pub(crate) fn usual_voters(nodes: usize) -> usize {
     }
 }
 
+/// Returns the number of voters that a cluster with `nodes` eligible nodes grows to.
+///
+/// `desired` is the number that an operator has set, or 0 to choose one that doesn't exceed `max`.
+pub(crate) fn target_voters(nodes: usize, desired: u32, max: u32) -> usize {
+    match desired {
+        0 => usual_voters(nodes).min(max as usize),
+        desired => odd((desired as usize).min(nodes)),
+    }
+}
+
+/// Returns the number of voters that the cluster will have once its ready nodes have been promoted.
+pub(super) fn expected_voters(state: &State, members: &Members, max: u32) -> usize {
+    let mut nodes = 0;
+    for member in members.values() {
+        let may_vote =
+            if state.is_diskless() { !member.labels.contains_key(labels::DEDICATED) } else { member.persistent };
+        if may_vote && member.alive && member.lifecycle == Lifecycle::Ready && member.cluster == state.cluster {
+            nodes += 1;
+        }
+    }
+    target_voters(nodes, state.desired_voters, max)
+}
+
 /// Rounds `count` down to an odd number. Zero is returned unchanged.
-pub(crate) fn odd(count: usize) -> usize {
+fn odd(count: usize) -> usize {
     if count == 0 || count % 2 == 1 { count } else { count - 1 }
 }
 
@@ -504,7 +532,7 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
             let mut view = observe(&shared, &mut since, Instant::now());
             view.expedite_departures();
             let soon = shared.timing.autopilot.min(shared.timing.heartbeat * 2);
-            let later = if view.is_urgent() { soon } else { shared.timing.autopilot };
+            let later = if view.is_urgent() || view.expects_spare() { soon } else { shared.timing.autopilot };
             let delay = match next(&view) {
                 None => {
                     shared.autopilot.send_replace(String::new());

@@ -98,6 +98,8 @@ pub(crate) fn cluster(
         notes: orphans(state, now).collect(),
         paused_methods: pauses::list(state),
         era: state.era,
+        expected_voters: view.log.expected_voters(state, members) as u32,
+        is_changing_voters: leadership.is_reconfiguring,
     }
 }
 
