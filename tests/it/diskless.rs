@@ -110,6 +110,27 @@ async fn frozen_cluster_changes_nothing_and_joins_its_successor() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
+async fn cluster_with_a_short_lease_survives_the_crash_of_its_leader() {
+    let Some(database) = Postgres::start().await else { return };
+    let mut deployment = Deployment::new(&database.url());
+    deployment.set(LEASE_DURATION, "2s");
+    let leader = deployment.start(1).await;
+    deployment.add(leader[0], "ada", 7).await.unwrap();
+    let others = deployment.start(2).await;
+    for &other in &others {
+        assert_eq!(deployment.settled(other, 3, 3).await.expected_voters, 3);
+    }
+
+    deployment.kill(&leader).await;
+    let killed_at = Instant::now();
+    assert_eq!(deployment.get(others[0], "ada").await.unwrap(), 7);
+    eprintln!("served {:?} after the crash", killed_at.elapsed());
+    assert_eq!(deployment.settled(others[0], 2, 1).await.era, 1);
+    assert_eq!(deployment.count_in_logs(RESTARTING), 0);
+}
+
+#[tokio::test]
 async fn node_with_wrong_secret_or_name_does_not_write_to_the_database() {
     let Some(database) = Postgres::start().await else { return };
     let mut deployment = Deployment::new(&database.url());

@@ -54,8 +54,21 @@ impl Timing {
     /// Returns the timing for a diskless cluster. Its nodes never come back as the same member, so there is little
     /// reason to wait before changing the voters.
     pub(crate) fn diskless(lease: Duration) -> Self {
-        // Every rollout replaces all voters, so keep the log that a new one has to replay short.
-        Self { lease, settled: Duration::from_secs(2), dead_after: lease, snapshot_every: 64, ..Self::default() }
+        // A cluster that has no leader for a lease is replaced by a successor, so a short lease needs faster elections.
+        // An election starts after at most twice `election_max`, which leaves half of the lease for retries.
+        let default = Self::default();
+        let election_max = default.election_max.min(lease / 4);
+        Self {
+            heartbeat: default.heartbeat.min(election_max / 4),
+            election_min: election_max / 2,
+            election_max,
+            lease,
+            settled: Duration::from_secs(2),
+            dead_after: lease,
+            // Every rollout replaces all voters, so keep the log that a new one has to replay short.
+            snapshot_every: 64,
+            ..default
+        }
     }
 
     /// Returns the part of a lease that its holder may use. The rest is a margin for clocks that run at different rates.
