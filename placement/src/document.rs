@@ -69,6 +69,11 @@ impl Document {
         Self { name: name.to_owned(), spec, lines: BTreeMap::new(), parse_failures: Vec::new() }
     }
 
+    /// Returns an error that points to `rule`, which is a dotted path such as `module.cart.replicas`.
+    pub fn error(&self, rule: &str, problem: impl Into<String>) -> DocumentError {
+        DocumentError { name: self.name.clone(), line: self.line(rule), rule: rule.to_owned(), problem: problem.into() }
+    }
+
     /// Returns the line number of a rule, falling back to the closest enclosing table. Returns 0 if neither is found.
     fn line(&self, rule: &str) -> usize {
         let mut outwards = std::iter::successors(Some(rule), |rule| rule.rsplit_once('.').map(|(table, _)| table));

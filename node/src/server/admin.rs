@@ -49,6 +49,7 @@ use super::{
     view::{ClusterHandle, NodeInfo},
 };
 use crate::{
+    config::parse_external_address,
     consensus::{LeaseView, ProposeError, view},
     link::external::ExternalModules,
     security::{Operator, OperatorDenial},
@@ -302,7 +303,19 @@ impl AdminService {
     /// Validates a placement document against the current cluster state.
     fn check(&self, state: &State, document: &Document) -> Result<(), AdminError> {
         let faults = self.with_scheduling_info(state, &document.spec, |info| document::check(document, info));
-        if faults.is_empty() { Ok(()) } else { Err(AdminError::Faults(faults)) }
+        if !faults.is_empty() {
+            return Err(AdminError::Faults(faults));
+        }
+        // A valid address may still need a feature that this build doesn't have.
+        for module in document.spec.modules.keys() {
+            if let Some(address) = document.spec.external(module)
+                && let Err(error) = parse_external_address(address)
+            {
+                let fault = document.error(&format!("module.{module}.address"), error.to_string());
+                return Err(AdminError::Faults(vec![fault]));
+            }
+        }
+        Ok(())
     }
 
     /// Applies `edit` to the current placement spec, validates the result and commits it.

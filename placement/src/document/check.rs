@@ -55,13 +55,7 @@ struct Validator<'a> {
 
 impl Validator<'_> {
     fn error(&mut self, rule: &str, problem: impl Into<String>) {
-        let line = self.document.line(rule);
-        self.errors.push(DocumentError {
-            name: self.document.name.clone(),
-            line,
-            rule: rule.to_owned(),
-            problem: problem.into(),
-        });
+        self.errors.push(self.document.error(rule, problem));
     }
 
     /// Records an error for one of a module's effective rules, attributing it to the section that defined the rule.
