@@ -203,9 +203,11 @@ fn epoch_in(value: &HeaderValue) -> Option<Epoch> {
     value.to_str().ok()?.parse().ok().map(Epoch)
 }
 
-/// Removes the headers added by [`write_epoch`].
+/// Removes the headers added by [`write_epoch`], except that an error from Outpost keeps its epoch.
 pub(crate) fn remove_epoch(headers: &mut HeaderMap) {
-    headers.remove(EPOCH);
+    if !is_framework_error(headers) {
+        headers.remove(EPOCH);
+    }
     headers.remove(FENCE);
 }
 

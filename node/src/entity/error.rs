@@ -104,7 +104,7 @@ impl From<QueryError> for Status {
             | QueryError::ValueTooLarge { .. }
             | QueryError::KeyTooLarge { .. }
             | QueryError::RowTooLarge { .. } => Code::InvalidArgument,
-            QueryError::EntityDeleted { .. } => Code::NotFound,
+            QueryError::EntityDeleted => Code::NotFound,
             QueryError::TransactionTooLarge { .. } => Code::ResourceExhausted,
             QueryError::NoNextPosition { .. } => Code::OutOfRange,
         };

@@ -142,7 +142,7 @@ impl RowFollower {
         // A recreated entity starts again at the first position, so we would silently skip its rows.
         let is_replaced = self.id.is_some() && self.id != page.id;
         if is_replaced || (page.id.is_none() && self.is_gone().await) {
-            return Err(QueryError::EntityDeleted { subject: self.plan.subject() });
+            return Err(QueryError::EntityDeleted);
         }
         self.id = page.id;
         for row in page.rows {

@@ -64,5 +64,9 @@ fn only_the_rejections_of_modules_keep_their_message() {
     duplicate.metadata_mut().insert("outpost-outcome", "unknown".parse().unwrap());
     duplicate.metadata_mut().insert("outpost-reason", "unique-violation".parse().unwrap());
     assert_eq!(error(duplicate).body(), "this value is already in use\n");
+    let mut empty_key = Status::invalid_argument("request key `name` is empty");
+    empty_key.metadata_mut().insert("outpost-outcome", "not-executed".parse().unwrap());
+    empty_key.metadata_mut().insert("outpost-reason", "invalid-key".parse().unwrap());
+    assert_eq!(error(empty_key).body(), "request key `name` is empty\n");
     assert_eq!(error(std::io::Error::other("/etc/secret")).body(), "Internal Server Error\n");
 }

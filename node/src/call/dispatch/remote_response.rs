@@ -39,7 +39,7 @@ pub(crate) fn validate(
         slot.shard().fence_off(fence);
     }
     check_fence(slot, epoch)?;
-    if hops == 0 && !headers::is_framework_error(headers) {
+    if hops == 0 {
         headers::remove_epoch(headers);
     }
     match moved {

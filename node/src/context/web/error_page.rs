@@ -82,7 +82,8 @@ pub(crate) fn error(status: Status) -> Response<String> {
         Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         _ => http_status(status.code()),
     };
-    let text = if is_safe_to_expose(&status) {
+    // The message for an invalid key only names a field of the request, which usually comes from the user.
+    let text = if is_safe_to_expose(&status) || reason.is_some_and(|reason| reason == headers::INVALID_KEY) {
         status.message()
     } else if reason.is_some_and(|reason| reason == headers::UNIQUE_VIOLATION) {
         // The user has caused this error, but its message names an index.
