@@ -26,7 +26,7 @@ impl KeyedTeams for Teams {
     type State = Team;
 
     async fn start(&self, team: &mut Entity<Team>, request: Team) -> Result<(), Status> {
-        **team = request;
+        **team = Team { webhook: team.webhook.clone(), ..request }; // The owner may have set one before we got here.
         team.remind("digest", TeamsCall::send_digest(team).cron(&Cron::new("0 3 * * *", "UTC")?))?;
         self.0.send(team, ProvidersCall::charge(team).within(DAY).reply_to(TeamsCall::charged))
     }

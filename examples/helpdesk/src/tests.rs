@@ -172,9 +172,12 @@ async fn webhooks_are_rate_limited() {
     server.spawn(axum::serve(listener, Router::new().route("/", hook)).into_future());
 
     let cluster = nodes(1).set("modules.providers.allow_http", "true").start(crate::app).await;
+    // The setting must survive even if it overtakes the call that creates the team.
+    cluster.pause("Teams/Start").await;
     let mut ada = Browser::sign_up(&cluster, "ada", "valid").await;
-    cluster.wait_idle().await;
     ada.post("/team/webhook", &[("webhook", &url)]).await.error_for_status().unwrap();
+    cluster.resume("Teams/Start").await;
+    cluster.wait_idle().await;
     let started = Instant::now();
     for number in 0..8 {
         ada.open(&number.to_string()).await;
