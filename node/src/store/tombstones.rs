@@ -16,7 +16,7 @@ const PENDING: &str = "pending";
 /// The stored state of a pending deletion that leaves those calls to be delivered.
 const PENDING_KEEP_CALLS: &str = "pending-keep-calls";
 
-/// What a deletion does with the calls that its entities have sent, but that have not been delivered.
+/// Controls whether a deletion discards the undelivered calls of its entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PendingCalls {
     Discard,

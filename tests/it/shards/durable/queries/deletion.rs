@@ -153,8 +153,9 @@ async fn deletion_continues_after_a_crash(engine: Engine) {
 }
 
 async fn deletion_can_keep_undelivered_calls(engine: Engine) {
-    let (cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    let (cluster, cards, rig) = start_cards(engine.nodes(2), indexed).await;
     let Reader { queries, deleter, .. } = rig.reader("n1").await;
+    cluster.move_module("cards", "n1").await;
     cluster.pause("Cards/Edit").await;
     for sender in ["kept/1", "dropped/1"] {
         let outside = Op::Send(format!("from-{sender}"), vec![push("farewell")]);
@@ -166,6 +167,8 @@ async fn deletion_can_keep_undelivered_calls(engine: Engine) {
     cluster.wait_deleted().await;
     assert_eq!(count(&engine, "outpost_entities").await, 0);
 
+    // The new owner has to find the calls in the store, although their senders no longer exist.
+    cluster.move_module("cards", "n2").await;
     cluster.resume("Cards/Edit").await;
     wait_for_count(&engine, "outpost_outbox", 0).await;
     let keys: Vec<String> = queries.keys("").await.unwrap().items.iter().map(|(key, _)| key.to_string()).collect();
