@@ -31,7 +31,10 @@ use super::{
     page::{Page, RowDecoder},
     plan::{EncodedPage, QueryPlan},
 };
-use crate::{store::range_read::RangeSource, util::Backoff};
+use crate::{
+    store::range_read::{RangeRead, RangeSource},
+    util::Backoff,
+};
 
 /// Minimum interval between two reads of the same query.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -74,7 +77,8 @@ impl<I: Send + Sync + 'static> LiveQuery<I> {
     fn share(model: Arc<EntityModel>, mut plan: QueryPlan, decoder: RowDecoder<I>) -> Arc<Self> {
         plan.pending.clear();
         plan.has_stored_rows = true;
-        let variant = format!("{:?} {} {}", TypeId::of::<I>(), plan.read.limit, plan.token);
+        let RangeRead { from, to, limit, .. } = &plan.read;
+        let variant = format!("{:?} {from:?} {to:?} {limit} {}", TypeId::of::<I>(), plan.token);
         let key = [plan.identity(), variant.into_bytes()].concat();
         let mut queries = model.live_queries.lock();
         if let Some(Ok(query)) = queries.get(&key).and_then(Weak::upgrade).map(Arc::downcast) {

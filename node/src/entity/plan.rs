@@ -39,6 +39,8 @@ pub(super) struct QueryPlan {
     /// The encoded components that all values must start with.
     pub(super) prefix: Vec<u8>,
     pub(super) token: String,
+    /// The bytes that all entries start with. A token stays valid if only the range within this scope changes.
+    token_scope: Vec<u8>,
     /// Whether the store can contain matching rows.
     pub(super) has_stored_rows: bool,
     /// The uncommitted writes of the current transaction, which take precedence over the stored rows.
@@ -66,7 +68,15 @@ impl QueryPlan {
             limit: DEFAULT_LIMIT as usize,
             is_count: false,
         };
-        Self { model, read, prefix: Vec::new(), token: String::new(), has_stored_rows: true, pending: BTreeMap::new() }
+        Self {
+            model,
+            read,
+            prefix: Vec::new(),
+            token: String::new(),
+            token_scope: Vec::new(),
+            has_stored_rows: true,
+            pending: BTreeMap::new(),
+        }
     }
 
     pub(super) fn index(model: &Arc<EntityModel>, index: &DeclaredIndex) -> Self {
@@ -75,6 +85,7 @@ impl QueryPlan {
 
     pub(super) fn keys(model: &Arc<EntityModel>, prefix: &[u8]) -> Self {
         let mut plan = Self::index(model, &model.declared[0]);
+        plan.token_scope = prefix.to_vec();
         plan.read.from = prefix.to_vec();
         plan.read.to = prefix_end(prefix);
         plan
@@ -121,6 +132,7 @@ impl QueryPlan {
     }
 
     fn select(&mut self, start: Vec<u8>) {
+        self.token_scope.clone_from(&start);
         self.read.to = [&start[..], &[END]].concat();
         self.read.from = start;
     }
@@ -144,15 +156,15 @@ impl QueryPlan {
         self.read.limit = if limit == 0 { DEFAULT_LIMIT } else { limit.min(MAX_LIMIT) } as usize;
     }
 
-    /// Returns bytes that identify the query, apart from its limit and token.
+    /// Returns bytes that identify the query, apart from its range, limit and token.
     pub(super) fn identity(&self) -> Vec<u8> {
-        let RangeRead { module, name, source, from, to, is_descending, .. } = &self.read;
+        let RangeRead { module, name, source, is_descending, .. } = &self.read;
         let source = match source {
             RangeSource::Index { definition } => Part::String((**definition).into()),
             RangeSource::Collection { key } => Part::Bytes(key.as_bytes().into()),
         };
         let mut identity = Vec::new();
-        for bytes in [module.as_bytes(), name.as_bytes(), from, to] {
+        for bytes in [module.as_bytes(), name.as_bytes(), &self.token_scope] {
             Part::Bytes(bytes.into()).encode(&mut identity);
         }
         source.encode(&mut identity);

@@ -88,8 +88,8 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
 
     /// Continues after the page that returned `token`. An empty token selects the first page.
     ///
-    /// The query must be the same as before, except for its limit. An item whose value doesn't change in the meantime
-    /// appears on exactly one page.
+    /// The query must have the same prefix and direction as before. Its range can change, as in `range(now..)`, and
+    /// still applies. An item whose value doesn't change in the meantime appears on exactly one page.
     pub fn after(mut self, token: &str) -> Self {
         if let Ok(plan) = &mut self.plan {
             token.clone_into(&mut plan.token);

@@ -61,6 +61,16 @@ async fn check_selections(queries: &Queries<Card>, model: &Model) {
     let groups = (Bound::Excluded("a".to_owned()), Bound::Included("a\0".to_owned()));
     check_pages(queries.index(RANK).range(groups), &all, |_, card| card.group == "a\0").await;
 
+    // A token from another range narrows the new one, but never widens it.
+    let group = queries.index(RANK).prefix("ab");
+    let token = group.clone().range(0..).limit(1).await.unwrap().next_token;
+    for (range, expected) in [(-256..257, vec![1, 256]), (256..257, vec![256]), (-256..0, vec![])] {
+        let page = group.clone().range(range).after(&token).await.unwrap();
+        assert_eq!(page.items.iter().map(|(_, card)| card.rank).collect::<Vec<_>>(), expected);
+    }
+    let token = queries.keys("t/").limit(1).await.unwrap().next_token;
+    refused(queries.keys("t0").after(&token).await, Code::InvalidArgument, "invalid page token");
+
     let by_key = sorted_by(model, |_| vec![()]);
     for prefix in ["t/", "t\0", "t/é", "t/0", "u"] {
         check_pages(queries.keys(prefix), &by_key, |key, _| key.starts_with(prefix)).await;
