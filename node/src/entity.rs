@@ -21,6 +21,7 @@ mod erased;
 mod error;
 mod eviction;
 mod export;
+mod filter;
 mod follow;
 mod import;
 mod index;

@@ -58,6 +58,13 @@ pub(super) enum QueryError {
     Store { subject: String },
     #[error("failed to decode an item of {subject}; run `outpost status` for details")]
     Undecodable { subject: String },
+    #[error("the query's filter panicked; see the node's log for details")]
+    FilterPanicked,
+    #[error(
+        "filter skipped {count} items ({bytes} bytes) of {subject} without filling a page; narrow the query's range, \
+         or add the filtered field to an index"
+    )]
+    TooManySkipped { subject: String, count: usize, bytes: usize },
     #[error("invalid page token: it was modified, or belongs to a different query")]
     InvalidToken,
     #[error("page token has expired, because the list was rebuilt or deleted; start again from the first page")]
@@ -97,15 +104,16 @@ impl From<QueryError> for Status {
             QueryError::NoStore | QueryError::StaleToken | QueryError::ImportUnfinished { .. } => {
                 Code::FailedPrecondition
             }
-            QueryError::Undeclared { .. } | QueryError::Undecodable { .. } | QueryError::UnserializableRow { .. } => {
-                Code::Internal
-            }
+            QueryError::Undeclared { .. }
+            | QueryError::Undecodable { .. }
+            | QueryError::FilterPanicked
+            | QueryError::UnserializableRow { .. } => Code::Internal,
             QueryError::InvalidToken
             | QueryError::ValueTooLarge { .. }
             | QueryError::KeyTooLarge { .. }
             | QueryError::RowTooLarge { .. } => Code::InvalidArgument,
             QueryError::EntityDeleted => Code::NotFound,
-            QueryError::TransactionTooLarge { .. } => Code::ResourceExhausted,
+            QueryError::TransactionTooLarge { .. } | QueryError::TooManySkipped { .. } => Code::ResourceExhausted,
             QueryError::NoNextPosition { .. } => Code::OutOfRange,
         };
         Self::new(code, error.to_string())

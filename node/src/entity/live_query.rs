@@ -26,6 +26,7 @@ use tonic::Status;
 
 use super::{
     error::QueryError,
+    filter::RowFilter,
     model::EntityModel,
     notices::ChangeListener,
     page::{Page, RowDecoder},
@@ -38,6 +39,8 @@ use crate::{
 
 /// Minimum interval between two reads of the same query.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
+/// Additional interval after a read whose filters have skipped as many rows as they may.
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Backoff between reads while the store is unreachable.
 pub(super) const STORE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -78,7 +81,8 @@ impl<I: Send + Sync + 'static> LiveQuery<I> {
         plan.pending.clear();
         plan.has_stored_rows = true;
         let RangeRead { from, to, limit, .. } = &plan.read;
-        let variant = format!("{:?} {from:?} {to:?} {limit} {}", TypeId::of::<I>(), plan.token);
+        let filters: Vec<usize> = plan.filters.iter().map(RowFilter::id).collect();
+        let variant = format!("{:?} {from:?} {to:?} {filters:?} {limit} {}", TypeId::of::<I>(), plan.token);
         let key = [plan.identity(), variant.into_bytes()].concat();
         let mut queries = model.live_queries.lock();
         if let Some(Ok(query)) = queries.get(&key).and_then(Weak::upgrade).map(Arc::downcast) {
@@ -143,7 +147,8 @@ async fn refresh<I>(
             _ = joins.changed() => {}
             () = wait_for_change(&listener, previous.as_ref().map(|(encoded, _)| encoded)) => {}
         }
-        sleep_until(started_at + READ_INTERVAL).await;
+        let usage = previous.as_ref().map_or(0.0, |(encoded, _)| encoded.skipped.usage());
+        sleep_until(started_at + READ_INTERVAL + FULL_SCAN_INTERVAL.mul_f64(usage)).await;
     }
 }
 

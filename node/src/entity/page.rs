@@ -11,7 +11,9 @@ use crate::store::{
     range_read::{RangeRow, RangeSource},
 };
 
-/// One page of the results of a [`Query`](crate::Query). All items are from the same moment in time.
+/// One page of the results of a [`Query`](crate::Query).
+///
+/// Unless the query has a [filter](crate::Query::filter), all items are from the same moment in time.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Page<I> {

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     error::QueryError,
+    filter::{RowFilter, SkippedRows},
     model::EntityModel,
     ordered::{END, MAX_VALUE_LEN, Part},
     page_token::{PageCursor, TokenKey},
@@ -41,6 +42,8 @@ pub(super) struct QueryPlan {
     pub(super) token: String,
     /// The bytes that all entries start with. A token stays valid if only the range within this scope changes.
     token_scope: Vec<u8>,
+    /// The conditions that a row in the range must also meet.
+    pub(super) filters: Vec<RowFilter>,
     /// Whether the store can contain matching rows.
     pub(super) has_stored_rows: bool,
     /// The uncommitted writes of the current transaction, which take precedence over the stored rows.
@@ -54,6 +57,7 @@ pub(super) struct EncodedPage {
     pub(super) next_token: String,
     /// The range of entries that determine the contents of the page.
     pub(super) covered: RangeRead,
+    pub(super) skipped: SkippedRows,
 }
 
 impl QueryPlan {
@@ -74,6 +78,7 @@ impl QueryPlan {
             prefix: Vec::new(),
             token: String::new(),
             token_scope: Vec::new(),
+            filters: Vec::new(),
             has_stored_rows: true,
             pending: BTreeMap::new(),
         }
@@ -156,7 +161,7 @@ impl QueryPlan {
         self.read.limit = if limit == 0 { DEFAULT_LIMIT } else { limit.min(MAX_LIMIT) } as usize;
     }
 
-    /// Returns bytes that identify the query, apart from its range, limit and token.
+    /// Returns bytes that identify the query, apart from its range, filters, limit and token.
     pub(super) fn identity(&self) -> Vec<u8> {
         let RangeRead { module, name, source, is_descending, .. } = &self.read;
         let source = match source {
@@ -192,8 +197,17 @@ impl QueryPlan {
         let mut remaining = RangeRead { limit: limit + 1 + self.pending.len().min(limit), ..covered.clone() };
         let mut rows = Vec::new();
         let mut has_more = true;
-        // This only repeats if the transaction has removed many of the stored rows.
+        let mut skipped = SkippedRows::default();
+        // This only repeats if a filter has skipped rows, or the transaction has removed many of the stored ones.
         while has_more && rows.len() <= limit && rows.iter().map(RangeRow::size).sum::<usize>() <= MAX_PAGE_BYTES {
+            if skipped.usage() > 1.0 {
+                // The page is full, and we were only looking ahead for the next one.
+                if rows.len() == limit {
+                    break;
+                }
+                let SkippedRows { count, bytes } = skipped;
+                return Err(QueryError::TooManySkipped { subject: self.subject(), count, bytes });
+            }
             let page = self.read_stored(&remaining).await?;
             if id.is_some() && id != page.id {
                 return Err(QueryError::StaleToken);
@@ -205,7 +219,17 @@ impl QueryPlan {
                 remaining.skip_past(&last.entry);
             }
             id = page.id;
-            rows.extend(self.merge_pending(page.rows, &merged));
+            for row in self.merge_pending(page.rows, &merged) {
+                if rows.len() > limit {
+                    break;
+                }
+                if self.matches(&row)? {
+                    rows.push(row);
+                } else {
+                    skipped.add(&row);
+                }
+            }
+            remaining.limit = (remaining.limit * 4).min(MAX_LIMIT as usize);
         }
 
         has_more |= rows.len() > limit;
@@ -216,16 +240,25 @@ impl QueryPlan {
             next_token = self.token_key()?.seal(&PageCursor { id, entry });
         }
         rows.truncate(limit);
-        Ok(EncodedPage { rows, next_token, covered })
+        Ok(EncodedPage { rows, next_token, covered, skipped })
+    }
+
+    fn matches(&self, row: &RangeRow) -> Result<bool, QueryError> {
+        for filter in &self.filters {
+            if !filter.matches(row)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Counts up to `max` items in the range. This method is cancel safe.
     pub(super) async fn count(mut self, max: u32) -> Result<u32, QueryError> {
-        if self.pending.is_empty() {
+        if self.pending.is_empty() && self.filters.is_empty() {
             let read = RangeRead { limit: max as usize, is_count: true, ..self.read.clone() };
             return Ok(self.read_stored(&read).await?.count);
         }
-        // A pending write can add, replace or remove a row, and only the stored rows tell which.
+        // The store knows about neither filters nor pending writes, so we have to read the rows.
         self.set_limit(max);
         self.token.clear();
         let mut count: u32 = 0;

@@ -11,9 +11,10 @@ use tonic::Status;
 
 use super::{
     error::QueryError,
+    filter::RowFilter,
     live_query,
     ordered::{AsComponent, IndexValue},
-    page::{Page, RowDecoder},
+    page::{Page, RowDecoder, decode_row},
     plan::QueryPlan,
 };
 
@@ -21,7 +22,8 @@ use super::{
 ///
 /// `I` is the type of the items, and `V` consists of the components that have not been constrained yet. Each call to
 /// [`prefix`](Query::prefix) fixes the next component, and [`range`](Query::range) restricts the one after those. A
-/// query thus always reads one contiguous range, and its cost only depends on the size of the page.
+/// query thus always reads one contiguous range. Unless it has a [`filter`](Query::filter), its cost only depends on
+/// the size of the page.
 ///
 /// Items are ordered by value. Entities with the same value are ordered by key.
 ///
@@ -74,6 +76,39 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
         self
     }
 
+    /// Keeps only the items for which `predicate` returns `true`. If you add several filters, all must match.
+    ///
+    /// The filter applies before the limit, so pages are still full. The node has to read and decode every item that it
+    /// skips, so first narrow the range with [`prefix`](Query::prefix), for example to one tenant. A page can take
+    /// several reads, in which case an item whose indexed value changes in between can be missed or repeated.
+    ///
+    /// Only clones of a filtered query share a [`watch`](Query::watch), and it is refreshed less often the more items
+    /// it skips.
+    ///
+    /// # Errors
+    ///
+    /// The query fails with `RESOURCE_EXHAUSTED` if it skips more than about 20,000 items or 32 MiB without filling a
+    /// page, and with `INTERNAL` if the predicate panics.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use outpost::{Key, Page, Queries};
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Ticket { subject: String }
+    /// async fn search(tickets: &Queries<Ticket>, text: String) -> Result<Page<(Key, Ticket)>, tonic::Status> {
+    ///     tickets.keys("acme/").filter(move |(_, ticket)| ticket.subject.contains(&text)).limit(20).await
+    /// }
+    /// ```
+    pub fn filter(mut self, predicate: impl Fn(&I) -> bool + Send + Sync + 'static) -> Self {
+        if let Ok(plan) = &mut self.plan {
+            let source = plan.clone();
+            let decoder = Arc::clone(&self.decoder);
+            plan.filters.push(RowFilter(Arc::new(move |row| Ok(predicate(&decode_row(&source, &decoder, row)?)))));
+        }
+        self
+    }
+
     /// Sets the maximum number of items in a page.
     ///
     /// The default is 100, which is also used for a limit of 0. Limits above 1,000 are lowered to 1,000, so a client's
@@ -99,8 +134,8 @@ impl<I: Send + Sync + 'static, V> Query<I, V> {
 
     /// Counts the matching items, and stops once it has found `max`.
     ///
-    /// The store counts them without reading their states, but the cost still grows with the result, so choose the
-    /// largest number that you would display. The query's limit and page token are ignored.
+    /// Unless the query has a filter, the store counts them without reading their states. The cost still grows with the
+    /// result, so choose the largest number that you would display. The query's limit and page token are ignored.
     ///
     /// # Errors
     ///

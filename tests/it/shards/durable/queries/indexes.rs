@@ -6,7 +6,12 @@ use outpost::Index;
 
 use super::*;
 
-on_both_engines!(queries_match_a_model_on_every_node, invalid_queries_and_changes_fail_without_a_trace);
+on_both_engines!(
+    queries_match_a_model_on_every_node,
+    invalid_queries_and_changes_fail_without_a_trace,
+    #[ignore = "slow"]
+    filter_fails_instead_of_returning_an_incomplete_page,
+);
 
 /// Strings that a collation or a naive encoding would order differently.
 const GROUPS: [&str; 7] = ["", "Z", "a", "a\0", "a\0b", "ab", "é"];
@@ -60,6 +65,14 @@ async fn check_selections(queries: &Queries<Card>, model: &Model) {
     }
     let groups = (Bound::Excluded("a".to_owned()), Bound::Included("a\0".to_owned()));
     check_pages(queries.index(RANK).range(groups), &all, |_, card| card.group == "a\0").await;
+
+    for rank in [i64::MIN, 0, 2] {
+        let query = queries.index(RANK).filter(move |(_, card)| card.rank == rank);
+        check_pages(query.clone(), &all, |_, card| card.rank == rank).await;
+        let both = query.starts_with("a").filter(|(key, _)| text(key).starts_with("t/"));
+        check_pages(both, &all, |key, card| card.rank == rank && card.group.starts_with('a') && key.starts_with("t/"))
+            .await;
+    }
 
     // A token from another range narrows the new one, but never widens it.
     let group = queries.index(RANK).prefix("ab");
@@ -131,6 +144,20 @@ async fn invalid_queries_and_changes_fail_without_a_trace(engine: Engine) {
     cards.set("1", &numbered(102)).await.expect_err("the trigger should reject a change of an indexed value");
 }
 
+async fn filter_fails_instead_of_returning_an_incomplete_page(engine: Engine) {
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    for _ in 0..11 {
+        cards.edit("long", &vec![push("row"); 2000]).await.unwrap();
+    }
+    let rows = rig.queries("n1").await.collection(LINES, "long");
+    let query = rows.filter(|(position, _)| [1, 22_000].contains(position));
+    refused(query.clone().await, Code::ResourceExhausted, "narrow the query's range");
+    let full = query.clone().limit(1).await.unwrap();
+    assert_eq!(full.items, [(1, "row".to_owned())]);
+    assert_ne!(full.next_token, "", "the rest of the range has not been read");
+    assert_eq!(query.range(3000..).await.unwrap().items, [(22_000, "row".to_owned())]);
+}
+
 fn random_text(length: usize) -> String {
     (0..length).map(|_| rand::random_range('0'..='z')).collect()
 }
@@ -142,6 +169,11 @@ async fn check_invalid_queries(queries: &Queries<Card>) {
     refused(queries.index(OTHER_TYPE).await, Code::Internal, "index `tags` is not declared with this type");
     refused(queries.index(TAGS).prefix(&"x".repeat(1023)).await, Code::InvalidArgument, "is 1025 bytes");
     refused(queries.keys(&"x".repeat(1025)).await, Code::InvalidArgument, "is 1025 bytes");
+    refused(
+        queries.keys("").filter(|_| panic!("the test has asked for this")).await,
+        Code::Internal,
+        "filter panicked",
+    );
 
     let query = queries.index(RANK).prefix("group-0").limit(1);
     let token = query.clone().await.unwrap().next_token;

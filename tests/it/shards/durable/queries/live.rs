@@ -8,6 +8,7 @@ use super::*;
 on_both_engines!(
     streams_continue_through_moves,
     entity_watcher_sees_only_its_own_key,
+    watchers_with_different_filters_or_ranges_get_their_own_pages,
     wait_for_returns_the_first_matching_state,
     follower_fails_if_its_rows_are_lost_or_its_entity_is_gone,
     #[ignore = "slow"]
@@ -45,6 +46,27 @@ async fn expect_ranks(watcher: &mut Watcher, ranks: &[i64]) -> Arc<Page<(Key, Ca
 
 fn watch_rooms(queries: &Queries<Card>) -> Watcher {
     queries.index(RANK).prefix("rooms").descending().limit(2).watch()
+}
+
+async fn watchers_with_different_filters_or_ranges_get_their_own_pages(engine: Engine) {
+    let (_cluster, cards, rig) = start_cards(engine.nodes(1), indexed).await;
+    for rank in 0..6 {
+        cards.set(&rank.to_string(), &Card { rank, ..Card::default() }).await.unwrap();
+    }
+    let query = rig.queries("n1").await.index(RANK).prefix("").limit(2);
+    let [mut new, mut visited] = [0, 1].map(|visits| query.clone().filter(move |(_, it)| it.visits == visits).watch());
+    let [mut low, mut high] = [0, 4].map(|start| query.clone().range(start..).watch());
+    expect_ranks(&mut new, &[0, 1]).await;
+    expect_ranks(&mut visited, &[]).await;
+    expect_ranks(&mut low, &[0, 1]).await;
+    expect_ranks(&mut high, &[4, 5]).await;
+
+    // These changes don't touch an indexed value, and the first is to an entity that was skipped in a later read.
+    cards.edit("5", &[Op::Visit]).await.unwrap();
+    expect_ranks(&mut visited, &[5]).await;
+    cards.edit("0", &[Op::Visit]).await.unwrap();
+    expect_ranks(&mut visited, &[0, 5]).await;
+    expect_ranks(&mut new, &[1, 2]).await;
 }
 
 async fn streams_continue_through_moves(engine: Engine) {

@@ -1,0 +1,57 @@
+//! Applies the predicates of [`Query::filter`](crate::Query::filter) to rows, and limits how many they can skip.
+
+use std::{
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+
+use super::error::QueryError;
+use crate::store::range_read::RangeRow;
+
+/// Maximum number of rows that can be skipped to fill one page.
+const MAX_SKIPPED_ROWS: usize = 20_000;
+/// Maximum total size of those rows, in bytes.
+const MAX_SKIPPED_BYTES: usize = 32 << 20;
+
+/// Decodes a row and tests it. This runs module code, which can panic.
+type Predicate = dyn Fn(&RangeRow) -> Result<bool, QueryError> + Send + Sync;
+
+#[derive(Clone)]
+pub(super) struct RowFilter(pub(super) Arc<Predicate>);
+
+impl RowFilter {
+    pub(super) fn matches(&self, row: &RangeRow) -> Result<bool, QueryError> {
+        catch_unwind(AssertUnwindSafe(|| (self.0)(row))).unwrap_or(Err(QueryError::FilterPanicked))
+    }
+
+    /// Returns a value that only clones of this filter have in common, for as long as it exists.
+    pub(super) fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+}
+
+impl fmt::Debug for RowFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RowFilter").finish_non_exhaustive()
+    }
+}
+
+/// The rows that were read for a page, but didn't match its filters.
+#[derive(Debug, Default)]
+pub(super) struct SkippedRows {
+    pub(super) count: usize,
+    pub(super) bytes: usize,
+}
+
+impl SkippedRows {
+    pub(super) fn add(&mut self, row: &RangeRow) {
+        self.count += 1;
+        self.bytes += row.size();
+    }
+
+    /// Returns the share of the limit that has been used up, where 1.0 is all of it.
+    pub(super) fn usage(&self) -> f64 {
+        f64::max(self.count as f64 / MAX_SKIPPED_ROWS as f64, self.bytes as f64 / MAX_SKIPPED_BYTES as f64)
+    }
+}
