@@ -41,6 +41,8 @@ pub(super) enum IndexError {
     ValueTooLarge { name: &'static str, size: usize, limit: usize },
     #[error("entity has {count} values in index `{name}`, which exceeds the limit of {limit}")]
     TooManyValues { name: &'static str, count: usize, limit: usize },
+    #[error("entity's values in index `{name}` total {size} bytes, which exceeds the limit of {limit}")]
+    ValuesTooLarge { name: &'static str, size: usize, limit: usize },
 }
 
 /// An error that occurred while querying, or while writing to a collection.

@@ -38,8 +38,8 @@ use crate::{
 ///
 /// # Limits
 ///
-/// An entity can have up to 256 values in an index, each of at most 1,024 bytes. A change that exceeds these limits is
-/// rolled back and fails with `INVALID_ARGUMENT`.
+/// An entity can have up to 4,096 values in an index, or 256 in a unique one. Each is limited to 1,024 bytes, and their
+/// total to 512 KiB. A change that exceeds these limits is rolled back and fails with `INVALID_ARGUMENT`.
 ///
 /// # Examples
 ///

@@ -36,7 +36,11 @@ use crate::{
 };
 
 /// Maximum number of values that an entity can have in one index.
-const MAX_VALUES: usize = 256;
+const MAX_VALUES: usize = 4096;
+/// The same limit for a unique index. Each claim takes a slot in PostgreSQL's shared lock table.
+const MAX_UNIQUE_VALUES: usize = 256;
+/// Maximum total size of those values, in bytes. They are listed in the entity's row, which every change rewrites.
+const MAX_VALUES_BYTES: usize = 512 << 10;
 /// Maximum number of a module's shards on one node that delete a prefix at the same time.
 const MAX_CONCURRENT_PURGES: usize = 4;
 /// How long the progress of a module's indexes is cached.
@@ -176,11 +180,16 @@ pub(super) fn add_values(
     let mut computed = computed.map_err(|panic| IndexError::Panicked { name, message: panic_text(&*panic) })?;
     computed.sort_unstable();
     computed.dedup();
-    if computed.len() > MAX_VALUES {
-        return Err(IndexError::TooManyValues { name, count: computed.len(), limit: MAX_VALUES });
+    let limit = if index.is_unique { MAX_UNIQUE_VALUES } else { MAX_VALUES };
+    if computed.len() > limit {
+        return Err(IndexError::TooManyValues { name, count: computed.len(), limit });
     }
     if let Some(value) = computed.iter().find(|value| value.len() > MAX_VALUE_LEN) {
         return Err(IndexError::ValueTooLarge { name, size: value.len(), limit: MAX_VALUE_LEN });
+    }
+    let size = computed.iter().map(Vec::len).sum();
+    if size > MAX_VALUES_BYTES {
+        return Err(IndexError::ValuesTooLarge { name, size, limit: MAX_VALUES_BYTES });
     }
     for value in computed {
         values.push(IndexedValue { index: name.to_owned(), value, is_unique: index.is_unique });

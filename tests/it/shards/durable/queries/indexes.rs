@@ -122,7 +122,8 @@ async fn invalid_queries_and_changes_fail_without_a_trace(engine: Engine) {
     refused(failed, Code::FailedPrecondition, "the test has asked");
     for (card, code, part) in [
         (Card { note: "x".repeat(1023), ..changed.clone() }, Code::InvalidArgument, "index `note` is 1025 bytes"),
-        (Card { tags: (0..257).map(|it| it.to_string()).collect(), ..changed.clone() }, Code::InvalidArgument, "257"),
+        (Card { tags: tags(4097, 4), ..changed.clone() }, Code::InvalidArgument, "4097 values"),
+        (Card { tags: tags(600, 998), ..changed.clone() }, Code::InvalidArgument, "total 600000 bytes"),
         (Card { note: "panic".to_owned(), ..changed }, Code::Internal, "index `note` panicked"),
     ] {
         refused(cards.edit("1", &[Op::Set(card), push("lost")]).await, code, part);
@@ -136,6 +137,11 @@ async fn invalid_queries_and_changes_fail_without_a_trace(engine: Engine) {
     cards.set(&key, &largest).await.unwrap();
     assert_eq!(queries.find(NOTE, &largest.note).await.unwrap(), Some((Key::new(&key), largest.clone())));
     model.insert(key, largest);
+    assert_indexed(&queries, &model).await;
+
+    cards.set("crowd", &Card { tags: tags(4096, 4), ..Card::default() }).await.unwrap();
+    assert_eq!(queries.find(TAGS, &"4095".to_owned()).await.unwrap().unwrap().0, Key::new("crowd"));
+    cards.edit("crowd", &[Op::Delete]).await.unwrap();
     assert_indexed(&queries, &model).await;
 
     forbid_index_writes(&engine).await;
@@ -156,6 +162,10 @@ async fn filter_fails_instead_of_returning_an_incomplete_page(engine: Engine) {
     assert_eq!(full.items, [(1, "row".to_owned())]);
     assert_ne!(full.next_token, "", "the rest of the range has not been read");
     assert_eq!(query.range(3000..).await.unwrap().items, [(22_000, "row".to_owned())]);
+}
+
+fn tags(count: usize, length: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{number:0length$}")).collect()
 }
 
 fn random_text(length: usize) -> String {
