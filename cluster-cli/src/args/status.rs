@@ -12,6 +12,7 @@ Examples:
   outpost status --node 127.0.0.1:7011  # Show another node's view of the cluster
   outpost status --local                # Show one node's uptime, PID and connections
   outpost status --check --wait 1m      # Exit with code 7 unless healthy within a minute
+  outpost status --check --rollout      # Check that it is safe to upgrade the next node
   outpost status -o json | jq -r '.problems[]'";
 
 #[derive(Debug, Args)]
@@ -24,6 +25,9 @@ pub(crate) struct StatusArgs {
     /// Exit with code 7 if the cluster has a problem, a module is not serving, or a node has yet to become a voter.
     #[arg(long, conflicts_with = "local")]
     pub(crate) check: bool,
+    /// With --check, ignore problems with stored data, such as unfinished indexes, backlogs and dead letters.
+    #[arg(long, requires = "check")]
+    pub(crate) rollout: bool,
     /// With --check, wait up to this long for the cluster to become healthy.
     #[arg(long, requires = "check", value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,

@@ -26,7 +26,7 @@ pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliEr
     let (mut cluster, mut views) = admin.watch().await?;
     if let Some(wait) = args.wait {
         let deadline = Instant::now() + wait;
-        while health_problem(&cluster).is_some() {
+        while health_problem(&cluster, args.rollout).is_some() {
             // On timeout, or if the node shuts down, we report the last view that we received.
             let Ok(Ok(Some(view))) = timeout_at(deadline, views.message()).await else { break };
             cluster = view;
@@ -37,22 +37,29 @@ pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliEr
         DataOutput::Json => out.print_json(&json!(cluster)).await,
     };
     // A closed stdout exits with code 0, so a failed health check has to take precedence over the print result.
-    match health_problem(&cluster) {
+    match health_problem(&cluster, args.rollout) {
         Some(problem) if args.check => Err(CliError::Unhealthy(problem)),
         _ => printed,
     }
 }
 
 /// Returns the reason why the cluster fails `--check`, or `None` if it is healthy.
-fn health_problem(cluster: &Cluster) -> Option<String> {
-    if !cluster.problems.is_empty() {
-        return Some(count(cluster.problems.len(), "problem"));
+fn health_problem(cluster: &Cluster, is_rollout: bool) -> Option<String> {
+    let ignored: &[String] = if is_rollout { &cluster.data_problems } else { &[] };
+    let problems = cluster.problems.iter().filter(|problem| !ignored.contains(problem)).count();
+    if problems > 0 {
+        return Some(count(problems, "problem"));
     }
     if cluster.modules.is_empty() {
         return Some("no modules are running".to_owned());
     }
-    if let Some(module) = cluster.placed().find(|module| !matches!(module.state.as_str(), "serving" | "moving")) {
-        return Some(format!("module `{}` is {}", module.name, module.state));
+    for module in cluster.placed() {
+        match module.state.as_str() {
+            "serving" | "moving" => {}
+            // The cause is one of the problems that were ignored above.
+            "impaired" if !ignored.is_empty() => {}
+            state => return Some(format!("module `{}` is {state}", module.name)),
+        }
     }
     voters::shortage(cluster)
 }
@@ -125,7 +132,7 @@ mod tests {
 
     #[test]
     fn cluster_without_a_running_node_is_not_healthy() {
-        assert_eq!(health_problem(&Cluster::default()).unwrap(), "no modules are running");
+        assert_eq!(health_problem(&Cluster::default(), false).unwrap(), "no modules are running");
     }
 
     #[test]

@@ -118,6 +118,21 @@ async fn status_check_fails_while_the_cluster_has_a_problem() {
 }
 
 #[tokio::test]
+async fn rollout_check_only_ignores_data_problems() {
+    let fake = FakeCluster::start().await;
+    fake.change_module("cart", |cart| cart.state = "impaired".to_owned());
+    fake.change(|cluster| {
+        cluster.problems = vec!["cart: 3 dead letters".to_owned()];
+        cluster.data_problems = cluster.problems.clone();
+    });
+    fake.run(&["status", "--check"]).await.failed(7);
+    assert!(fake.run(&["status", "--check", "--rollout"]).await.ok().contains("3 dead letters"));
+
+    fake.change(|cluster| cluster.problems.push("cart: on node-1, no store".to_owned()));
+    assert!(fake.run(&["status", "--check", "--rollout"]).await.failed(7).contains("1 problem"));
+}
+
+#[tokio::test]
 async fn plan_exit_code_indicates_changes() {
     let fake = FakeCluster::start().await;
     let (_dir, path) = document("pin");

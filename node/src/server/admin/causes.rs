@@ -24,10 +24,17 @@ const MAX_NAMES: usize = 12;
 /// Maximum number of scheduler reasons to include in one line. `outpost module describe` shows the full list.
 const MAX_REASONS: usize = 4;
 
+#[derive(Debug)]
+pub(super) struct StatusLines {
+    pub(super) all: Vec<String>,
+    /// The subset of `all` that reports [data problems](Problem::DATA).
+    pub(super) data: Vec<String>,
+}
+
 /// Returns one status line per cause, with root causes first.
 ///
 /// Loss of quorum (`lacks_majority`) is not included because the caller reports it.
-pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule], lacks_majority: bool) -> Vec<String> {
+pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule], lacks_majority: bool) -> StatusLines {
     let mut causes = RootCauses::default();
     let mut store_problems = Vec::new();
     for (node, member) in members.iter().filter(|(_, member)| member.alive) {
@@ -63,7 +70,9 @@ pub(super) fn lines(state: &State, members: &Members, modules: &[ClusterModule],
     }
     causes.add_ejections(members, modules);
     causes.add_unreachable(members, modules);
-    causes.found.iter().map(RootCause::line).collect()
+    let all: Vec<String> = causes.found.iter().map(RootCause::line).collect();
+    let data = causes.data.iter().map(|key| all[causes.positions[key]].clone()).collect();
+    StatusLines { all, data }
 }
 
 /// Returns the placement log's record for a member, or `None` if the node has left or the record belongs to a different
@@ -173,6 +182,8 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
 struct RootCauses<'a> {
     found: Vec<RootCause<'a>>,
     positions: BTreeMap<CauseKey, usize>,
+    /// The causes that are data problems.
+    data: BTreeSet<CauseKey>,
 }
 
 impl<'a> RootCauses<'a> {
@@ -268,6 +279,9 @@ impl<'a> RootCauses<'a> {
                 if symptom.kind != Symptom::EJECTED {
                     self.add(Some(module.module()), Some(node), CauseKey::of(module, symptom), &symptom.text);
                 }
+                if Problem::DATA.iter().any(|problem| problem.kind() == symptom.kind) {
+                    self.data.insert(CauseKey::of(module, symptom));
+                }
             }
         }
         for (module, load) in &member.pools {
@@ -334,7 +348,7 @@ mod tests {
     use crate::membership::ModuleHealth;
 
     /// Returns the status lines for a list of `[node, module, kind, text]` reports.
-    fn merged(reports: &[[&str; 4]]) -> Vec<String> {
+    fn merged(reports: &[[&str; 4]]) -> StatusLines {
         let mut members = Members::new();
         for [node, module, kind, text] in reports {
             let new = Member { alive: true, ..Member::new(1, "127.0.0.1:1".parse().unwrap()) };
@@ -346,6 +360,13 @@ mod tests {
     }
 
     #[test]
+    fn data_problems_are_listed_separately() {
+        let lines = merged(&[["a", "cart", "store", "cannot save"], ["a", "cart", "index-build", "50% built"]]);
+        assert_eq!(lines.all, ["cart: on a, cannot save", "cart: on a, 50% built"]);
+        assert_eq!(lines.data, ["cart: on a, 50% built"]);
+    }
+
+    #[test]
     fn store_outage_is_one_line_and_hides_its_symptoms() {
         let reports = [
             ["a", "cart", "store-unreachable", "no connection"],
@@ -353,21 +374,21 @@ mod tests {
             ["b", "orders", "store-unreachable", "no connection"],
             ["b", "site", "ejected", "avoids a"],
         ];
-        assert_eq!(merged(&reports[3..]), ["site: on b, avoids a"]);
-        assert_eq!(merged(&reports), ["cart, orders: on a, b, no connection"]);
+        assert_eq!(merged(&reports[3..]).all, ["site: on b, avoids a"]);
+        assert_eq!(merged(&reports).all, ["cart, orders: on a, b, no connection"]);
     }
 
     #[test]
     fn store_growth_is_one_line() {
         let reports = [["a", "cart", "store-growth", "no vacuum"], ["b", "orders", "store-growth", "no vacuum"]];
-        assert_eq!(merged(&reports), ["cart, orders: on a, b, no vacuum"]);
+        assert_eq!(merged(&reports).all, ["cart, orders: on a, b, no vacuum"]);
     }
 
     #[test]
     fn problems_are_grouped_by_module_and_kind() {
         let reports =
             [["a", "cart", "fence", "in cart/0"], ["b", "cart", "fence", "in cart/1"], ["b", "orders", "fence", "off"]];
-        assert_eq!(merged(&reports), ["cart: on a, in cart/0 (also on b)", "orders: on b, off"]);
+        assert_eq!(merged(&reports).all, ["cart: on a, in cart/0 (also on b)", "orders: on b, off"]);
     }
 
     #[test]
@@ -379,7 +400,7 @@ mod tests {
         };
         let cart = ClusterModule { shards: ["cart/0", "cart/1", "cart/2"].map(unplaced).into(), ..unplaced("cart") };
         assert_eq!(
-            lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false),
+            lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false).all,
             ["cart/0-2, orders: a: it is cordoned; b: it is draining; run `outpost module describe MODULE` for \
                  details"]
         );

@@ -78,8 +78,9 @@ pub(crate) fn cluster(
     let wrong_clocks = alive.clone().filter(|(_, member)| !member.clock_problem.is_empty());
     faults.extend(wrong_clocks.map(|(name, member)| format!("on {name}, {}", member.clock_problem)));
     faults.extend(alive.flat_map(|(name, member)| member.trust.problems(name, now)));
+    let causes = causes::lines(state, members, &modules, lacks_majority);
     if !probes::is_broken(SafetyRule::StatusReportsProblems) {
-        faults.extend(causes::lines(state, members, &modules, lacks_majority));
+        faults.extend(causes.all);
     }
     proto::Cluster {
         id: state.cluster.clone(),
@@ -94,6 +95,7 @@ pub(crate) fn cluster(
         nodes: nodes.collect(),
         modules,
         problems: faults,
+        data_problems: causes.data,
         crashed,
         notes: orphans(state, now).collect(),
         paused_methods: pauses::list(state),
