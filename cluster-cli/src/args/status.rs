@@ -28,7 +28,7 @@ pub(crate) struct StatusArgs {
     /// With --check, ignore problems with stored data, such as unfinished indexes, backlogs and dead letters.
     #[arg(long, requires = "check")]
     pub(crate) rollout: bool,
-    /// With --check, wait up to this long for the cluster to become healthy.
+    /// With --check, wait up to this long for the node to start and the cluster to become healthy.
     #[arg(long, requires = "check", value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
     /// Output format.

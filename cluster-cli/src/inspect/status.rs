@@ -1,10 +1,10 @@
 //! The `status` command, which prints an overview of the cluster.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use outpost_proto::admin::v1::Cluster;
 use serde_json::json;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::nodes;
 use crate::{
@@ -18,14 +18,22 @@ use crate::{
     text::{count, dash, table, time},
 };
 
+/// Delay between attempts to reach a node that is still starting.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(200);
+
 pub(crate) async fn run(args: &StatusArgs, out: &mut Output) -> Result<(), CliError> {
     if args.local {
         return describe::status(args, out).await;
     }
-    let admin = Admin::connect(&args.node).await?;
+    let deadline = Instant::now() + args.wait.unwrap_or_default();
+    let admin = loop {
+        match Admin::connect(&args.node).await {
+            Err(CliError::Unreachable(_)) if Instant::now() < deadline => sleep(CONNECT_INTERVAL).await,
+            result => break result?,
+        }
+    };
     let (mut cluster, mut views) = admin.watch().await?;
-    if let Some(wait) = args.wait {
-        let deadline = Instant::now() + wait;
+    if args.wait.is_some() {
         while health_problem(&cluster, args.rollout).is_some() {
             // On timeout, or if the node shuts down, we report the last view that we received.
             let Ok(Ok(Some(view))) = timeout_at(deadline, views.message()).await else { break };
@@ -60,6 +68,10 @@ fn health_problem(cluster: &Cluster, is_rollout: bool) -> Option<String> {
             "impaired" if !ignored.is_empty() => {}
             state => return Some(format!("module `{}` is {state}", module.name)),
         }
+    }
+    // Only ready nodes are expected to vote, so a starting node would otherwise hide a shortage of voters.
+    if let Some(node) = cluster.nodes.iter().find(|node| matches!(node.state.as_str(), "joining" | "unready")) {
+        return Some(format!("node `{}` is {}", node.name, node.state));
     }
     voters::shortage(cluster)
 }

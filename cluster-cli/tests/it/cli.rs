@@ -193,6 +193,17 @@ async fn error_messages_and_exit_codes() {
 }
 
 #[tokio::test]
+async fn status_retries_the_connection_until_its_wait_is_over() {
+    // A socket that is bound but not listening refuses connections, and keeps other tests from taking the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    let started_at = tokio::time::Instant::now();
+    output(outpost(&["status", "--check", "--wait", "1s", "--node", &address]).spawn().unwrap()).await.failed(4);
+    assert!(started_at.elapsed().as_secs() >= 1, "the command gave up early");
+}
+
+#[tokio::test]
 async fn absent_or_non_grpc_server_is_reported_unreachable() {
     // Bind a port and release it immediately to get an address that nothing is listening on.
     let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();

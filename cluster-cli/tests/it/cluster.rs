@@ -106,6 +106,10 @@ async fn status_check_fails_while_the_cluster_has_a_problem() {
     assert!(fake.run(&["status", "--check"]).await.failed(7).contains("the voters are changing"));
 
     fake.change(|cluster| cluster.is_changing_voters = false);
+    fake.change(|cluster| cluster.nodes[1].state = "joining".to_owned());
+    assert!(fake.run(&["status", "--check"]).await.failed(7).contains("is joining"));
+
+    fake.change(|cluster| cluster.nodes[1].state = "ready".to_owned());
     fake.change_module("cart", |cart| cart.state = "starting".to_owned());
     assert_eq!(fake.run(&["status", "--check", "-o", "json"]).await.code, Some(7));
     let recover = async {
